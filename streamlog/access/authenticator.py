@@ -30,7 +30,7 @@ REMEMBERED_MAX: Final = 10_000
 REMEMBERED_CHARACTERS_MAX: Final = 16 << 20
 """The total length of the JWTs whose claims are remembered. One may list hundreds of roles."""
 _TOLD: Final = {
-    Reason.AUTHENTICATION_REQUIRED: "the cluster serves only those who log in",
+    Reason.AUTHENTICATION_REQUIRED: "the cluster requires a login",
     Reason.AUTHENTICATION_FAILED: "the credentials are wrong, have expired or were revoked",
     Reason.SESSION_EXPIRED: "the session has ended; log in again",
     Reason.AUTHENTICATION_UNAVAILABLE: "the node does not have the keys of the OpenID provider",
@@ -92,7 +92,7 @@ class Authenticator:
         if not call.authorization:
             identity = Identity(call.principal.name, "certificate")
         elif scheme.lower() != "bearer" or not token.isascii():
-            raise self.refusal(call, "the authorization is no bearer token")
+            raise self.refusal(call, "the authorization header is not a bearer token")
         elif token.startswith(SESSION):
             return self._of_session(call, token)
         elif token.startswith(API_KEY):
@@ -163,7 +163,7 @@ class Authenticator:
         user, _, expiry_ms = rest.partition(":")
         credential = self.credential_of(user, mechanism)
         if not hmac.compare_digest(mac, self._mac(text, credential)) or credential is None:
-            why = "the session token is not of this process, or of a former password"
+            why = "the session token was issued by another process or for an old password"
             raise self.refusal(call, why, told=Reason.SESSION_EXPIRED)
         if int(expiry_ms) <= self._clock.monotonic_ms():
             raise self.refusal(call, "the session has expired", user, Reason.SESSION_EXPIRED)
@@ -180,7 +180,7 @@ class Authenticator:
 
     async def _of_jwt(self, call: Call, token: str) -> Identity:
         if self._verify_jwt is None:
-            raise self.refusal(call, "the token is no API key, and oidc.issuer is not set")
+            raise self.refusal(call, "the token is not an API key, and oidc.issuer is not set")
         claims, _ = self._jwts.get(hashed := token_hash(token), (None, 0))
         if claims is None or not claims.is_trusted():
             try:

@@ -99,7 +99,7 @@ class Logins:
     def limited(self, call: Call) -> Iterator[None]:
         """Occupy a login slot. Every `by_…` method must be called while one is held."""
         if self._is_full(address := address_of(call)):
-            why = f"too many logins at a time: {LOGINS_PER_ADDRESS_MAX} an address, {LOGINS_MAX} in all"
+            why = f"too many logins at a time: {LOGINS_PER_ADDRESS_MAX} per address, {LOGINS_MAX} in total"
             self._audit.refusal("login_refused", call, "", why)
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=FAILURE_PAUSE_MS)
         self._open.take(address)

@@ -51,7 +51,7 @@ class Session:
     def logged_in(self, call: Call, identity: Identity) -> None:
         """Record a login or a reauthentication. A login overrides a certificate not yet used."""
         if self._identity is not None and self._identity.user != identity.user:
-            why = f"the connection is one of {self._identity.user}"
+            why = f"the connection already belongs to {self._identity.user}"
             raise self._authenticator.refusal(call, why, identity.user)
         if self._is_on:
             self._identity, self._calls = identity, {}

@@ -64,7 +64,7 @@ def _all(
                 NO_PROGRESS,
                 int(idle_ms),
                 member_id,
-                detail=f"owns {len(member.owned)} partitions and has handled nothing",
+                detail=f"owns {len(member.owned)} partitions and has made no progress",
             )
         for topic in member.info.subscription.topics:
             if topic not in known:
@@ -83,5 +83,5 @@ def _all(
                 PARTITION_UNOWNED,
                 int(for_ms),
                 partition=partition,
-                detail=f"{name}/{partition.partition} is subscribed to, and nobody owns it",
+                detail=f"{name}/{partition.partition} is subscribed to but has no owner",
             )

@@ -287,5 +287,5 @@ def gone(name: GroupName, member_id: MemberId) -> GroupError:
     """Return the error that ends the stream of a removed member."""
     return GroupError(
         GroupReason.UNKNOWN_MEMBER,
-        f"{member_id} is no member of group {name}: it left, was expired or was replaced",
+        f"{member_id} is not a member of group {name}: it left, expired or was replaced",
     )

@@ -101,7 +101,7 @@ async def _first_join(stream: ServerStream) -> pb.MemberJoin | None:
             data = await stream.receive()
     except TimeoutError:
         raise StreamlogError(
-            Reason.INVALID_REQUEST, f"no join came within {JOIN_TIMEOUT_MS} ms"
+            Reason.INVALID_REQUEST, f"the member did not send join within {JOIN_TIMEOUT_MS} ms"
         ) from None
     if data is None:
         return None
@@ -158,7 +158,7 @@ class _Part:
                 return False
             case None:
                 raise StreamlogError(
-                    Reason.INVALID_REQUEST, "a message of a member says nothing this node knows"
+                    Reason.INVALID_REQUEST, "the member sent an empty or unknown request"
                 )
             case other:
                 assert_never(other)
@@ -188,8 +188,8 @@ class _Part:
         if (request.group, info.member_id) != (self._session.group, self._session.member_id):
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"the stream is that of member {self._session.member_id} of group"
-                f" {self._session.group}: another needs a stream of its own",
+                f"the stream belongs to member {self._session.member_id} of group"
+                f" {self._session.group}: each member needs its own stream",
             )
         try:
             await self._coordinator.change(self._session, info, Epoch(request.member_epoch))
@@ -254,5 +254,5 @@ class _Part:
         except TimeoutError:
             raise StreamlogError(
                 Reason.OVERLOADED,
-                f"the member has not taken what it was sent for {SEND_TIMEOUT_MS} ms",
+                f"the member has not read from its stream for {SEND_TIMEOUT_MS} ms",
             ) from None

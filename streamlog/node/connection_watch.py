@@ -56,15 +56,15 @@ class ConnectionWatch:
         if connections >= limit:
             self._problems.found(
                 Problem.CONNECTIONS_FULL,
-                f"the node turned connections away: it may have {limit}; find out which clients have"
-                " so many, or raise open.connections and the limit on open files (ulimit -n)",
+                f"the node refused connections at its limit of {limit}; find the clients that open"
+                " the most, or raise open.connections and the limit on open files (ulimit -n)",
             )
         elif connections < ROOM * limit:
             self._problems.over(Problem.CONNECTIONS_FULL)
         if descriptor_waits > self._descriptor_waits:
             self._problems.found(
                 Problem.DESCRIPTORS_EXHAUSTED,
-                "files wait until others are closed: raise the limit on open files (ulimit -n, or"
+                "the node is out of file descriptors: raise the limit on open files (ulimit -n, or"
                 " fs.file-max of the machine)",
             )
         else:
@@ -75,6 +75,6 @@ class ConnectionWatch:
         else:
             self._problems.found(
                 Problem.PEER_PORT_UNREACHABLE,
-                f"other nodes can not reach port {unreachable_port} of this node: set peer.port, and"
+                f"other nodes cannot reach port {unreachable_port} of this node: set peer.port, and"
                 " let nodes connect to it (firewall, container ports)",
             )

@@ -44,7 +44,7 @@ class Health:
     async def _check(self, _: Call, request: bytes) -> bytes:
         name = _parse(request)
         if name not in self._known:
-            raise CallFailed(StatusCode.NOT_FOUND, f"no service of the name {name[:100]!r}")
+            raise CallFailed(StatusCode.NOT_FOUND, f"no service is named {name[:100]!r}")
         return self._answer(name)
 
     async def _watch(self, stream: ServerStream) -> None:

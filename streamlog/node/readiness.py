@@ -88,7 +88,7 @@ def _judge_metadata(parts: NodeParts, details: dict[str, Any]) -> list[str]:
     elif group.leader is None or group.leader not in parts.raft.live_nodes():
         reasons.append("no live leader of the metadata is known")
     elif group.role is not Role.LEADER and lag_of(group) is None:
-        reasons.append("the leader of the metadata has not told how far it is")
+        reasons.append("the leader of the metadata has not reported its commit offset")
     if applied < committed:
         reasons.append(f"the metadata is applied up to {applied} of {committed}")
     return reasons
@@ -128,7 +128,7 @@ def _judge_replicas(parts: NodeParts, survey: Survey, details: dict[str, Any]) -
             (survey.without_leader, "have no live leader"),
             (survey.failed, "stopped"),
             (survey.behind, f"are more than {LAG_MAX} records behind"),
-            (survey.unheard, "have not heard how far their leader is"),
+            (survey.unheard, "have not received their leader's commit offset"),
             (survey.installing, "wait for a copy of their leader's log"),
             (survey.missing, "are not created yet"),
             (lost, "are lost: gone, or their journal is damaged"),

@@ -193,7 +193,7 @@ class Queue:
         if not request.partitions:
             return None
         if request.several_per_key:
-            why = "partitions and several_per_key can not be asked for together"
+            why = "partitions and several_per_key cannot be used together"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         named = ((each.topic_id, n) for each in request.partitions for n in each.partitions)
         return frozenset((*filter(self._queue.cursors.__contains__, named), *self._queue.resolved))
@@ -286,7 +286,7 @@ class Queue:
         check_range("disposition", each.disposition, pb.DISPOSITION_ACK, pb.DISPOSITION_EXTEND)
         check_range("duration_ms", each.duration_ms, 0, limits.DURATION_MS_MAX)
         if any(len(receipt) != _RECEIPT.size for receipt in each.receipts):
-            raise StreamlogError(Reason.INVALID_REQUEST, "a receipt is not one that Receive gave")
+            raise StreamlogError(Reason.INVALID_REQUEST, "a receipt was not issued by Receive")
         if each.disposition == pb.DISPOSITION_REJECT and not self._queue.config.dead_letter_topic:
             why = f"queue {self.name} has no dead.letter.topic: set one, or ack or nack the message"
             raise StreamlogError(Reason.INVALID_REQUEST, why)

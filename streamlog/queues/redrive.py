@@ -137,7 +137,7 @@ class Redrive:
         records = batch.records if batch else ()
         record = records[offset - batch.header.base_offset] if batch and records else Record()
         if batch is None or (origin := _origin(record, request.queue)) is None:
-            raise _invalid(f"{place} is no dead letter of queue {request.queue}")
+            raise _invalid(f"{place} is not a dead letter of queue {request.queue}")
         # Its workers have shown only that they may read the topics that are bound.
         if request.redrive and origin.topic not in bound_topics(self._queue.definition):
             raise _invalid(
@@ -157,7 +157,7 @@ class Redrive:
     def _too_scattered(self) -> StreamlogError:
         return _invalid(
             f"the resolved dead letters of queue {self._queue.head.name} lie in {RANGES_MAX}"
-            " separate ranges, the most that may be; redrive or purge the oldest without a filter"
+            " separate ranges, which is the limit; redrive or purge the oldest without a filter"
         )
 
 

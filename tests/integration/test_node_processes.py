@@ -272,7 +272,7 @@ def test_starts_that_are_refused(tmp_path: Path) -> None:
             for refused, message in (
                 (same_port, f"the address {first.address} is in use by another process"),
                 (same_directory, f"{first.directory} is in use by another process"),
-                (no_directory, f"can not write in the data directory {no_directory.directory}"),
+                (no_directory, f"cannot write to the data directory {no_directory.directory}"),
             ):
                 done = refused.run_to_its_end()
                 assert done.returncode == 1, done.stderr

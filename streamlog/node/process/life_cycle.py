@@ -136,7 +136,7 @@ async def _serve(
 def _check_audit_file(path: str, data_directory: Path) -> None:
     """Refuse an audit file in the data directory, where it would make a new one look used."""
     if path and Path(path).resolve().is_relative_to(data_directory.resolve()):
-        why = f"lies in the data directory {data_directory}; choose a place outside of it"
+        why = f"is inside the data directory {data_directory}; choose a path outside it"
         raise unusable("audit.file", path, why)
 
 
@@ -290,12 +290,12 @@ def reason_of(error: Exception, config: NodeConfig, data_directory: Path) -> str
     if error.errno == errno.EADDRINUSE:
         return f"the address {_address(error, config)} is in use by another process"
     if error.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
-        return f"the address {_address(error, config)} can not be bound: {error.strerror}"
+        return f"the address {_address(error, config)} cannot be bound: {error.strerror}"
     if error.errno == errno.EAGAIN:
         return f"the data directory {data_directory} is in use by another process"
     if error.errno in {errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, errno.EEXIST}:
         where = error.filename or data_directory
-        return f"can not write in the data directory {data_directory}: {error.strerror} ({where})"
+        return f"cannot write to the data directory {data_directory}: {error.strerror} ({where})"
     return f"{error.strerror or error} ({error.filename or data_directory})"
 
 

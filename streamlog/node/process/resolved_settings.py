@@ -211,7 +211,7 @@ def unknown_variables(environment: Mapping[str, str]) -> list[str]:
         if rest in known:
             continue
         near = " or ".join(ENVIRONMENT_PREFIX + each for each in get_close_matches(rest, known))
-        notes.append(f"{name} is no setting" + (f"; did you mean {near}?" if near else ""))
+        notes.append(f"{name} is not a setting" + (f"; did you mean {near}?" if near else ""))
     return notes
 
 

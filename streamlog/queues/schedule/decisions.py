@@ -67,7 +67,7 @@ def _check_room(state: State, user: str, size_bytes: int) -> None:
     # Pending messages end whether or not there is room, so a user can exceed this limit.
     ended = shares.counted(ENDED_MAX, (each.ended for each in holdings.values()))
     if not shares.room(ENDED_MAX, ended, held.ended):
-        why = f"the topic's coordinator remembers {ENDED_MAX:,} recent ids, the most that it takes"
+        why = f"the topic's coordinator remembers {ENDED_MAX:,} recent ids, which is its limit"
         why += shares.explain(user, held.ended)
         raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
 

@@ -203,7 +203,7 @@ def test_variables_that_are_no_settings() -> None:
         "PATH": "/bin",
     }
     (note,) = unknown_variables(environment)
-    assert note.startswith("STREAMLOG_ELECTION_TIMEOUT is no setting; did you mean ")
+    assert note.startswith("STREAMLOG_ELECTION_TIMEOUT is not a setting; did you mean ")
     assert "STREAMLOG_ELECTION_TIMEOUT_MS" in note
 
 
@@ -245,7 +245,7 @@ def test_config_show(tmp_path: Path) -> None:
         }
     ]
     misspelt = config("show", "--changed", environment={"STREAMLOG_RAK": "x"})
-    assert misspelt.stderr == "note: STREAMLOG_RAK is no setting; did you mean STREAMLOG_RACK?\n"
+    assert misspelt.stderr == "note: STREAMLOG_RAK is not a setting; did you mean STREAMLOG_RACK?\n"
     wrong = config("show", "--journal-files", "1")
     assert wrong.returncode == EXIT_USAGE
     assert wrong.stderr.count("\n") == 1

@@ -80,7 +80,7 @@ def test_nothing_speaks_against_it() -> None:
         ({"metadata": metadata(leader=NodeId(3))}, "no live leader of the metadata is known"),
         (
             {"metadata": metadata(heard_commit=None)},
-            "the leader of the metadata has not told how far it is",
+            "the leader of the metadata has not reported its commit offset",
         ),
         (
             {"metadata": metadata(failed=ValueError("rot"))},
@@ -103,7 +103,7 @@ def test_the_node_and_its_metadata(changes: dict[str, Any], reason: str) -> None
         ({"without_leader": 2}, "2 of 14 replicas have no live leader"),
         ({"failed": 1}, "1 of 13 replicas stopped"),
         ({"behind": 4}, "4 of 12 replicas are more than 20000 records behind"),
-        ({"unheard": 1}, "1 of 12 replicas have not heard how far their leader is"),
+        ({"unheard": 1}, "1 of 12 replicas have not received their leader's commit offset"),
         ({"installing": 1}, "1 of 12 replicas wait for a copy of their leader's log"),
         ({"missing": 5}, "5 of 17 replicas are not created yet"),
     ],

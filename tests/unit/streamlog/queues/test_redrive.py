@@ -44,14 +44,14 @@ def test_a_wrong_request_changes_nothing(world):
     for name, value in (("queue", b"other"), ("offset", b"-1"), ("partition", b"x")):
         headers = [*letter.record.headers, {"name": f"streamlog.dlq.{name}", "value": value}]
         world.send({"headers": headers}, topic="dlq")
-        with pytest.raises(CallFailed, match="no dead letter of queue q"):
+        with pytest.raises(CallFailed, match="not a dead letter of queue q"):
             redrive(world, [letter, *world.dead_letters()])
     for wrong, told in (
         ({"topic": "t"}, "is not the dead"),
         ({"topic_id": 1}, "is not the dead"),
         ({"partition": 1}, "partition is 1"),
         ({"letters": []}, "1 to 500"),
-        ({"letters": [{"offset": 0}]}, "no dead letter"),
+        ({"letters": [{"offset": 0}]}, "not a dead letter"),
         ({"letters": [{"offset": 99}]}, "offset is 99"),
         ({"letters": [{"offset": letter.offset, "others_before": 9}]}, "others_before is 9"),
     ):

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Final, cast
 import typer
 
 from streamlog.cli.output import echo
-from streamlog.cli.streams import abandon_output, have_streams
+from streamlog.cli.streams import abandon_output, replace_closed_streams
 from streamlog.model.command_failure import (
     EXIT_CLOSED_PIPE,
     EXIT_FAILED,
@@ -139,7 +139,7 @@ def main() -> None:
     """Run the command that the arguments name, and exit with a code from `command_failure`."""
     # gRPC's C core writes notes of its own to stderr unless it is told not to.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
-    have_streams()
+    replace_closed_streams()
     output = sys.stdout
     try:
         code = _command_for(sys.argv[1:])(prog_name="streamlog", standalone_mode=False)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 PAUSE_S: Final = 1.0
 TROUBLE_AFTER_S: Final = 5.0
 """Problems that pass within this time are not reported."""
-TOLD_EVERY_S: Final = 30.0
+REPORT_INTERVAL_S: Final = 30.0
 """How often a lasting problem is reported when there is no terminal."""
 
 
@@ -130,7 +130,7 @@ class Progress:
                 since_s = now_s
             if since_s is not None and now_s - since_s >= TROUBLE_AFTER_S:
                 line = f"waiting for {now_s - since_s:.0f} s: {trouble}"
-                if not self._shown and now_s - told_s >= TOLD_EVERY_S:
+                if not self._shown and now_s - told_s >= REPORT_INTERVAL_S:
                     echo(f"note: {line}", err=True)
                     told_s = now_s
             self._status.show(line)

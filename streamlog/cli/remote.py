@@ -114,7 +114,7 @@ def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
     return wrapped
 
 
-class _Unreached:
+class _UnreachableAdmin:
     """Stands in for the `Admin` of an unreachable cluster, and raises the failure on first use.
 
     This lets a command report a usage error before it reports the connection error.
@@ -133,7 +133,7 @@ async def _administer(
     try:
         await _reach(target)
     except CommandFailed as failure:
-        await handler(admin=_Unreached(failure), **values)
+        await handler(admin=_UnreachableAdmin(failure), **values)
         return
     async with admin_of(target) as admin:
         await handler(admin=admin, **values)
@@ -213,12 +213,12 @@ def _run(work: Coroutine[Any, Any, ResultT], target: Target, reach: bool) -> Res
             signal.raise_signal(signal.SIGTERM)
         raise
     except ClientError as error:
-        raise _told(error, target) from error
+        raise _failure_of(error, target) from error
     except ValueError as error:
         raise CommandFailed(security.with_flags(str(error)), EXIT_USAGE) from error
 
 
-def _told(error: ClientError, target: Target) -> CommandFailed:
+def _failure_of(error: ClientError, target: Target) -> CommandFailed:
     """Convert a client error to CommandFailed, with advice if the cluster is at fault."""
     from streamlog.client import ConnectionLost, TlsFailed
     from streamlog.model.errors import DEADLINE_EXCEEDED, Reason

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TextIO
 
 
-def have_streams() -> None:
+def replace_closed_streams() -> None:
     """Replace each standard stream that was closed at the start (`<&-`) with the null device."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from streamlog.cli.output import Cell, Output, Row, counted, echo, say, table
-from streamlog.cli.progress import TOLD_EVERY_S, Progress
+from streamlog.cli.progress import REPORT_INTERVAL_S, Progress
 from streamlog.cli.remote import PATIENCE_MS, admin_of, policy
 from streamlog.cli.target import Target
 from streamlog.client import Client
@@ -46,7 +46,7 @@ class _Progress(Progress):
         line = f"lag {self._importer.lag:,}; {super().line(now_s)}"
         if (
             not sys.stderr.isatty()
-            and now_s - self._logged_s >= TOLD_EVERY_S
+            and now_s - self._logged_s >= REPORT_INTERVAL_S
             and not self.trouble()
         ):
             self._logged_s = now_s
@@ -110,7 +110,7 @@ async def run_import(
                 return
             async with _Progress(importer, source, here):
                 await (importer.finish() if finish else importer.catch_up())
-            _tell(importer, topics, finish, output)
+            _print_result(importer, topics, finish, output)
             if follow and not finish:
                 tolerance.note("following the source; after Ctrl-C, run the same command to resume")
                 async with _Progress(importer, source, here):
@@ -131,7 +131,9 @@ def _row(plan: TopicPlan) -> Row:
     }
 
 
-def _tell(importer: Importer, topics: Sequence[str], finished: bool, output: Output) -> None:
+def _print_result(
+    importer: Importer, topics: Sequence[str], finished: bool, output: Output
+) -> None:
     records = sum(copy.records for copy in importer.copies.values())
     lines = [f"copied {counted(records, 'record')}; lag {importer.lag}"]
     lines += [f"group {name!r} is {state}" for name, state in importer.groups.items()]

@@ -167,7 +167,7 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
     nodes = cluster.addresses
     target = f"--profile {profile}" if profile else f"--bootstrap {nodes[1]}"
     ca, token = shlex.quote(str(cluster.ca_file)), shlex.quote(str(cluster.token_file))
-    closed = [
+    login_lines = [
         f"TLS and logins are on; the password of {ADMIN} is in {cluster.password_file}",
         f"Programs connect with the CA and an API key of {ADMIN}:",
         f"  export STREAMLOG_CA_FILE={ca} STREAMLOG_TOKEN_FILE={token}",
@@ -180,7 +180,7 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
             *([f"  {KAFKA_LOGIN} ssl.ca.location={ca}"] if cluster.secure else []),
             "Metrics, in the order of the nodes (/healthz and /readyz are there too):",
             *(f"  http://{address}/metrics" for address in cluster.operations.values()),
-            *(closed if cluster.secure else []),
+            *(login_lines if cluster.secure else []),
             "Try, in another terminal:",
             f"  streamlog topic create hello --partitions 3 {target}",
             f"  echo 'a record' | streamlog produce hello {target}",

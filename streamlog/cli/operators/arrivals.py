@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from streamlog.cli.operators.waiting import UNSEEN, advised, wait_until
+from streamlog.cli.operators.waiting import WAIT_DENIED_ADVICE, advised, wait_until
 from streamlog.cli.output import counted
 from streamlog.model.command_failure import CommandFailed
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 SHOWN_MAX: Final = 2
 """How many partitions a progress line names."""
-STALE_LOOKS: Final = 20
+STALE_POLLS_MAX: Final = 20
 """After this many polls, an unexpected state counts as somebody else's change.
 
 Before that, the node that answers may simply be behind the node that accepted the change.
@@ -32,11 +32,11 @@ async def arrived(
     admin: Admin, wanted: Sequence[PartitionAssignment], timeout_s: float | None
 ) -> None:
     """Wait until the partitions are on their assigned nodes. Raises CommandFailed or ClientError."""
-    with advised(PERMISSION_DENIED=UNSEEN):
-        await wait_until(Arrival(admin, wanted).look, timeout_s=timeout_s, afterwards=WATCH)
+    with advised(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
+        await wait_until(MoveTracker(admin, wanted).look, timeout_s=timeout_s, afterwards=WATCH)
 
 
-class Arrival:
+class MoveTracker:
     """Tracks partitions until they have moved to their assigned nodes."""
 
     def __init__(self, admin: Admin, wanted: Sequence[PartitionAssignment]) -> None:
@@ -77,7 +77,7 @@ class Arrival:
                 del self._left[key]
                 continue
             self._elsewhere[key] = self._elsewhere.get(key, 0) + 1
-            if self._elsewhere[key] >= STALE_LOOKS:
+            if self._elsewhere[key] >= STALE_POLLS_MAX:
                 raise CommandFailed(
                     f"{topic}/{partition.partition} is on nodes "
                     f"{listed(partition.replica_node_ids)} and not on "
@@ -85,7 +85,7 @@ class Arrival:
                 )
 
 
-class Emptying:
+class DrainTracker:
     """Tracks a draining node until it holds no replicas."""
 
     def __init__(self, admin: Admin, node_id: int) -> None:
@@ -105,7 +105,7 @@ class Emptying:
             return None
         if node.condition is not NodeCondition.DRAINING:
             self._taken_back += 1
-            if self._taken_back >= STALE_LOOKS:
+            if self._taken_back >= STALE_POLLS_MAX:
                 raise CommandFailed(
                     f"node {self._node_id} is no longer draining: somebody returned it to service"
                 )

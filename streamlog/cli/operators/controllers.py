@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from streamlog.cli.operators.arrivals import STALE_LOOKS, listed
+from streamlog.cli.operators.arrivals import STALE_POLLS_MAX, listed
 from streamlog.cli.operators.waiting import advised, wait_until
 from streamlog.cli.options import ID_MAX, DryRun, Timeout, Wait, number_argument
 from streamlog.cli.output import Cell, Output, OutputOption, say, show
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from streamlog.client import Admin, ClusterDescription
 
 
-class Voting:
+class VoterTracker:
     """Tracks a change of controllers until the desired nodes are the metadata's voters."""
 
     def __init__(self, admin: Admin, wanted: list[int]) -> None:
@@ -34,7 +34,7 @@ class Voting:
         if self._wanted == named == voters:
             return None
         self._others = self._others + 1 if self._wanted != named else 0
-        if self._others >= STALE_LOOKS:
+        if self._others >= STALE_POLLS_MAX:
             raise CommandFailed(
                 f"the controllers are now set to {listed(named)} and not "
                 f"{listed(self._wanted)}: somebody else changed them in the meantime"
@@ -95,7 +95,7 @@ async def controllers(
     ):
         await admin.set_controllers(wanted, validate_only=dry_run)
     if wait and not dry_run:
-        look = Voting(admin, wanted).look
+        look = VoterTracker(admin, wanted).look
         await wait_until(look, timeout_s=timeout, afterwards="the cluster continues the change")
     if len(wanted) % 2 == 0:
         fewer = "one" if len(wanted) == 2 else str(len(wanted) - 1)

@@ -9,8 +9,8 @@ import typer
 
 from streamlog.cli.confirm import confirm
 from streamlog.cli.operators import restart_check
-from streamlog.cli.operators.arrivals import WATCH, Emptying, node_of
-from streamlog.cli.operators.waiting import UNSEEN, advised, wait_until
+from streamlog.cli.operators.arrivals import WATCH, DrainTracker, node_of
+from streamlog.cli.operators.waiting import WAIT_DENIED_ADVICE, advised, wait_until
 from streamlog.cli.options import (
     ID_MAX,
     DryRun,
@@ -71,7 +71,7 @@ async def drain(
         )
     waited = wait and not dry_run
     if waited:
-        await wait_until(Emptying(admin, node).look, timeout_s=timeout, afterwards=WATCH)
+        await wait_until(DrainTracker(admin, node).look, timeout_s=timeout, afterwards=WATCH)
     described = node_of(await admin.describe_cluster(), node)
     controller = described is not None and described.controller
     replicas = counted(held, "replica")
@@ -114,7 +114,7 @@ async def undrain(
     Its replicas do not move back automatically. Run 'streamlog cluster rebalance' to spread
     replicas again.
     """
-    await _to_service(admin, node, "draining", dry_run, output)
+    await _return_to_service(admin, node, "draining", dry_run, output)
 
 
 async def maintenance(
@@ -145,16 +145,16 @@ async def maintenance(
     exits with code 1 if it cannot.
     """
     if switch is Switch.OFF:
-        await _to_service(admin, node, "maintenance", dry_run, output)
+        await _return_to_service(admin, node, "maintenance", dry_run, output)
         return
 
     with advised():
         await admin.begin_maintenance(node, force=force, validate_only=dry_run)
     text = f"node {node} {'could be' if dry_run else 'is'} in maintenance"
     if wait and not dry_run:
-        with advised(PERMISSION_DENIED=UNSEEN):
+        with advised(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
             await wait_until(
-                lambda: _leads_still(admin, node),
+                lambda: _remaining_leadership(admin, node),
                 timeout_s=timeout,
                 afterwards="if it stops now, other nodes take over after an election",
             )
@@ -180,7 +180,7 @@ async def check_stop(admin: Admin, node_id: int) -> None:
         )
 
 
-async def _leads_still(admin: Admin, node_id: int) -> str | None:
+async def _remaining_leadership(admin: Admin, node_id: int) -> str | None:
     """Describe what the node still leads although an active node could, or return None."""
     from streamlog.client import NodeCondition
 
@@ -213,7 +213,9 @@ async def _leads_still(admin: Admin, node_id: int) -> str | None:
     return f"it still leads {len(left)}: {', '.join(left[:3])}" if left else None
 
 
-async def _to_service(admin: Admin, node: int, ends: str, dry_run: bool, output: Output) -> None:
+async def _return_to_service(
+    admin: Admin, node: int, ends: str, dry_run: bool, output: Output
+) -> None:
     """End the condition `ends`. Raises CommandFailed if the node is in a different condition."""
     with advised():
         await admin.return_to_service(node, validate_only=True)

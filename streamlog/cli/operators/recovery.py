@@ -155,7 +155,7 @@ def _force(
             name = "/".join(map(str, partition)) if partition else planned.cluster_id
             what = name if partition else "the metadata"
             if dry_run:
-                _tell(what, name, planned, survivors, output)
+                _print_result(what, name, planned, survivors, output)
                 return
             if consent is not None and consent != name:
                 raise CommandFailed(f"--confirm is {consent!r}, and must be {name!r}", EXIT_USAGE)
@@ -169,7 +169,7 @@ def _force(
             )
             if consent is None:
                 await _confirm_by_name(name)
-            _tell(what, name, await ask(address, name), survivors, output)
+            _print_result(what, name, await ask(address, name), survivors, output)
             afterwards = (
                 "replace the lost replicas: streamlog partition move "
                 f"{name}:{node_id},NODE,NODE --force"
@@ -252,7 +252,9 @@ def _lines(what: str, recovery: Recovery, survivors: Survivors) -> list[str]:
     return lines
 
 
-def _tell(what: str, name: str, recovery: Recovery, survivors: Survivors, output: Output) -> None:
+def _print_result(
+    what: str, name: str, recovery: Recovery, survivors: Survivors, output: Output
+) -> None:
     gone = recovery.heard_committed_end_offset - recovery.end_offset
     content: dict[str, Any] = {
         "name": name,

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli.confirm import confirm
-from streamlog.cli.operators.arrivals import WATCH, Emptying, node_of
-from streamlog.cli.operators.controllers import Voting, configure, controllers_of, setting_of
+from streamlog.cli.operators.arrivals import WATCH, DrainTracker, node_of
+from streamlog.cli.operators.controllers import VoterTracker, configure, controllers_of, setting_of
 from streamlog.cli.operators.waiting import advised, wait_until
 from streamlog.cli.options import ID_MAX, DryRun, Timeout, Yes, number_argument, number_option
 from streamlog.cli.output import Output, OutputOption, counted, say
@@ -119,11 +119,11 @@ async def carried_out(
         typer.echo(f"note: {configure(setting_of(cluster, wanted))}", err=True)
     # Wait even if an interrupted run made the change. The old node may be needed until it is
     # complete.
-    voting = Voting(admin, wanted or controllers_of(cluster))
+    voting = VoterTracker(admin, wanted or controllers_of(cluster))
     await wait_until(voting.look, timeout_s=timeout_s, afterwards=AGAIN)
     held = await admin.drain_node(old, replacement_node_id=new)
     await wait_until(
-        Emptying(admin, old).look, timeout_s=timeout_s, afterwards=f"{WATCH}; then {AGAIN}"
+        DrainTracker(admin, old).look, timeout_s=timeout_s, afterwards=f"{WATCH}; then {AGAIN}"
     )
     yield f"node {new} took over {counted(held, 'replica')}"
     await admin.remove_node(old)

@@ -22,7 +22,9 @@ doubles.
 """
 UNANSWERED_S: Final = 60.0
 """A wait fails after this long without an answer. A leader election takes less time."""
-UNSEEN: Final = "the change was made, but waiting for it needs that permission; see --no-wait"
+WAIT_DENIED_ADVICE: Final = (
+    "the change was made, but waiting for it needs that permission; see --no-wait"
+)
 """The advice when waiting is not permitted. This is an error because scripts stop nodes after a
 successful wait.
 """

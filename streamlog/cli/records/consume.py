@@ -12,8 +12,8 @@ import typer
 
 from streamlog.cli.completion import complete_groups, complete_topics
 from streamlog.cli.options import ID_MAX, examples, fields, whole_number
-from streamlog.cli.records.consuming import RangeConsumption, tell_reset
-from streamlog.cli.records.group_consuming import GroupConsumption, first_position, tell_partitions
+from streamlog.cli.records.consuming import RangeConsumption, note_reset
+from streamlog.cli.records.group_consuming import GroupConsumption, first_position, note_assignment
 from streamlog.cli.records.positions import parse_range
 from streamlog.cli.records.printer import (
     LETTERS,
@@ -184,7 +184,7 @@ def consume(
                 **target.connection(),
                 # A bounded range must be read completely. An unbounded read skips deleted records.
                 below_start="earliest" if wanted.until is None else "error",
-                on_reset=tell_reset,
+                on_reset=note_reset,
                 rack=rack,
                 policy=policy(),
             ) as consumer,
@@ -209,10 +209,10 @@ def consume(
             rack=rack,
             no_position=no_position,
             below_start="earliest",
-            on_reset=tell_reset,
-            on_assigned=partial(tell_partitions, "reads"),
-            on_revoked=partial(tell_partitions, "gives up"),
-            on_lost=partial(tell_partitions, "gives up"),
+            on_reset=note_reset,
+            on_assigned=partial(note_assignment, "reads"),
+            on_revoked=partial(note_assignment, "gives up"),
+            on_lost=partial(note_assignment, "gives up"),
             client_id=f"streamlog consume (pid {os.getpid()})",
             policy=policy(),
         ) as consumer:

@@ -51,7 +51,7 @@ class Consumption(ABC):
         while (count is None or printed < count) and not await self._at_end():
             most = RECORDS_AT_ONCE if count is None else min(count - printed, RECORDS_AT_ONCE)
             polled = await self._consumer.getmany(max_records=most, timeout_ms=POLL_MS)
-            if not polled and nobody_reads():
+            if not polled and output_is_closed():
                 raise BrokenPipeError
             self._all_printed = False
             for pair, handed_out in polled.items():
@@ -133,7 +133,7 @@ class RangeConsumption(Consumption):
             self._consumer.assign(pairs, start="earliest")
 
 
-def tell_reset(reset: PositionReset) -> None:
+def note_reset(reset: PositionReset) -> None:
     """Report that records were deleted before they could be printed."""
     typer.echo(
         f"note: {reset.topic}/{reset.partition} now begins at offset {reset.to_offset}; "
@@ -143,7 +143,7 @@ def tell_reset(reset: PositionReset) -> None:
     )
 
 
-def nobody_reads() -> bool:
+def output_is_closed() -> bool:
     """Return whether the reader of standard output has closed the pipe."""
     poll = select.poll()
     poll.register(sys.stdout.fileno(), 0)

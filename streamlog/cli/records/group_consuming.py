@@ -115,7 +115,7 @@ class GroupConsumption(Consumption):
             return -1
 
 
-def tell_partitions(what: str, pairs: list[TopicPartition]) -> None:
+def note_assignment(what: str, pairs: list[TopicPartition]) -> None:
     """Report a change of assignment on a terminal, to explain the pause during a rebalance."""
     if pairs and sys.stderr.isatty():
         echo(f"note: this member {what} {partitions_text(sorted(pairs))}", err=True)

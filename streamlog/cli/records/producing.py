@@ -177,12 +177,14 @@ class Production:
                 f"{counted(report.failed, 'record')} not acknowledged{perhaps}; the first, of"
                 f" {self._input.unit} {report.first_line}: {report.first_error}; {text}"
             )
-        next_line = self._number + 1 if report.may_go_on else report.first_line
-        if next_line <= self._from_line or (self._at_end and report.may_go_on):
+        next_line = self._number + 1 if report.only_rejections else report.first_line
+        if next_line <= self._from_line or (self._at_end and report.only_rejections):
             return text
         text += f"; resume with --from-{self._input.unit} {next_line}"
         blanks = sum(number >= next_line for number in self._blanks)
-        again = 0 if report.may_go_on else self._number + 1 - next_line - blanks - report.failed
+        again = (
+            0 if report.only_rejections else self._number + 1 - next_line - blanks - report.failed
+        )
         return text + (f", which stores {again} of them again" if again > 0 else "")
 
     async def _send(self, lines: list[bytes]) -> None:
@@ -219,7 +221,7 @@ class Production:
                     continue
                 key, value, headers, partition, timestamp_ms = record
                 if key is None and self._separator is not None:
-                    self._tell_keyless(line, number + 1)
+                    self._note_missing_key(line, number + 1)
                 send(
                     value,
                     key,
@@ -240,7 +242,7 @@ class Production:
             self._progress.size_bytes += size_bytes
         return number + 1 - first
 
-    def _tell_keyless(self, line: bytes, number: int) -> None:
+    def _note_missing_key(self, line: bytes, number: int) -> None:
         """Print a note for the first line that has no key separator, and none for later ones."""
         assert self._separator is not None
         if self._separator in line:

@@ -32,7 +32,7 @@ class ProduceReport:
         self.first_line = 0
         """The number of the first line whose record failed, or 0 if none has."""
         self.first_error: ClientError | None = None
-        self.may_go_on = True
+        self.only_rejections = True
         """Whether all failures so far were rejections of single records, so that others can
         succeed.
         """
@@ -71,8 +71,8 @@ class ProduceReport:
         self.failed += 1
         if not self.first_line or line < self.first_line:
             self.first_line, self.first_error = line, error
-        if self.may_go_on and not isinstance(error, RecordRejected):
-            self.may_go_on = False
+        if self.only_rejections and not isinstance(error, RecordRejected):
+            self.only_rejections = False
             self.stop_now()
 
     def stop_now(self) -> None:

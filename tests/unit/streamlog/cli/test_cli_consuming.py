@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.records.consuming import RangeConsumption, tell_reset
+from streamlog.cli.records.consuming import RangeConsumption, note_reset
 from streamlog.cli.records.positions import parse_range
 from streamlog.cli.records.printer import template_printer
 from streamlog.cli.target import Target
@@ -133,7 +133,7 @@ async def consume(
     with pytest.MonkeyPatch.context() as patch:
         output = Output()
         patch.setattr(sys, "stdout", output)
-        patch.setattr("streamlog.cli.records.consuming.nobody_reads", lambda: False)
+        patch.setattr("streamlog.cli.records.consuming.output_is_closed", lambda: False)
         patch.setattr("streamlog.client.Consumer", lambda **_: nullcontext(fake))
         reading = RangeConsumption(
             fake, fake, Target(("nowhere:1",), "a test"), [TopicChoice("t", partitions)]
@@ -243,7 +243,7 @@ async def test_partitions_that_are_added(monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_records_that_were_deleted_are_told(capsys: pytest.CaptureFixture[str]) -> None:
     """With the range."""
-    tell_reset(PositionReset("t", 3, 10, 20, "below_start"))
+    note_reset(PositionReset("t", 3, 10, 20, "below_start"))
     assert capsys.readouterr().err == (
         "note: t/3 now begins at offset 20; the records from offset 10 up to there were deleted"
         " before they could be read\n"

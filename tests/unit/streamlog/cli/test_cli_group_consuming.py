@@ -13,7 +13,7 @@ from typing import Any, cast
 import pytest
 
 from streamlog.cli.records import consuming, group_consuming
-from streamlog.cli.records.group_consuming import GroupConsumption, first_position, tell_partitions
+from streamlog.cli.records.group_consuming import GroupConsumption, first_position, note_assignment
 from streamlog.cli.records.positions import parse_range
 from streamlog.cli.records.printer import raw_printer
 from streamlog.client import ClientError, Consumer, ConsumerRecord, TopicPartition
@@ -79,7 +79,7 @@ def opened(monkeypatch: pytest.MonkeyPatch, *, nobody: bool = False) -> io.Bytes
     """Standard output from now on; `nobody` reads it."""
     written = io.BytesIO()
     monkeypatch.setattr(sys, "stdout", type("Out", (), {"buffer": written}))
-    monkeypatch.setattr(consuming, "nobody_reads", lambda: nobody)
+    monkeypatch.setattr(consuming, "output_is_closed", lambda: nobody)
     return written
 
 
@@ -176,9 +176,9 @@ def test_only_a_terminal_is_told_of_partitions(
 ) -> None:
     """Scripts read errors there."""
     told: Any = sys.stderr
-    tell_partitions("reads", [PAIR])
+    note_assignment("reads", [PAIR])
     assert capsys.readouterr().err == ""
     monkeypatch.setattr(told, "isatty", lambda: True)
-    tell_partitions("reads", [OTHER, PAIR])
-    tell_partitions("reads", [])
+    note_assignment("reads", [OTHER, PAIR])
+    note_assignment("reads", [])
     assert capsys.readouterr().err == "note: this member reads t:0,1\n"

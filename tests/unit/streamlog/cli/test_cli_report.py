@@ -76,11 +76,11 @@ def test_failures(capsys: pytest.CaptureFixture[str]) -> None:
     report.delivery(3)(stored(0, 1), None)
     assert report.failed == 0
     report.delivery(9)(None, RecordRejected("too large"))
-    assert (report.first_line, report.may_go_on, stops) == (9, True, [])
+    assert (report.first_line, report.only_rejections, stops) == (9, True, [])
     report.delivery(8)(None, DeliveryTimedOut("late"))
     report.delivery(12)(None, DeliveryTimedOut("later"))
     assert (report.failed, report.first_line, str(report.first_error)) == (3, 8, "late")
-    assert (report.may_go_on, stops) == (False, [True])
+    assert (report.only_rejections, stops) == (False, [True])
     report.finish(0, 1)
     assert capsys.readouterr().out == ""
 

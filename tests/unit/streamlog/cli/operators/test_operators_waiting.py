@@ -11,12 +11,12 @@ import pytest
 
 from streamlog.cli.operators import waiting
 from streamlog.cli.operators.arrivals import (
-    STALE_LOOKS,
-    Arrival,
-    Emptying,
+    STALE_POLLS_MAX,
+    DrainTracker,
+    MoveTracker,
     progress_of,
 )
-from streamlog.cli.operators.controllers import Voting
+from streamlog.cli.operators.controllers import VoterTracker
 from streamlog.cli.operators.nodes import check_stop
 from streamlog.cli.operators.restart_check import risks
 from streamlog.cli.operators.waiting import advised, wait_until
@@ -155,7 +155,7 @@ def test_refusals_end_with_advice() -> None:
 async def test_partitions_arrive() -> None:
     """A node that does not know of the wish yet does not make it look done, nor refused."""
     fake = FakeAdmin(partitions=[partition(1, 3)])
-    arrival = Arrival(fake.admin(), [PartitionAssignment("t", 0, (1, 4))])
+    arrival = MoveTracker(fake.admin(), [PartitionAssignment("t", 0, (1, 4))])
     assert await arrival.look() == "0 of 1 partition moved"
     fake.moves, fake.partitions = [move(ReplicaCopy(4, 150))], [partition(1, 4, moving=True)]
     assert await arrival.look() == "0 of 1 partition moved; under way: t/0 (node 4: 25%)"
@@ -166,19 +166,19 @@ async def test_partitions_arrive() -> None:
 async def test_partitions_arrive_elsewhere_or_nowhere() -> None:
     """Somebody else moved one, which is told in the end; somebody deleted the topic, which is fine."""
     fake = FakeAdmin(partitions=[partition(2, 3)])
-    arrival = Arrival(fake.admin(), [PartitionAssignment("t", 0, (1, 4))])
-    for _ in range(STALE_LOOKS - 1):
+    arrival = MoveTracker(fake.admin(), [PartitionAssignment("t", 0, (1, 4))])
+    for _ in range(STALE_POLLS_MAX - 1):
         assert await arrival.look() is not None
     with pytest.raises(CommandFailed, match="t/0 is on nodes 2, 3 and not on 1, 4"):
         await arrival.look()
-    gone = Arrival(fake.admin(), [PartitionAssignment("gone", 0, (1, 4))])
+    gone = MoveTracker(fake.admin(), [PartitionAssignment("gone", 0, (1, 4))])
     assert await gone.look() is None
 
 
 async def test_a_node_becomes_empty() -> None:
     """What it held at most is the whole; when nothing of it moves, that is told."""
     fake = FakeAdmin([node(3)], moves=[move(ReplicaCopy(4, 300))], held=iter([8, 6, 6, 0]))
-    emptying = Emptying(fake.admin(), 3)
+    emptying = DrainTracker(fake.admin(), 3)
     assert await emptying.look() == "nothing has moved yet"
     fake.nodes = [node(3, NodeCondition.DRAINING)]
     assert await emptying.look() == "0 of 8 replicas moved; under way: t/0 (node 4: 100%)"
@@ -189,7 +189,7 @@ async def test_a_node_becomes_empty() -> None:
     assert "nothing is moving" in left
     assert await emptying.look() is None
     fake.nodes = [node(3)]
-    for _ in range(STALE_LOOKS - 1):
+    for _ in range(STALE_POLLS_MAX - 1):
         await emptying.look()
     with pytest.raises(CommandFailed, match="returned it to service"):
         await emptying.look()
@@ -200,12 +200,12 @@ async def test_a_node_becomes_empty() -> None:
 async def test_controllers_vote() -> None:
     """Both must be so: what is wanted, and who votes; another wish of somebody is told."""
     fake = FakeAdmin([node(1), node(2), node(3)], voters=(1,))
-    voting = Voting(fake.admin(), [1, 2, 3])
+    voting = VoterTracker(fake.admin(), [1, 2, 3])
     assert await voting.look() == "the metadata's voters are 1, and should be 1, 2, 3"
     fake.voters = (1, 2, 3)
     assert await voting.look() is None
-    other = Voting(fake.admin(), [1, 2])
-    for _ in range(STALE_LOOKS - 1):
+    other = VoterTracker(fake.admin(), [1, 2])
+    for _ in range(STALE_POLLS_MAX - 1):
         assert await other.look() is not None
     with pytest.raises(CommandFailed, match="now set to 1, 2, 3 and not 1, 2"):
         await other.look()

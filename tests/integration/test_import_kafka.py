@@ -194,7 +194,7 @@ def test_topics_that_are_made_anew(user, after):
     user.create()
     after(Importer, "catch_up", make_anew)
     user.refused("recreated at the source", "--follow")
-    user.refused("from another cluster, or is made anew")
+    user.refused("from another cluster, or was recreated")
     assert user.values() == []
     user.admin.delete_topic(user.topic)
     user.admin.create_topic(user.topic)

@@ -9,6 +9,7 @@ SUITABLE := import ensurepip, sys; sys.exit(sys.version_info < (3, 11))
 VENV := .venv
 BIN := $(VENV)/bin
 CODEC := streamlog/client/_codec.c
+DEV := --group dev --editable '.[server,console,sqs]'
 JOBS ?= 2
 # How many times a failed test is tried again. The output names each test that needed it.
 RERUNS ?= 0
@@ -30,9 +31,10 @@ $(VENV)/.installed: pyproject.toml
 	  done; \
 	  echo "error: no Python 3.11 or newer with venv is among: $(PYTHON);" \
 	    "apt-get install python3-venv, or make install PYTHON=/path/to/python" >&2; exit 1; }
-	$(BIN)/python -m pip install --quiet --no-compile --upgrade 'pip>=25.1'
-	$(BIN)/python -m pip install --quiet --no-compile --group dev --editable '.[server,console,sqs]'
-	@# Compile only the modules that are used, which halves the time of the installation.
+	$(BIN)/python -m pip install --quiet --no-compile --upgrade 'pip>=25.1' $$(grep -o 'uv==[0-9.]*' pyproject.toml)
+	@# uv is several times faster, but it does not read pip's configuration, so pip is the fallback.
+	$(BIN)/python -m uv pip install --quiet --python $(VENV) $(DEV) || $(BIN)/python -m pip install --quiet --no-compile $(DEV)
+	@# Compile only the modules that are used, and not everything that was installed.
 	@$(BIN)/python -c 'import streamlog.node.node, streamlog.cli.main as cli; cli.build()'
 	@touch $@
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import gc
 import signal
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -15,7 +16,7 @@ from hypothesis.internal.constants_ast import is_local_module_file
 
 from jepsen_like.sim.ports.scheduler import silence
 from tests.support import skips
-from tests.support.tiers import assign_tier
+from tests.support.tiers import QUICK, assign_tier, has_no_quick_test
 
 settings.register_profile(
     "repeatable",
@@ -45,6 +46,10 @@ pytest.MonkeyPatch().setattr(
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(skips)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    return (config.getoption("markexpr") == QUICK and has_no_quick_test(collection_path)) or None
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

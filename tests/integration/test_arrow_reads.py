@@ -158,6 +158,7 @@ def test_a_batch_that_is_damaged_on_its_way_is_fetched_again(client, monkeypatch
         client.read("mixed").to_arrow()
 
 
+@pytest.mark.exhaustive
 async def test_a_cluster_that_dies_is_an_error(tmp_path):
     """Neither a table that lacks records nor a wait without end."""
     cluster = LocalCluster(tmp_path, nodes=1)

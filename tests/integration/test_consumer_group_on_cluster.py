@@ -113,6 +113,7 @@ async def create_topic(admin: Admin, new: range) -> str:
     return name
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("make", [add_partitions, create_topic])
 async def test_what_is_made_after_a_group_began_is_read_from_its_start(
     cluster: LocalCluster, make: Callable[[Admin, range], Awaitable[str]]

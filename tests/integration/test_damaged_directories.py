@@ -167,6 +167,7 @@ def test_an_identity_that_is_not_the_directorys(
     assert told in done.stderr.splitlines()[-1]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "case", ["nothing", *REFUSED, *(f"identity {name}" for name in IDENTITIES)]
 )

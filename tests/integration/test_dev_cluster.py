@@ -164,6 +164,7 @@ def refused(directory: Path, port: int, nodes: int | None, *options: str) -> str
         return process.stderr.read()
 
 
+@pytest.mark.exhaustive
 def test_a_kept_cluster_says_how_it_is_started(tmp_path: Path) -> None:
     """Too few nodes would wait for the others, and a second start would end in the middle. Without
     a number all nodes start that there are, on other ports too."""
@@ -254,6 +255,7 @@ def test_a_secure_cluster_works_as_printed_and_stays_closed(tmp_path, user):
         assert secret not in greeting + (data / "node-1.log").read_text()
 
 
+@pytest.mark.exhaustive
 def test_a_killed_secure_cluster_does_not_hinder_an_open_one(tmp_path, user):
     shell, file, port = user
     with dev(tmp_path / "closed", port, 1, "--secure") as process:

@@ -199,6 +199,7 @@ def test_a_table_has_a_line_for_each_row(shell):
     ]
 
 
+@pytest.mark.exhaustive
 def test_a_query_streams(shell, client, topic):
     """With a limit it ends before it comes to a value that it would fail on."""
     producer = client.producer()

@@ -51,6 +51,7 @@ def test_the_quick_run_finds_nothing(target: str) -> None:
         assert f" {kind.__name__.removesuffix('Request')} accepted" in done.stdout
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("defect", "kind", "words"),
     [

@@ -281,6 +281,7 @@ def test_refusals(user, kafka_node, monkeypatch):
     user.refused(r"pip install '\.\[all\]'")
 
 
+@pytest.mark.exhaustive
 def test_a_closed_cluster_with_the_least_rights(user, tmp_path):
     """It is imported into, and then from, while it loses a leader."""
     closed = LocalCluster(tmp_path, nodes=3, secure=True, kafka=True)

@@ -48,6 +48,7 @@ def metric(operations: str, name: str) -> float:
     return float(value)
 
 
+@pytest.mark.exhaustive
 async def test_idle_connections_do_not_disturb_busy_ones(tmp_path: Path) -> None:
     """A small form of `python -m benchmarks.connections`: every call of every client is answered."""
     figures = await measure(tmp_path, idle=300, busy=50, records=500, rest_s=0.1)

@@ -322,6 +322,7 @@ def test_a_directory_that_is_not_the_nodes(tmp_path: Path, case: str) -> None:
         assert [name for name in after if name != "lock"] == [n for n in before if n != "lock"]
 
 
+@pytest.mark.exhaustive
 def test_settings_change_under_a_node(tmp_path: Path) -> None:
     """SIGHUP takes over what may change, names what waits for a restart, and a wrong file changes
     nothing; the node serves on."""

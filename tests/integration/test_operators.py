@@ -323,6 +323,7 @@ async def test_a_lost_founder_does_not_become_another_cluster(tmp_path: Path) ->
         cluster.kill()
 
 
+@pytest.mark.exhaustive
 async def test_a_dead_node_is_replaced_and_the_others_are_restarted(tmp_path: Path) -> None:
     """One that was killed is replaced by a new one; what was interrupted goes on when it is asked
     for again. Then each node rests and is restarted, as a script does it, and what would cost a

@@ -18,12 +18,15 @@ ROOT = Path(__file__).parents[2]
 ONE_OF_EACH = {bug.name: bug for bug in BUGS}
 BY_SEEDS = [bug for bug in BUGS if isinstance(bug.way, BySeeds)]
 IN_CI = [
-    *(bug for bug in BY_SEEDS if not bug.name.startswith(("kafka-", "queue-"))),
+    ONE_OF_EACH["acks-before-commit"],
+    ONE_OF_EACH["cached-right-outlives-revocation"],
+    ONE_OF_EACH["commit-without-epoch-check"],
+    ONE_OF_EACH["journal-not-fsynced"],
     ONE_OF_EACH["kafka-retry-stored-twice"],
+    ONE_OF_EACH["queue-settled-before-commit"],
     *{type(bug.way): bug for bug in BUGS}.values(),
 ]
-"""Any change of the order of events may hide a bug from its seeds; of Kafka's and of the other
-ways, one each; none of queues."""
+"""One bug for each of the simulator's workloads, and one for each way to look for a bug."""
 
 
 @pytest.mark.parametrize(

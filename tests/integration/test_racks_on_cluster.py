@@ -16,6 +16,8 @@ from streamlog.tools.local_cluster import LocalCluster
 from tests.support.patience import PATIENT
 from tests.support.processes.node_processes import WAIT_SECONDS
 
+pytestmark = pytest.mark.exhaustive
+
 
 class RackCluster(LocalCluster):
     def spawn(self, node):

@@ -121,7 +121,7 @@ class Tour:
     ("page", "option"),
     [
         pytest.param("README.md", "", marks=pytest.mark.quick),
-        ("README.md", "--secure"),
+        pytest.param("README.md", "--secure", marks=pytest.mark.exhaustive),
         ("docs/tutorials/tour.md", ""),
         pytest.param("docs/tutorials/tour.md", "--secure", marks=pytest.mark.exhaustive),
     ],

@@ -112,6 +112,7 @@ async def status(cluster: LocalCluster) -> tuple[int, dict[str, Any]]:
     return done.returncode, json.loads(done.stdout or "{}")
 
 
+@pytest.mark.exhaustive
 async def test_damage_that_no_replica_can_mend_is_told_until_one_can(
     cluster: LocalCluster,
 ) -> None:

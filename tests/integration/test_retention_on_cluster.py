@@ -123,6 +123,7 @@ async def test_size_bounds_the_disk_of_every_node(cluster: LocalCluster) -> None
                 await asyncio.sleep(0.1)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("future", [False, True])
 async def test_age_empties_a_quiet_topic(cluster: LocalCluster, *, future: bool) -> None:
     """The last segment is closed and goes too; timestamps in the far future keep nothing."""
@@ -152,6 +153,7 @@ async def write_on(bootstrap: str, topic: str) -> None:
         await asyncio.sleep(0.1)
 
 
+@pytest.mark.exhaustive
 async def test_a_trim_frees_the_disk_of_every_node(cluster: LocalCluster) -> None:
     """What lies below goes from all three disks, the records above stay, the sizes that nodes tell
     are those of their files, and a trim above the end changes nothing."""
@@ -192,6 +194,7 @@ async def test_a_trim_frees_the_disk_of_every_node(cluster: LocalCluster) -> Non
         assert [record.value for record in records] == [VALUE]
 
 
+@pytest.mark.exhaustive
 async def test_a_deleted_topic_frees_the_disk_of_every_node(cluster: LocalCluster) -> None:
     """Its files go on all three nodes; the other topics' stay."""
     async with Admin(cluster.bootstrap) as admin:

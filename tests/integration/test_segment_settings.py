@@ -12,6 +12,8 @@ import pytest
 from streamlog.client import Admin, Producer
 from streamlog.tools.local_cluster import LocalCluster
 
+pytestmark = pytest.mark.exhaustive
+
 VALUE = bytes(range(256)) * 4
 WAIT_S = 60
 

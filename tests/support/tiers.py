@@ -11,10 +11,13 @@ CI runs the first two, and `make test-all` runs all three. docs/internals/testin
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
+from pathlib import Path
 
 import pytest
 
+QUICK = "not long and not exhaustive"
 LONG_FOLDERS = {"compatibility", "console", "integration", "queues", "sqs"}
 """Folders of tests/ whose tests are long, unless they have the mark `quick`."""
 EXHAUSTIVE_FOLDERS = {"clients", "engines", "kafka"}
@@ -33,6 +36,16 @@ def assign_tier(item: pytest.Item) -> None:
         folder in LONG_FOLDERS and not item.get_closest_marker("quick")
     ):
         item.add_marker(pytest.mark.long)
+
+
+def has_no_quick_test(path: Path) -> bool:
+    """Return whether a file certainly has no quick test, so that `make test` need not import it."""
+    if not path.match("test_*.py"):
+        return False
+    text = path.read_text()
+    if path.relative_to(Path(__file__).parents[1]).parts[0] in LONG_FOLDERS:
+        return "quick" not in text
+    return re.search(r"(?m)^pytestmark = pytest.mark.(long|exhaustive)$", text) is not None
 
 
 def tiered(cases: Iterable[object], *, quick: int = 0, ci: int | None = None) -> list[object]:

@@ -37,7 +37,7 @@ from consumer_groups.v1 import coordinator_mapping
 from consumer_groups.v1.coordinator_pb2 import GroupSnapshot
 from tests.properties.consumer_groups.test_group_coordinator_model import GroupLives
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 EXAMPLES_MAX = 400
 HUNT = settings(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -27,6 +28,7 @@ def _larger(inner: st.SearchStrategy[str]) -> st.SearchStrategy[str]:
 patterns = st.recursive(st.builds("{}{}".format, atoms, repetitions), _larger, max_leaves=8)
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(pattern=patterns, names=st.lists(st.text(LETTERS + ".", max_size=8), max_size=6))
 def test_a_pattern_matches_what_re_matches(pattern: str, names: list[str]) -> None:

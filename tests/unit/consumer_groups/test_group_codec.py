@@ -130,6 +130,7 @@ records: st.SearchStrategy[Record] = st.one_of(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(record=records)
 def test_a_record_is_itself_after_a_way_through_bytes(record: Record) -> None:

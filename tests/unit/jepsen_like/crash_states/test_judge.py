@@ -163,6 +163,7 @@ def test_enumeration_is_repeatable() -> None:
     assert names[0] == names[1]
 
 
+@pytest.mark.long
 def test_a_state_is_made_again_by_its_name() -> None:
     """Also one of a crash during recovery, after a power cut and after a kill."""
     workload = workload_named("votes")
@@ -182,6 +183,7 @@ def test_a_state_is_made_again_by_its_name() -> None:
         replay(workload, "1:60/drop:100000")
 
 
+@pytest.mark.long
 def test_an_examination_counts_what_it_judged() -> None:
     """Distinct states, those of recoveries among them, none of which fails."""
     outcome = examine(workload_named("deletion"), 40, 7)

@@ -11,6 +11,7 @@ from replication.errors import ReplicationError
 from replication.types import GroupId, NodeId
 from tests.support.fakes.memory_store import MemoryDisk
 from tests.support.simulated.multiraft_cluster import Cluster
+from tests.support.tiers import tiered
 
 pytestmark = pytest.mark.long
 
@@ -118,7 +119,7 @@ class Life:
         return found[0] if len(found) == 1 else None
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", tiered(range(8), ci=3))
 def test_nothing_acknowledged_is_lost(seed: int) -> None:
     """Eight lives of 40 disturbances each; every acknowledged value is in every replica once."""
     life = Life(seed)

@@ -82,6 +82,7 @@ def test_a_changed_token_is_refused(world):
     assert outcomes == {"AUTHENTICATION_FAILED", "SESSION_EXPIRED"}
 
 
+@pytest.mark.long
 def test_a_session_is_of_one_node_and_expires(make_world):
     world = make_world(nodes=3, session_lifetime_ms=10_000)
     token = world.login("admin")

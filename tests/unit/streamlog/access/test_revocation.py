@@ -81,6 +81,7 @@ def test_a_change_is_in_force_on_every_node_when_it_is_answered(make_world):
         assert known == {bool(put)}
 
 
+@pytest.mark.long
 def test_a_node_that_was_down_never_honours_what_was_revoked(make_world):
     """It is named meanwhile. Its snapshot holds all of its log, so it could start by itself."""
     world = make_world(nodes=3)

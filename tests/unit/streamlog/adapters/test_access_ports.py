@@ -72,6 +72,7 @@ async def test_an_audit_file_in_the_data_directory_is_refused(tmp_path: Path) ->
     assert not (tmp_path / "audit").exists()
 
 
+@pytest.mark.long
 def test_an_open_node_imports_no_cryptography() -> None:
     program = "import sys, streamlog.node.process.life_cycle, streamlog.adapters.identity.access; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()

@@ -106,6 +106,7 @@ def test_a_replaced_key_stays_readable_for_its_node():
     assert (key.stat().st_uid, key.stat().st_gid, key.stat().st_mode) == (10001, 10002, 0o100640)
 
 
+@pytest.mark.long
 def test_rotation_keeps_neighbouring_steps_talking_and_revokes_old_keys():
     first = contents()
     for step in STEPS:

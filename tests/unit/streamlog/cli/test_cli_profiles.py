@@ -234,6 +234,7 @@ def test_who_has_no_home_has_no_profiles(monkeypatch: pytest.MonkeyPatch) -> Non
         resolve_target(None, "p", {})
 
 
+@pytest.mark.long
 def test_the_commands(tmp_path: Path) -> None:
     """Create, list, use, show and delete; a script must say --yes."""
 

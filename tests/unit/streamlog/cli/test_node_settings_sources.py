@@ -217,6 +217,7 @@ def config(
     return run_forked(["config", *arguments], clean | (environment or {}))
 
 
+@pytest.mark.long
 def test_config_show(tmp_path: Path) -> None:
     """Takes the options of the server, and starts nothing."""
     path = tmp_path / "node.toml"

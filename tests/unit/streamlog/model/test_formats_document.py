@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from streamlog.model.batch import CODEC_NONE, check_frame, draft_of_payload, read_header
 from streamlog.v1 import batch_pb2, record_pb2
 
@@ -29,6 +31,7 @@ def frame() -> bytes:
     return draft.frame(41, 3)
 
 
+@pytest.mark.long
 def test_the_vector_is_what_is_written() -> None:
     """Byte for byte, and it reads back."""
     text = (ROOT / "docs" / "internals" / "formats.md").read_text()

@@ -211,6 +211,7 @@ def test_damage_is_told_from_when_it_is_found_until_it_is_mended(world: World) -
     assert [metrics[name,] for name in DAMAGE] == [0, 1, 1]
 
 
+@pytest.mark.long
 def test_what_scrubbing_read_is_told(world: World) -> None:
     """Nodes of this world scrub all the time; a round in which a log fails is told apart."""
     world.write(RECORDS)
@@ -235,6 +236,7 @@ async def failing(*_: object) -> bytes:
     raise OSError(errno.EMFILE, "Too many open files")
 
 
+@pytest.mark.long
 def test_a_node_that_is_cut_off_is_not_ready_and_the_others_name_it(world: World) -> None:
     """It knows no live leader; those that go on see its replicas lack what is written meanwhile;
     when the network heals everybody is ready again."""

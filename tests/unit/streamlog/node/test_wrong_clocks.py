@@ -128,6 +128,7 @@ def test_a_leader_whose_clock_is_ahead_deletes_nothing(world: World, *, restarts
     assert world.reasons(leader) == []
 
 
+@pytest.mark.long
 def test_nodes_that_can_not_tell_say_so(world: World) -> None:
     """Two start, and their clocks disagree; with the third they know."""
     for node in world.cluster.nodes.values():

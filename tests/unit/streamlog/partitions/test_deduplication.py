@@ -180,6 +180,7 @@ def test_a_repeat_is_not_told_before_its_original_is_committed(make):
     assert {each.responses[0].results[0].error.reason for each in streams} == {"LEADERSHIP_LOST"}
 
 
+@pytest.mark.long
 def test_a_leader_that_comes_back_knows_what_others_stored(make, monkeypatch):
     monkeypatch.setattr(record_ids, "ROUND_MS", 1_000_000)
     world = make(nodes=3, window="1h")

@@ -264,6 +264,7 @@ def test_a_reader_that_comes_back_is_kept_by_the_leader(world, monkeypatch):
     assert world.fetch(1).preferred_read_replica == 2
 
 
+@pytest.mark.long
 def test_a_follower_that_is_always_a_moment_behind_gets_readers(world, monkeypatch):
     for preferred in (-1, 2):
         world.starve(monkeypatch)
@@ -273,6 +274,7 @@ def test_a_follower_that_is_always_a_moment_behind_gets_readers(world, monkeypat
         world.run(3)
 
 
+@pytest.mark.long
 def test_readers_stay_in_their_rack_when_the_leader_changes(world):
     world.consume()
     for old, new in ((1, 3), (3, 2), (2, 1)):
@@ -321,6 +323,7 @@ def test_a_follower_checks_rights(world):
     assert world.fetch(2).error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
+@pytest.mark.long
 def test_what_a_forced_recovery_lost_is_not_served(world, monkeypatch):
     world.consume()
     world.cut(3, 1, 2)
@@ -359,6 +362,7 @@ def test_a_seek_that_crosses_the_redirect_stays_in_the_rack(world, monkeypatch):
     assert (world.read, world.served(1)) == ([b"v"], 0)
 
 
+@pytest.mark.long
 def test_nobody_is_sent_to_a_node_that_is_down_or_lacks_the_listener(world):
     node = world.node(2)
     world.cluster.kill(node, power_cut=False)

@@ -104,6 +104,7 @@ def test_a_clock_that_is_ahead_ends_no_delay_early(make_world):
     assert world.scheduler.now - began >= 12
 
 
+@pytest.mark.long
 def test_a_partition_that_is_down_holds_up_no_other(make_world):
     world = make_world(nodes=3)
     world.create(bindings=[{"topic": "t"}, {"topic": "dlq"}], dead_letter_topic="")

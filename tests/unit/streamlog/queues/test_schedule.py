@@ -126,6 +126,7 @@ def test_each_is_stored_once_whenever_the_coordinator_dies(make_world, monkeypat
     assert values(ask(world, "ListScheduled").messages) == [b"later"]
 
 
+@pytest.mark.long
 def test_a_cancellation_at_the_last_moment_tells_the_truth(make_world):
     world, late = make_world(nodes=3), []
     for delay_ms in range(40):
@@ -136,6 +137,7 @@ def test_a_cancellation_at_the_last_moment_tells_the_truth(make_world):
     assert values(stored(world)) == late
 
 
+@pytest.mark.long
 def test_an_unavailable_partition_holds_up_only_its_topic(make_world):
     world = make_world(nodes=3)
     made = world.call("CreateTopic", world.admin, name="u", partition_count=1, replication_factor=1)
@@ -151,6 +153,7 @@ def test_an_unavailable_partition_holds_up_only_its_topic(make_world):
     assert not ask(world, "ListScheduled", "u").ListFields()
 
 
+@pytest.mark.long
 def test_a_clock_that_is_far_ahead_sends_nothing_early(make_world):
     world = make_world(nodes=3)
     add(world, "a")
@@ -162,6 +165,7 @@ def test_a_clock_that_is_far_ahead_sends_nothing_early(make_world):
     assert (stored(world), ask(world, "ListScheduled").problem) == ([], "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_call_that_is_repeated_after_the_time_has_leapt_does_nothing(world, restarts):
     """Seed 1000273: the answer was lost, and the clock of the only node forgot the id."""

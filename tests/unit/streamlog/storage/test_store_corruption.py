@@ -19,6 +19,7 @@ from tests.support.simulated.store_harness import (
     new_store,
     run,
 )
+from tests.support.tiers import tiered
 
 pytestmark = pytest.mark.long
 
@@ -72,7 +73,7 @@ async def check(disk: SimDisk, models: dict[int, ModelGroup]) -> str:
     return ", ".join(sorted(fates))
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", tiered(range(60), ci=20))
 def test_one_flipped_byte_is_never_served(seed: int) -> None:
     """Whichever file it hits: journal, checkpoint, segment, index, state."""
     rng = random.Random(seed)

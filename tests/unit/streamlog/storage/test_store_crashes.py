@@ -17,6 +17,7 @@ from tests.support.simulated.store_harness import (
     VirtualLoop,
     abandon,
 )
+from tests.support.tiers import tiered
 
 pytestmark = pytest.mark.long
 
@@ -65,7 +66,7 @@ def live(
     return crashed_early
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", tiered(range(60), ci=20))
 def test_what_was_reported_complete_survives_any_crash(seed: int) -> None:
     """Appends, large appends, truncations, hard state, moved starts, installs and deletions with
     tiny recycled journals: after each crash, also during recovery, every group is in a state it

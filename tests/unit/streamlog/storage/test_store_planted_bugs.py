@@ -23,7 +23,7 @@ from streamlog.storage.recovery.replay import GroupReplay
 from streamlog.storage.segments.segment_directory import SegmentDirectory
 from streamlog.storage.segments.segment_log import SegmentLog
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 SEEDS_MAX = 150
 CONVICTIONS = (AssertionError, LogCorrupt, OffsetOutOfRange, StorageFailed)

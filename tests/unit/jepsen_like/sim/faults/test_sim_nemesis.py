@@ -14,7 +14,7 @@ from jepsen_like.sim.runs.narrowing import Narrowing
 from jepsen_like.sim.simulation import Outcome, simulate
 from tests.support.simulated.counting_node import World
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 ALL = tuple(fault for fault in FAULTS if fault != "power cut leader")
 

@@ -131,6 +131,7 @@ def invoke(*arguments: str) -> Result:
     return CliRunner().invoke(build(), arguments)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [

@@ -206,6 +206,7 @@ async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
     assert world.calls.keys() >= {*CALLS[name]}
 
 
+@pytest.mark.long
 def test_the_table_has_every_method_and_every_call() -> None:
     methods = {name for name, _ in inspect.getmembers(Admin, inspect.isfunction) if name[0] != "_"}
     assert methods - {"close"} == OF_ADMIN.keys()

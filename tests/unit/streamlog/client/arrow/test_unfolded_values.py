@@ -54,6 +54,7 @@ def test_the_type_of_a_field_holds_all_its_values(texts, kind, values):
 PIECES = [b'{"a":1}', b'{"a":2}', b'{"a":', b'{"x":', b"3}", b"{}", b"}", b"\n", b"null", b"\xff"]
 
 
+@pytest.mark.long
 @given(st.lists(st.none() | st.lists(st.sampled_from(PIECES), max_size=3).map(b"".join)))
 @example([b'{"a":1}{"a":2}', b""])
 @example([b'{"a":1}{"a":2}', b'{"a":', b"3}"])

@@ -65,6 +65,7 @@ def test_a_reset_goes_on_after_its_callback_failed(world: ConsumerWorld) -> None
     reader.close()
 
 
+@pytest.mark.long
 def test_a_callback_that_cancels_itself_does_not_end_the_member(world: ConsumerWorld) -> None:
     """The next call that reads raises it, as an error; the session is kept, and records come."""
 

@@ -136,6 +136,7 @@ def test_who_never_asks_loses_what_it_has_in_hand(world: ConsumerWorld) -> None:
     second.close()
 
 
+@pytest.mark.long
 def test_positions_may_be_committed_while_they_are_given_up(world: ConsumerWorld) -> None:
     """A coroutine as `on_revoked` commits by hand, under the epoch that is about to end; the next
     owner begins there."""

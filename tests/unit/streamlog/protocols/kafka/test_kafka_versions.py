@@ -122,6 +122,7 @@ def test_quotas_find_the_timeout_of_every_version_of_produce():
         assert produce_terms(frame) == (1, 7_000)
 
 
+@pytest.mark.long
 def test_a_damaged_message_set_stores_nothing(ask):
     ask(creating("damaged"))
     good = message_set(1, 0, [Event(b"one"), Event(b"two")])

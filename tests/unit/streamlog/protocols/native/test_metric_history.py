@@ -80,6 +80,7 @@ async def test_the_lag_of_a_group_comes_from_its_coordinator(world):
     assert await world.admin.metric_history(group="other") == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("world", [1], indirect=True)
 @simulated
 async def test_the_depth_and_the_rates_of_a_queue_come_from_its_coordinator(world):

@@ -5,6 +5,7 @@ import pytest
 from tests.support.doctor_commands import printable_commands, proved_commands, proves
 
 
+@pytest.mark.long
 def test_every_command_of_every_check_is_run_by_a_test():
     """To fix a failure, run the command in a test, and mark that test with `@proves`."""
     assert sorted(printable_commands() - proved_commands()) == []

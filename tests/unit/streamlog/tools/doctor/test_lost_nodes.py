@@ -28,6 +28,7 @@ def node_ids(world):
     return [each.node_id for each in world.complete(world.admin.describe_cluster()).nodes]
 
 
+@pytest.mark.long
 @proves("node_down", "node replace")
 def test_a_node_whose_disk_is_gone_is_replaced(cluster_of):
     world = four_nodes(cluster_of)
@@ -38,6 +39,7 @@ def test_a_node_whose_disk_is_gone_is_replaced(cluster_of):
     assert (node_ids(world), values(world)) == ([1, 2, 4], [b"kept"])
 
 
+@pytest.mark.long
 @proves("node_out_of_service", "node undrain", "node remove")
 def test_a_drained_node_is_taken_back_or_removed(cluster_of):
     world = four_nodes(cluster_of)
@@ -53,6 +55,7 @@ def test_a_drained_node_is_taken_back_or_removed(cluster_of):
     assert node_ids(world) == [1, 2, 3]
 
 
+@pytest.mark.long
 @proves("node_out_of_service", "cluster controllers", "node remove")
 def test_a_drained_controller_is_removed(cluster_of):
     world = four_nodes(cluster_of)

@@ -38,6 +38,7 @@ def test_a_healthy_cluster_at_work_has_no_finding_and_is_not_changed(cluster_of)
     assert world.type("streamlog doctor --fail-on notice").startswith("nothing is wrong")
 
 
+@pytest.mark.long
 @proves("under_replicated", "topic describe")
 def test_a_node_is_down(cluster_of):
     world = cluster_of(3)
@@ -90,6 +91,7 @@ def test_all_nodes_are_dead(cluster_of, how):
     world.cluster.resume(world.node(1))
 
 
+@pytest.mark.long
 def test_a_node_is_cut_off_from_the_client_only(cluster_of):
     world = cluster_of(3)
     world.fabric.block("client", "node3")
@@ -137,6 +139,7 @@ def test_a_disk_fills(cluster_of):
     world.finds()
 
 
+@pytest.mark.long
 def test_a_clock_is_wrong(cluster_of):
     world = cluster_of(3)
     world.cluster.jump_clock(world.node(3), HOUR_MS)
@@ -355,6 +358,7 @@ def test_a_queue_is_paused(cluster_of):
     world.finds()
 
 
+@pytest.mark.long
 @proves("queue_without_workers", "queue delete")
 def test_a_queue_has_no_workers(cluster_of):
     world = cluster_of(1, **SLOW)

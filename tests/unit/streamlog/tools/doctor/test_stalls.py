@@ -36,6 +36,7 @@ async def by_getone(consumer):
     await asyncio.Event().wait()
 
 
+@pytest.mark.long
 @proves("group_stuck", "consume")
 @pytest.mark.parametrize("work", [one_by_one, by_getone])
 def test_the_held_record_is_named_and_not_an_older_one_that_waits(cluster_of, work):
@@ -87,6 +88,7 @@ def test_no_single_record_of_a_batch_is_blamed(cluster_of):
     assert world.type(stuck.command) == "a\npoison\nc\n"
 
 
+@pytest.mark.long
 def test_records_of_two_partitions_that_were_taken_together_are_not_blamed(cluster_of):
     """Nor is the one that is left after an operator has moved the group past the other."""
     world = cluster_of(1, **ALARM)
@@ -127,6 +129,7 @@ def test_a_member_that_hangs_between_records_gets_no_record_blamed(cluster_of):
     assert "till-7" in described
 
 
+@pytest.mark.long
 def test_a_worker_names_the_record_in_its_handler_and_not_one_that_waits_for_it(cluster_of):
     world = cluster_of(1, **SLOW)
     world.complete(world.admin.add_partitions("orders", 2))

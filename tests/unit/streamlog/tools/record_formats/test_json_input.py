@@ -70,6 +70,7 @@ def test_several_fields_that_are_left_out_are_named_in_the_plural():
     assert loaded.notes[0].startswith("the fields 'offset', 'partition' are not stored;")
 
 
+@pytest.mark.long
 @given(
     st.lists(st.dictionaries(TEXTS, VALUES, min_size=1, max_size=3), max_size=4),
     st.sampled_from([None, 2]),

@@ -242,6 +242,7 @@ def test_an_id_never_stands_for_another_topic_of_that_name(world):
     assert errors(world.ask(deleting(uuid=uuid))) == ["UNKNOWN_TOPIC_ID"]
 
 
+@pytest.mark.long
 def test_assignments_moves_and_a_dead_node(start):
     world = start(nodes=3, rack="r")
     other = world.kafka(3, world.admin)

@@ -28,6 +28,7 @@ def leaders(answer):
     return [each.leader_id for each in answer.topics[0].partitions]
 
 
+@pytest.mark.long
 def test_every_node_names_the_leaders_of_new_partitions(world):
     """kafka-go dials whatever leader a topic without an error has."""
     first, *others = (world.kafka(number).ask for number in (1, 2, 3))

@@ -199,6 +199,7 @@ def test_a_static_leader_returns_without_a_rebalance(world, version):
     assert codes == [Code.FENCED_INSTANCE_ID, 0, Code.UNKNOWN_MEMBER_ID]
 
 
+@pytest.mark.long
 def test_another_coordinator_goes_on_in_every_phase():
     def fail_over():
         node = world.node(world.coordinator)

@@ -87,6 +87,7 @@ def test_a_negative_offset_is_kept_for_kafka_and_is_no_offset_for_the_others(wor
     assert committed(client, "t") == [told]
 
 
+@pytest.mark.long
 def test_a_negative_offset_survives_a_failover_and_can_be_deleted():
     with kafka_group_world(3) as world:
         assert commit(world.connect(), ("t", 0, -2, "")) == [0]
@@ -129,6 +130,7 @@ def test_resets_and_deletions_are_audited_with_the_address(world):
         assert each["address"] == world.events("login")[-1]["address"]
 
 
+@pytest.mark.long
 def test_a_consumer_that_assigns_its_own_partitions_does_not_fill_the_audit_log(world):
     client = world.connect()
     for offset in [*range(50), 7, *range(8, 20)]:

@@ -399,7 +399,7 @@ def test_a_blank_only_controller_that_a_cluster_claims_bootstraps_nothing(
     assert error.reason is Reason.NODE_ID_TAKEN
     for word in (
         f"{0xBAD:032x}",
-        "node 2 of it",
+        "node 2 of that cluster",
         "node replace 1 --with NEW",
         "without new.cluster",
     ):
@@ -422,7 +422,12 @@ def test_the_only_node_of_a_cluster_that_another_one_claims_stops(
     (error,) = node.failures
     assert isinstance(error, StreamlogError)
     assert error.reason is Reason.CLUSTER_MISMATCH
-    for word in (f"{own:032x}", f"{0xBAD:032x}", "node 2 of it", "node replace 1 --with NEW"):
+    for word in (
+        f"{own:032x}",
+        f"{0xBAD:032x}",
+        "node 2 of that cluster",
+        "node replace 1 --with NEW",
+    ):
         assert word in error.message
     assert "claimed_by_another_cluster" in caplog.messages
 

@@ -40,7 +40,7 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
         self._coordinators, self._partitions = coordinators, partitions
         self._kind, self._check_key = kind, check_key
 
-    async def place_of(self, key: str) -> tuple[int, int, int]:
+    async def locate(self, key: str) -> tuple[int, int, int]:
         """Return the topic id, partition number and Raft group id that the key belongs to.
 
         Creates the topic if necessary. Raises StreamlogError for an invalid key, or with a
@@ -57,9 +57,9 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
     async def of(self, key: str) -> Coordination[CoordinatorT]:
         """Return the key's coordinator, which must be on this node.
 
-        Raises NOT_LEADER with the leader's address, LEADER_NOT_AVAILABLE, or as `place_of` does.
+        Raises NOT_LEADER with the leader's address, LEADER_NOT_AVAILABLE, or as `locate` does.
         """
-        topic_id, number, _ = await self.place_of(key)
+        topic_id, number, _ = await self.locate(key)
         partition = self._partitions.at(self.listener).find_leader(topic_id, number)
         coordinator = self._coordinators.coordinator(partition.group.creation.group_id)
         if coordinator is None or coordinator.group is not partition.group:

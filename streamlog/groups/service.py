@@ -94,7 +94,7 @@ class GroupService(ByListener):
         self, request: pb.FindCoordinatorRequest
     ) -> pb.FindCoordinatorResponse:
         """Return the group's partition of `__consumer_offsets`, and its leader if that is known."""
-        _, number, group_id = await self._coordinators.place_of(request.group)
+        _, number, group_id = await self._coordinators.locate(request.group)
         leader = known_leader(self._host, self._node_id, group_id)
         address = None if leader is None else self._view.address_of(leader.node_id, self.listener)
         if leader is None or address is None:

@@ -67,8 +67,8 @@ class Deduplicator:
         offsets: dict[bytes, int] = {}
         new: dict[bytes, Record] = {}
         for record_id, record in zip(ids, sent.records, strict=True):
-            if (place := index.places.get(record_id)) and place[1] > since_ms:
-                offsets[record_id] = place[0]
+            if (position := index.positions.get(record_id)) and position[1] > since_ms:
+                offsets[record_id] = position[0]
             else:
                 new.setdefault(record_id, record)
         if not new:
@@ -77,7 +77,7 @@ class Deduplicator:
         else:
             # A retry that arrives after the window stays whole, so its sequence identifies it.
             if _is_fresh(partition, draft):
-                if full := self._ids.lack_of_room(index, len(new), holder):
+                if full := self._ids.capacity_error(index, len(new), holder):
                     raise full
                 if len(new) < len(ids):
                     draft = self._with_records(draft, RecordSet(records=new.values()))

@@ -193,7 +193,7 @@ class LeaderCalls:
             answers.put_nowait(response)
 
         async def read() -> None:
-            while (data := await _heard(stream)) is not None:
+            while (data := await _receive_unless_silent(stream)) is not None:
                 call = parse(CallRequest, data)
                 if call.method:
                     running[call.id] = tasks.start(answer(call), call.method)
@@ -257,7 +257,7 @@ class _Link:
             await self._channel.close()
 
     async def _read(self, stream: ClientStream) -> None:
-        while (data := await _heard(stream)) is not None:
+        while (data := await _receive_unless_silent(stream)) is not None:
             response = parse(CallResponse, data)
             if (answer := self._open.get(response.id)) is not None and not answer.done():
                 answer.set_result(response)
@@ -271,7 +271,7 @@ class _Link:
             request = await self._unsent.get()
 
 
-async def _heard(stream: ClientStream | ServerStream) -> bytes | None:
+async def _receive_unless_silent(stream: ClientStream | ServerStream) -> bytes | None:
     """Return the next message, or None if the stream ends or is silent for SILENCE_S."""
     with suppress(TimeoutError):
         async with asyncio.timeout(SILENCE_S):

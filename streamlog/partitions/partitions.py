@@ -47,7 +47,7 @@ class Partitions(ByListener):
             known.close()
             del self._partitions[group_id]
         if group is None:
-            raise self._elsewhere(group_id)
+            raise self._not_leader_error(group_id)
         partition = Partition(group)
         self._partitions[group_id] = partition
         return partition
@@ -56,13 +56,13 @@ class Partitions(ByListener):
         """Return the local replica, which must lead. Raises the same errors as `find`."""
         partition = self.find(topic_id, number)
         if partition.group.role is not Role.LEADER:
-            raise self._elsewhere(partition.group.creation.group_id)
+            raise self._not_leader_error(partition.group.creation.group_id)
         return partition
 
     def explain(self, partition: Partition, error: BaseException) -> StreamlogError:
         """Translate an exception for a client, adding the leader's address to NOT_LEADER."""
         if isinstance(error, NotLeader):
-            return self._elsewhere(partition.group.creation.group_id)
+            return self._not_leader_error(partition.group.creation.group_id)
         return to_streamlog_error(error)
 
     def not_leading(self, partition: Partition) -> StreamlogError:
@@ -75,7 +75,7 @@ class Partitions(ByListener):
                 return StreamlogError(
                     Reason.UNKNOWN_TOPIC, f"the topic with the id {partition.topic_id} was deleted"
                 )
-        return self._elsewhere(partition.group.creation.group_id)
+        return self._not_leader_error(partition.group.creation.group_id)
 
     def drop_removed(self) -> None:
         """Close the partitions whose replicas were removed from this node."""
@@ -84,7 +84,7 @@ class Partitions(ByListener):
                 del self._partitions[group_id]
                 partition.close()
 
-    def _elsewhere(self, group_id: int) -> StreamlogError:
+    def _not_leader_error(self, group_id: int) -> StreamlogError:
         known = known_leader(self._host, self._node_id, group_id)
         address = None if known is None else self._view.address_of(known.node_id, self.listener)
         if known is None or address is None:

@@ -60,7 +60,7 @@ class IdIndex:
     since_ms: int
     refusal: StreamlogError | None
     """The reason why the index cannot be used yet, or None if it is ready."""
-    places: dict[bytes, tuple[int, int]] = field(default_factory=dict)
+    positions: dict[bytes, tuple[int, int]] = field(default_factory=dict)
     """The offset and append time of each record id."""
     batches: deque[StoredIds] = field(default_factory=deque)
     shares: Shares = field(default_factory=lambda: Shares(PARTITION_IDS_MAX))
@@ -101,7 +101,7 @@ class RecordIds:
             raise index.refusal.with_traceback(None)
         return index
 
-    def lack_of_room(self, index: IdIndex, count: int, holder: str) -> StreamlogError | None:
+    def capacity_error(self, index: IdIndex, count: int, holder: str) -> StreamlogError | None:
         """Return why the holder cannot add this many ids now, or None if it can."""
         for shares in (index.shares, self._shares):
             if not shares.fits(holder, count):
@@ -120,7 +120,7 @@ class RecordIds:
     def add(self, index: IdIndex, batch: StoredIds) -> None:
         """Add the ids of a batch. Batches must be added in log order."""
         for offset, record_id in enumerate(batch.ids, batch.base_offset):
-            index.places[record_id] = offset, batch.append_time_ms
+            index.positions[record_id] = offset, batch.append_time_ms
         index.batches.append(batch)
         index.shares.take(batch.holder, len(batch.ids))
         self._shares.take(batch.holder, len(batch.ids))
@@ -178,15 +178,15 @@ class RecordIds:
         while index.batches and index.batches[0].append_time_ms <= index.since_ms:
             ids, base_offset, _, holder = index.batches.popleft()
             for offset, record_id in enumerate(ids, base_offset):
-                if index.places[record_id][0] == offset:  # Else it was stored again since.
-                    del index.places[record_id]
+                if index.positions[record_id][0] == offset:  # Else it was stored again since.
+                    del index.positions[record_id]
             index.shares.give(holder, len(ids))
             self._shares.give(holder, len(ids))
             if (forgotten := forgotten + len(ids)) >= IDS_PER_BATCH_MAX:
                 forgotten = 0
                 await asyncio.sleep(0)
         if not index.batches:
-            index.places.clear()  # A dict does not shrink by itself.
+            index.positions.clear()  # A dict does not shrink by itself.
 
 
 def ids_of(record_set: RecordSet) -> tuple[bytes, ...]:

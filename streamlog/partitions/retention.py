@@ -59,7 +59,7 @@ class Retention:
             if group.creation.freed_by_snapshots:
                 continue
             try:
-                await self._look_at(group, holds)
+                await self._apply_to(group, holds)
             except ReplicationError as error:
                 # The replica stepped down, was removed or is damaged. Other code reports that.
                 _LOG.debug(
@@ -67,7 +67,7 @@ class Retention:
                     extra={"group": group.creation.group_id, "reason": str(error)},
                 )
 
-    async def _look_at(
+    async def _apply_to(
         self, group: ReplicatedGroup, holds: Callable[[], Awaitable[Holds | None]]
     ) -> None:
         topic = self._view.topic_by_id(group.creation.topic_id)

@@ -65,11 +65,11 @@ class BatchValidator:
         *,
         topic_id: int,
         max_batch_bytes: int,
-        from_gateway: bool = False,
+        from_record_service: bool = False,
     ) -> BatchDraft:
         """Validate the batch and return it as the draft of a frame of this topic.
 
-        `from_gateway` means that a node built the batch from records that it had already parsed, so
+        `from_record_service` means that a node built the batch from records it had parsed, so
         it is not decompressed and parsed again.
 
         Raises StreamlogError with BATCH_TOO_LARGE (the payload exceeds `max_batch_bytes`),
@@ -88,7 +88,7 @@ class BatchValidator:
                 f"payload_crc32c is {draft.payload_checksum:#010x}, header and payload give "
                 f"{checksum:#010x}",
             )
-        if not from_gateway:
+        if not from_record_service:
             self._check_content(draft)
         return draft
 

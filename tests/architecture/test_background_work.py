@@ -33,7 +33,7 @@ EXEMPT = {
     "streamlog/storage/store.py:spawn": ENDS_THE_NODE,
     "streamlog/access/stream_throttle.py:_take_reporting": ONE_CALL,
     "streamlog/serving/duplex.py:run_duplex": ONE_CALL,
-    "streamlog/protocols/native/log/fetch.py:_read_beside": ONE_CALL,
+    "streamlog/protocols/native/log/fetch.py:_read_in_background": ONE_CALL,
     "streamlog/serving/results.py:add": ONE_CALL,
     "streamlog/protocols/native/records/connector.py:__init__": ONE_CALL,
     "streamlog/adapters/tcp/kafka_server.py:__init__": ONE_CALL,

@@ -108,8 +108,8 @@ class AccessService:
             for principals in ([policy.principals_of(user)] if user else policy.everybody())
             for operation in OPERATIONS[resource_type]
         )
-        told = islice((each for each in decisions if user or each.acl), DECISIONS_MAX)
-        return pb.CheckAccessResponse(decisions=map(access_decision_to_proto, told))
+        listed = islice((each for each in decisions if user or each.acl), DECISIONS_MAX)
+        return pb.CheckAccessResponse(decisions=map(access_decision_to_proto, listed))
 
 
 def _shown(entries: Iterable[AccessEntry]) -> list[pb.AccessEntry]:

@@ -22,7 +22,7 @@ from streamlog.protocols.kafka.messages import describe_acls as describe
 from streamlog.v1.access_service_pb2 import AlterAccessRequest, AlterAccessResponse
 
 CLUSTER_NAME: Final = "kafka-cluster"
-WHICHEVER: Final = 1
+FILTER_ANY: Final = 1
 """The value that matches anything in a numeric field of a filter."""
 MATCH, LITERAL, PREFIXED = 2, 3, 4
 DENY, ALLOW = 2, 3
@@ -147,16 +147,16 @@ def _bindings(parts: Parts) -> dict[_Binding, Acl]:
 def _matches(wanted: describe.DescribeAclsRequest | delete.DeleteAclsFilter, acl: _Binding) -> bool:
     name, pattern = wanted.resource_name_filter, wanted.pattern_type_filter
     if pattern != MATCH or name is None:
-        is_named = name in (None, acl.name) and pattern in (WHICHEVER, MATCH, acl.pattern_type)
+        is_named = name in (None, acl.name) and pattern in (FILTER_ANY, MATCH, acl.pattern_type)
     elif acl.pattern_type == PREFIXED:
         is_named = name.startswith(acl.name)
     else:
         is_named = acl.name in (name, ANY)
     return (
         is_named
-        and wanted.resource_type_filter in (WHICHEVER, acl.resource_type)
+        and wanted.resource_type_filter in (FILTER_ANY, acl.resource_type)
         and wanted.principal_filter in (None, acl.principal)
         and wanted.host_filter in (None, acl.host)
-        and wanted.operation in (WHICHEVER, acl.operation)
-        and wanted.permission_type in (WHICHEVER, acl.permission_type)
+        and wanted.operation in (FILTER_ANY, acl.operation)
+        and wanted.permission_type in (FILTER_ANY, acl.permission_type)
     )

@@ -64,7 +64,7 @@ class Elections:
             partition = (
                 self._parts.cluster.view.partition(topic.topic_id, number) if topic else None
             )
-            result = PartitionResult(number, *self._outlook(partition, body.election_type))
+            result = PartitionResult(number, *self._initial_result(partition, body.election_type))
             if partition and result.error_code == ErrorCode.REQUEST_TIMED_OUT:
                 due.append((name, partition, result))
             if body.topic_partitions or result.error_code != ErrorCode.ELECTION_NOT_NEEDED:
@@ -85,7 +85,9 @@ class Elections:
             return {(each.name, p.number): None for each in topics for p in each.partitions}
         return {(each.topic, n): None for each in body.topic_partitions for n in each.partitions}
 
-    def _outlook(self, partition: Partition | None, election_type: int) -> tuple[ErrorCode, str]:
+    def _initial_result(
+        self, partition: Partition | None, election_type: int
+    ) -> tuple[ErrorCode, str]:
         """Return the result if nothing is done. It is REQUEST_TIMED_OUT where an election is due."""
         if partition is None:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist"

@@ -77,16 +77,16 @@ async def _described(
     view, partitions = parts.cluster.view, []
     error_code, leaders = await describer.leaders(page)
     for partition, leader_id in leaders:
-        told = describer.partition(partition, leader_id)
+        described = describer.partition(partition, leader_id)
         partitions.append(
             DescribeTopicPartitionsResponsePartition(
                 partition_index=partition.number,
                 leader_id=leader_id,
-                replica_nodes=told.replica_nodes,
-                isr_nodes=told.isr_nodes,
+                replica_nodes=described.replica_nodes,
+                isr_nodes=described.isr_nodes,
                 eligible_leader_replicas=(),
                 last_known_elr=(),
-                offline_replicas=told.offline_replicas,
+                offline_replicas=described.offline_replicas,
             )
         )
     allowed = authorized_operations(view, request.call, ResourceType.TOPIC, page.name)

@@ -32,7 +32,7 @@ DEFAULT: Final = -1
 """The partition count or replication factor that asks for the default."""
 END: Final = -1
 """The offset that stands for the end of a partition."""
-SPREAD_MS: Final = 1_000
+PROPAGATION_WAIT_MS: Final = 1_000
 FIRST_ELECTION_WAIT_MS_MAX: Final = 10_000
 
 
@@ -60,7 +60,7 @@ async def create_topics(
                     for each in topic_configs(call.config, factor)
                 ]
     changed = [each.name for each in results if not each.error_code]
-    await _spread(parts, changed, request.body.timeout_ms)
+    await _await_propagation(parts, changed, request.body.timeout_ms)
     return create.CreateTopicsResponse(topics=results)
 
 
@@ -120,7 +120,7 @@ async def create_partitions(
             )
             await request.native("AddPartitions", call, pb.AddPartitionsResponse)
     changed = [each.name for each in results if not each.error_code]
-    await _spread(parts, changed, request.body.timeout_ms)
+    await _await_propagation(parts, changed, request.body.timeout_ms)
     return grow.CreatePartitionsResponse(results=results)
 
 
@@ -152,11 +152,11 @@ async def delete_topics(
                 result.name, result.topic_id = topic.name, uuid_of(view, topic.topic_id)
         if uuid != NO_UUID and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             result.error_code = ErrorCode.UNKNOWN_TOPIC_ID
-    await _spread(parts, [each.name or "" for each in results if not each.error_code], 0)
+    await _await_propagation(parts, [each.name or "" for each in results if not each.error_code], 0)
     return delete.DeleteTopicsResponse(responses=results)
 
 
-async def _spread(parts: Parts, names: Sequence[str], timeout_ms: int) -> None:
+async def _await_propagation(parts: Parts, names: Sequence[str], timeout_ms: int) -> None:
     """Wait until the changed topics have leaders and all nodes know of the change, because clients
     continue at once, at any node. The elections get half of the time that the client waits."""
     if not names:
@@ -165,7 +165,7 @@ async def _spread(parts: Parts, names: Sequence[str], timeout_ms: int) -> None:
     wait_ms = min(max(timeout_ms / 2, ELECTION_WAIT_MS), FIRST_ELECTION_WAIT_MS_MAX)
     await await_elections(parts, filter(None, map(view.topic, names)), wait_ms)
     with suppress(TimeoutError):
-        async with asyncio.timeout(SPREAD_MS / 1_000):
+        async with asyncio.timeout(PROPAGATION_WAIT_MS / 1_000):
             await parts.cluster.await_metadata(view.metadata_offset)
 
 

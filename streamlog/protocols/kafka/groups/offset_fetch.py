@@ -69,8 +69,8 @@ async def _group(
         if code is ErrorCode.COORDINATOR_NOT_AVAILABLE:  # Some clients do not retry this code here.
             code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         # Version 1 has no code for the group, and aiokafka reads none up to version 3.
-        told = numbers if request.version <= 3 else {}
-        found = {topic: [_no_offset(n, code) for n in each] for topic, each in told.items()}
+        reported = numbers if request.version <= 3 else {}
+        found = {topic: [_no_offset(n, code) for n in each] for topic, each in reported.items()}
     topics = [OffsetFetchResponseTopics(*each) for each in found.items()]
     return OffsetFetchResponseGroup(name, topics, code)
 
@@ -94,9 +94,9 @@ def _add_negative(
             if (offset := each.negative_offset)
         }
         if negative and request.call.permit.allows(topic.name):
-            told = {each.partition_index: each for each in found.get(topic.name, ())}
-            merged = told | negative
-            found[topic.name] = [merged[number] for number in (merged if of_all else told)]
+            reported = {each.partition_index: each for each in found.get(topic.name, ())}
+            merged = reported | negative
+            found[topic.name] = [merged[number] for number in (merged if of_all else reported)]
 
 
 async def _all(parts: Parts, request: Request[OffsetFetchRequest], name: str) -> _Partitions:

@@ -266,18 +266,18 @@ class _Poll:
                 raise cursor.error
             assert cursor.partition is not None
             # A native member may have committed an offset behind a control entry.
-            stands_at = min(cursor.wanted.fetch_offset, cursor.partition.readable_end)
-            answer.high_watermark = max(cursor.partition.data_end, stands_at)
+            position = min(cursor.wanted.fetch_offset, cursor.partition.readable_end)
+            answer.high_watermark = max(cursor.partition.data_end, position)
         except (StreamlogError, ReplicationError) as error:
             answer.error_code = code_for_reader(
                 self._parts, "Kafka/Fetch", error, by_id=self._by_id
             )
             if self._rack and answer.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
-                answer.preferred_read_replica = self._way_back(cursor)
+                answer.preferred_read_replica = self._leader_hint(cursor)
             return answer
         if cursor.follower:
-            stands_at = min(cursor.wanted.fetch_offset, cursor.follower.end)
-            answer.high_watermark = max(answer.high_watermark, cursor.follower.data_end, stands_at)
+            position = min(cursor.wanted.fetch_offset, cursor.follower.end)
+            answer.high_watermark = max(answer.high_watermark, cursor.follower.data_end, position)
         answer.preferred_read_replica = cursor.redirect or -1
         answer.last_stable_offset, answer.log_start_offset = (
             answer.high_watermark,
@@ -289,7 +289,7 @@ class _Poll:
             counters.fetched(cursor.records, cursor.size_bytes, as_follower=bool(cursor.follower))
         return answer
 
-    def _way_back(self, cursor: _Cursor) -> int:
+    def _leader_hint(self, cursor: _Cursor) -> int:
         """Return the leader's id in every second refusal, and -1 in the others.
 
         franz-go before 1.22.4 leaves a follower only if another node is named. librdkafka refreshes

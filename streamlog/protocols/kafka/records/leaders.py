@@ -13,7 +13,7 @@ from streamlog.protocols.kafka.api import Parts
 from streamlog.protocols.kafka.errors import ErrorCode, code_of
 from streamlog.serving.error_mapping import to_streamlog_error
 
-_TOLD_TO_READERS: Final = (
+_KEPT_FOR_READERS: Final = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.KAFKA_STORAGE_ERROR,
 )
@@ -57,6 +57,6 @@ def code_for_reader(
     if by_id and error.reason is Reason.UNKNOWN_TOPIC:
         return ErrorCode.UNKNOWN_TOPIC_ID
     code = code_of(error)
-    if error.reason.info.retriable and code not in _TOLD_TO_READERS:
+    if error.reason.info.retriable and code not in _KEPT_FOR_READERS:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
     return code

@@ -120,7 +120,7 @@ class Producers:
             topic = find_topic(parts, call, name)
             config = parts.data.appender.config_of(topic.topic_id)
             draft = draft_of(batch, topic.topic_id, answer.index)
-            before = self._follow(call, draft, answer) if draft.has_producer else None
+            before = self._track_sequence(call, draft, answer) if draft.has_producer else None
             partition = parts.data.partitions.find_leader(topic.topic_id, answer.index)
             if request.over_quota is not None:
                 self._refuse(answer, request.over_quota)
@@ -138,7 +138,7 @@ class Producers:
             if pending.error is not None:
                 self._refuse(answer, pending.error, before)
                 return
-            self._unacknowledged.pop(_place(call, draft, draft.record_count), None)
+            self._unacknowledged.pop(_sequence_key(call, draft, draft.record_count), None)
             answer.error_code, answer.error_message = ErrorCode.NONE, None
             answer.base_offset = append.base_offset
             answer.log_append_time_ms = append.append_time_ms
@@ -146,13 +146,13 @@ class Producers:
         pending.when_settled(settle)
         return append.ready
 
-    def _follow(self, call: Call, draft: BatchDraft, answer: Answer) -> Answer | None:
+    def _track_sequence(self, call: Call, draft: BatchDraft, answer: Answer) -> Answer | None:
         """Remember this answer, and return the previous batch's if that is unacknowledged."""
         answers = self._unacknowledged
-        answers[_place(call, draft, draft.record_count)] = answer
+        answers[_sequence_key(call, draft, draft.record_count)] = answer
         if len(answers) > UNACKNOWLEDGED_MAX:
             del answers[next(iter(answers))]
-        return answers.pop(_place(call, draft, 0), None)
+        return answers.pop(_sequence_key(call, draft, 0), None)
 
     def _refuse(self, answer: Answer, failure: BaseException, before: Answer | None = None) -> None:
         error = to_streamlog_error(failure)
@@ -179,7 +179,7 @@ def _code(error: StreamlogError, before: Answer | None) -> int:
     return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
 
-def _place(call: Call, draft: BatchDraft, records: int) -> tuple[object, ...]:
+def _sequence_key(call: Call, draft: BatchDraft, records: int) -> tuple[object, ...]:
     """Return the key of the sequence number `records` after the batch's first, on a connection."""
     sequence = (draft.base_sequence + records) % 2**31
     return call.peer, draft.producer_id, draft.topic_id, draft.partition, sequence
@@ -195,8 +195,8 @@ async def init_producer_id(request: Request[InitProducerIdRequest]) -> InitProdu
     try:
         given = await request.native("InitProducer", InitProducerRequest(), InitProducerResponse)
     except StreamlogError as error:
-        is_passing = error.reason.info.retriable or error.reason.info.indefinite
-        code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if is_passing else code_of(error)
+        is_temporary = error.reason.info.retriable or error.reason.info.indefinite
+        code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if is_temporary else code_of(error)
         return InitProducerIdResponse(error_code=code, producer_epoch=-1)
     return InitProducerIdResponse(
         producer_id=given.producer_id, producer_epoch=given.producer_epoch

@@ -65,12 +65,12 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
         """Report a heartbeat to the coordinator. This never fails, and delays it only briefly."""
         if self._clock.monotonic_ms() < self._paused_until_ms or not self._coordinators.topic.known:
             return
-        told = _wrapped(DescribedGroup(group_id=group, members=[member]))
+        payload = _wrapped(DescribedGroup(group_id=group, members=[member]))
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_TIMEOUT_MS / 1_000):
                     to = await self._partition_of(group)
-                    await self._ask(to, "ReportShareMember", told, Empty)
+                    await self._ask(to, "ReportShareMember", payload, Empty)
         except StreamlogError as error:
             if error.reason is Reason.INTERNAL_ERROR:
                 self._paused_until_ms = self._clock.monotonic_ms() + OLDER_NODE_PAUSE_MS
@@ -85,8 +85,8 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
     async def start_offsets(self, name: str) -> dict[PartitionId, int]:
         """Return for each partition the first offset that the queue is not done with."""
         to = await self._partition_of(name)
-        told = await self._ask(to, "ShareStartOffsets", StringValue(value=name), QueueChange)
-        return {(each.topic_id, each.partition): each.offsets[0] for each in told.cursors}
+        payload = await self._ask(to, "ShareStartOffsets", StringValue(value=name), QueueChange)
+        return {(each.topic_id, each.partition): each.offsets[0] for each in payload.cursors}
 
     # At the coordinator.
 
@@ -101,8 +101,8 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
             del members[first]
         return members
 
-    async def _note(self, at: Partition, told: BytesValue) -> Empty:
-        group = _unwrapped(told)
+    async def _note(self, at: Partition, payload: BytesValue) -> Empty:
+        group = _unwrapped(payload)
         queue, (member,) = await self._coordinator(at).queue(group.group_id), group.members
         members = self._members[queue] = self._live_members(queue)
         members.pop(member.member_id, None)

@@ -97,8 +97,8 @@ class ShareHeartbeats:
     def refused(self, request: Heartbeat, error: StreamlogError) -> ShareGroupHeartbeatResponse:
         """Return the error response, and log a permanent error, because clients drop most texts."""
         call, reason = request.call, error.message
-        is_passing = error.reason.info.retriable or error.reason is Reason.UNKNOWN_MEMBER
-        if not is_passing and self._log_limit.allows(address_of(call), reason):
+        is_temporary = error.reason.info.retriable or error.reason is Reason.UNKNOWN_MEMBER
+        if not is_temporary and self._log_limit.allows(address_of(call), reason):
             group = printable(request.body.group_id)
             _LOG.warning(
                 "kafka_member_refused", extra={"group": group, "peer": call.peer, "reason": reason}

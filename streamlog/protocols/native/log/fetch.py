@@ -131,7 +131,7 @@ class _FetchSession:
         self._defect: BaseException | None = None
 
     async def run(self) -> None:
-        self._partitions.permit.watch(self._rights_changed)
+        self._partitions.permit.watch(self._permissions_changed)
         try:
             await run_duplex(self._receive_loop(), self._send_loop(), drain=False)
         finally:
@@ -212,7 +212,7 @@ class _FetchSession:
         if cursor is not None:
             self._queue(cursor)
 
-    def _rights_changed(self) -> None:
+    def _permissions_changed(self) -> None:
         for cursor in list(self._cursors.values()):
             try:
                 self._partitions.permit.require(cursor.key[0])
@@ -272,7 +272,7 @@ class _FetchSession:
             if frames is None:
                 frames = partition.read_nowait(cursor.offset, limit)
             if frames is None:
-                self._read_beside(cursor, limit)
+                self._read_in_background(cursor, limit)
                 return
         except (StreamlogError, ReplicationError) as error:
             self._refuse(cursor, error)
@@ -281,7 +281,7 @@ class _FetchSession:
             return
         run = Run.of(frames)
         if not run.is_native:
-            self._read_beside(cursor, limit, frames)
+            self._read_in_background(cursor, limit, frames)
             return
         if self._waits_for_more(cursor, run):
             return
@@ -328,7 +328,7 @@ class _FetchSession:
             return False
         return has_more
 
-    def _read_beside(self, cursor: _Cursor, limit: int, stored: bytes | None = None) -> None:
+    def _read_in_background(self, cursor: _Cursor, limit: int, stored: bytes | None = None) -> None:
         """Start a task that reads frames, unless given, converts them, and requeues the cursor."""
         if len(self._reads) >= DISK_READS_PER_STREAM_MAX:
             self._waiting_to_read[cursor] = None

@@ -74,7 +74,7 @@ class _ProduceStream:
         self._results: Results[log_service_pb2.ProduceResult] = Results(
             stream, log_service_pb2.ProduceResponse
         )
-        self._from_gateway = stream.call.principal.kind is PrincipalKind.NODE
+        self._from_record_service = stream.call.principal.kind is PrincipalKind.NODE
         self._user = stream.call.principal.user
 
     async def run(self) -> None:
@@ -131,10 +131,10 @@ class _ProduceStream:
             entry.batch,
             topic_id=entry.topic_id,
             max_batch_bytes=config.max_batch_bytes,
-            from_gateway=self._from_gateway,
+            from_record_service=self._from_record_service,
         )
         expected = entry.expected_end_offset if entry.HasField("expected_end_offset") else None
-        holder = topic_holder(entry.topic_id) if self._from_gateway else self._user
+        holder = topic_holder(entry.topic_id) if self._from_record_service else self._user
         return appender.append(
             partition, draft, config, expected_end_offset=expected, id_holder=holder
         )

@@ -15,7 +15,7 @@ def to_proto(error: ClientError) -> error_pb2.Error:
     A producer whose task has died never recovers, so such a defect stops the node.
     """
     if isinstance(error, ClientDefect):
-        report_defect(error, "producer of the gateway")
+        report_defect(error, "producer of RecordService")
     return error_pb2.Error(
         code=error.code or INTERNAL,
         reason=error.reason or Reason.METADATA_UNAVAILABLE.name,

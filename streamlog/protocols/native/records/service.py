@@ -56,14 +56,14 @@ class RecordService:
             max_in_flight=BATCHES_IN_FLIGHT,
             delivery_timeout_ms=config.request_timeout_ms,
             buffer_bytes=config.publish_buffer_bytes,
-            client_id=f"gateway of node {config.node_id}",
+            client_id=f"RecordService of node {config.node_id}",
             policy=policy,
             environment=environment,
         )
         self._publish = PublishService(
             self._producer, config.publish_buffer_bytes, config.connection_inflight_bytes
         )
-        settings.on_change(self._rebudget)
+        settings.on_change(self._apply_settings)
         self._subscribe = SubscribeService(
             lambda: Consumer(
                 address,
@@ -81,7 +81,7 @@ class RecordService:
         self._view = view
         self._tasks = Tasks(self._defect)
 
-    def _rebudget(self, now: NodeConfig) -> None:
+    def _apply_settings(self, now: NodeConfig) -> None:
         self._publish.stream_budget_bytes = now.connection_inflight_bytes
         self._subscribe.message_bytes = now.subscribe_message_bytes
         self.large_budget.set_limit(now.subscribe_buffer_bytes)
@@ -117,4 +117,4 @@ class RecordService:
 
     def _defect(self, error: BaseException) -> None:
         _LOG.error("gateway_failed", exc_info=error)
-        report_defect(error, "gateway")
+        report_defect(error, "RecordService")

@@ -11,7 +11,7 @@ from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.access import scram
 from streamlog.model.access.entries import Operation, Quota
 from streamlog.model.cluster_version import KAFKA
-from streamlog.protocols.kafka.admin.acls import ALLOW, DENY, LITERAL, MATCH, PREFIXED, WHICHEVER
+from streamlog.protocols.kafka.admin.acls import ALLOW, DENY, FILTER_ANY, LITERAL, MATCH, PREFIXED
 from streamlog.protocols.kafka.admin.configs import APPEND, BROKER, DELETE, SET, SUBTRACT, TOPIC
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages import alter_configs as whole
@@ -75,8 +75,8 @@ def granting(**fields):
     return CreateAclsRequest([first, replace(first, **fields)])
 
 
-def acl_filter(name=None, pattern=WHICHEVER, principal="User:ann"):
-    return DeleteAclsFilter(WHICHEVER, name, pattern, principal, None, WHICHEVER, WHICHEVER)
+def acl_filter(name=None, pattern=FILTER_ANY, principal="User:ann"):
+    return DeleteAclsFilter(FILTER_ANY, name, pattern, principal, None, FILTER_ANY, FILTER_ANY)
 
 
 def password(number=1, text="pencil", **fields):
@@ -195,7 +195,7 @@ def test_what_is_refused_or_only_validated_changes_nothing(world):
         ("INVALID_REQUEST", "all hosts", granting(host="127.0.0.2", permission_type=DENY)),
         ("INVALID_REQUEST", "part of DESCRIBE", granting(operation=10)),
         ("INVALID_REQUEST", "is 12", granting(operation=12, permission_type=DENY)),
-        ("INVALID_REQUEST", "DENY, ALLOW", granting(permission_type=WHICHEVER)),
+        ("INVALID_REQUEST", "DENY, ALLOW", granting(permission_type=FILTER_ANY)),
         ("RESOURCE_NOT_FOUND", "no user al", granting(principal="User:al")),
         (
             "INVALID_REQUEST",

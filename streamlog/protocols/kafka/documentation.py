@@ -14,11 +14,13 @@ from streamlog.protocols.kafka.codec import Message
 
 _HEAD = """# Kafka's APIs and versions
 
-What a Kafka listener serves; generated, and compared with a node's answer by a test. Any other request
-closes its connection. [permissions.md](permissions.md#kafka) has the rights that each needs.
+This page lists the Kafka APIs that a node's Kafka listener serves, with their versions. A request
+for any other API closes the connection. [Permissions](permissions.md#kafka) lists the permissions
+that each API requires.
 
-Each API is served in every version that Kafka 3.9 or Kafka 4.1 serves, except for the preview of share
-groups in 3.9. Clients that infer a Kafka release from ApiVersions, or use fixed versions, therefore work.
+Each API is served in every version that Kafka 3.9 or Kafka 4.1 serves, except for the preview of
+share groups in 3.9. Clients therefore work even if they use fixed versions, or infer a Kafka
+release from the ApiVersions response.
 
 | key | API | versions |
 |---|---|---|

@@ -154,7 +154,7 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
             raise self.not_leader()
         raise StreamlogError(
             Reason.LEADER_NOT_AVAILABLE,
-            "the coordinator has just been elected and begins to lead",
+            "the coordinator has just been elected and is still starting",
             retry_after_ms=50,
         )
 

@@ -81,7 +81,7 @@ class InternalTopic:
             if error.reason is Reason.INVALID_REPLICATION_FACTOR:
                 raise StreamlogError(
                     Reason.METADATA_UNAVAILABLE,
-                    f"{self.name} can not be made yet: {error.message}",
+                    f"{self.name} cannot be created yet: {error.message}",
                     retry_after_ms=1_000,
                 ) from error
             if error.reason is not Reason.TOPIC_EXISTS:

@@ -68,8 +68,8 @@ class BatchRecoder:
         if draft.uncompressed_bytes > max_batch_bytes:
             raise StreamlogError(
                 Reason.BATCH_TOO_LARGE,
-                f"the topic stores batches uncompressed, and this one has {draft.uncompressed_bytes}"
-                f" bytes then; it takes at most {max_batch_bytes} (max.batch.bytes)",
+                f"the topic stores batches uncompressed, and this one is {draft.uncompressed_bytes}"
+                f" bytes uncompressed; it may be at most {max_batch_bytes} (max.batch.bytes)",
                 {"max_batch_bytes": str(max_batch_bytes)},
             )
         if draft.format_and_flags & VERSION_MASK == KAFKA_FORMAT_VERSION:

@@ -24,7 +24,7 @@ def check_timestamps(draft: BatchDraft, config: TopicConfig, now_ms: int) -> Non
         return
     raise StreamlogError(
         Reason.INVALID_TIMESTAMP,
-        f"the newest timestamp of the batch is {draft.max_timestamp_ms}, now is {now_ms}; allowed is"
+        f"the newest timestamp of the batch is {draft.max_timestamp_ms}, now is {now_ms}; it may be"
         f" {limit}",
         {"timestamp_ms": str(draft.max_timestamp_ms)},
     )

@@ -22,7 +22,7 @@ def decode_token(token: str, call: str) -> str | None:
     except (binascii.Error, ValueError) as error:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"page_token {token!r} is not one that {call} gave out",
+            f"page_token {token!r} was not returned by {call}",
         ) from error
 
 

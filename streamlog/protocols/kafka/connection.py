@@ -209,7 +209,7 @@ class Connection:
         if size > size_max:
             setting = " (message.bytes)" if size_max > SMALL_BYTES else ""
             raise CloseConnection(
-                f"{api.name} of {size} bytes, at most {size_max} are taken{setting}"
+                f"{api.name} of {size} bytes, at most {size_max} are allowed{setting}"
             )
         if rule.callers is Callers.ANYBODY or not self.session.has_quota:
             return _Admitted(api, rule, None)

@@ -104,9 +104,11 @@ def none_deleted(
 
 def _acl(wanted: create.AclCreation) -> Acl:
     if wanted.host != ANY:
-        raise invalid(f"the host is {wanted.host[:255]!r}, it must be *: ACLs hold for all hosts")
+        raise invalid(f"the host is {wanted.host[:255]!r}, it must be *: ACLs apply to all hosts")
     if wanted.operation == DESCRIBE_CONFIGS:
-        raise invalid("the operation DESCRIBE_CONFIGS is part of DESCRIBE here: name that one")
+        raise invalid(
+            "the operation DESCRIBE_CONFIGS is part of DESCRIBE here: use DESCRIBE instead"
+        )
     for what, value, known in (
         ("resource type", wanted.resource_type, {each.value: each.name for each in ResourceType}),
         ("operation", wanted.operation, {each.value: each.name for each in Operation}),

@@ -219,7 +219,7 @@ def _resource(entry: Any) -> tuple[int, str]:
 
 async def _check_broker(request: Request[Any], kind: int, name: str, ids: Sequence[int]) -> None:
     if kind != BROKER:
-        raise invalid(f"resource type {kind} has no settings here: topics and brokers have")
+        raise invalid(f"resource type {kind} has no settings: only topics and brokers do")
     if name not in ("", *map(str, ids)):
         raise invalid(f"the broker is {name[:255]!r}, at this node it must be one of {ids}")
     await request.native("DescribeCluster", pb.DescribeClusterRequest(), pb.DescribeClusterResponse)

@@ -99,7 +99,7 @@ async def alter_reassignments(
             results.append(result := alter.ReassignablePartitionResponse(each.partition_index))
             async with refusing(result, ErrorCode.INVALID_REPLICA_ASSIGNMENT):
                 if each.replicas is None:
-                    raise invalid("a move is not cancelled: assign the former nodes again")
+                    raise invalid("a move cannot be cancelled: assign the former nodes again")
                 wanted = assignment(topic.name, each.partition_index, each.replicas)
                 if not request.body.allow_replication_factor_change:
                     _check_same_factor(parts, wanted)

@@ -184,7 +184,7 @@ class ConsumerHeartbeats:
         if len(found.topics) > TOPICS_PER_SUBSCRIPTION_MAX:
             raise StreamlogError(
                 Reason.TOO_MANY_TOPICS,
-                f"the subscription comes to {len(found.topics)} topics, at most"
+                f"the subscription matches {len(found.topics)} topics, at most"
                 f" {TOPICS_PER_SUBSCRIPTION_MAX} are allowed: divide them among several consumers",
             )
         return found

@@ -37,7 +37,9 @@ async def _find(request: Request[FindCoordinatorRequest], key: str) -> Coordinat
     if (key_type := request.body.key_type) == _TRANSACTION:
         return nobody(*no_transactions(request.software))
     if key_type != _GROUP:
-        return nobody(ErrorCode.INVALID_REQUEST, f"key type {key_type} is not 0, that of groups")
+        return nobody(
+            ErrorCode.INVALID_REQUEST, f"key type {key_type} is not supported: use 0 (group)"
+        )
     try:
         found = await request.native(
             "FindCoordinator", pb.FindCoordinatorRequest(group=key), pb.FindCoordinatorResponse

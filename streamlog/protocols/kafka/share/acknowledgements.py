@@ -72,7 +72,7 @@ def _checked(
         first, types = batch.first_offset, batch.acknowledge_types
         count = batch.last_offset - first + 1
         if first < end or count < 1 or len(types) not in (1, count):
-            why = "batches must rise, with one acknowledge type each, or one for each offset"
+            why = "batches must be in offset order, with one acknowledge type per batch or offset"
             return (ErrorCode.INVALID_REQUEST, why), []
         if odd := [each for each in types if each not in (GAP, *_SETTLEMENTS)]:
             return (ErrorCode.INVALID_REQUEST, f"acknowledge type {odd[0]} is not 0 to 3"), []

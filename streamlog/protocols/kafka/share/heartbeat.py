@@ -136,7 +136,7 @@ def _membership(body: ShareGroupHeartbeatRequest, known: Membership | None) -> M
         rack = printable(body.rack_id) if body.rack_id else known.rack if known else None
         return Membership(tuple(dict.fromkeys(names)), rack)
     if known is None:
-        raise StreamlogError(Reason.UNKNOWN_MEMBER, "the member is new on this connection: join")
+        raise StreamlogError(Reason.UNKNOWN_MEMBER, "the member must join on this connection first")
     return known
 
 

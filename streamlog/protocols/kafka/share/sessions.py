@@ -121,7 +121,7 @@ def _session(request: Request[Any], *, may_open: bool) -> Session:
             why = "only ShareFetch opens a session"
             raise _SessionRefused(ErrorCode.INVALID_SHARE_SESSION_EPOCH, why)
         if any(each.acknowledgement_batches for topic in body.topics for each in topic.partitions):
-            raise invalid("a request that opens a session (epoch 0) can not acknowledge records")
+            raise invalid("a request that opens a session (epoch 0) cannot acknowledge records")
         consumer.session = Session(receipts=consumer.session.receipts if consumer.session else {})
     if (session := consumer.session) is None:
         why = "the member has no session on this connection"
@@ -129,7 +129,7 @@ def _session(request: Request[Any], *, may_open: bool) -> Session:
     if epoch == CLOSE:
         consumer.session = None
     elif epoch not in (OPEN, expected := session.epoch % (2**31 - 1) + 1):
-        why = f"the session's epoch is {epoch}, expected is {expected}"
+        why = f"the session's epoch is {epoch}, but {expected} was expected"
         raise _SessionRefused(ErrorCode.INVALID_SHARE_SESSION_EPOCH, why)
     session.epoch = epoch
     return session
@@ -145,9 +145,7 @@ def _followed(
             session.partitions.pop((topic.topic_id, number), None)
     if len(session.partitions) > PARTITIONS_MAX:
         request.share_consumer.session = None
-        raise invalid(
-            f"the session has more than {PARTITIONS_MAX} partitions, the most that it may"
-        )
+        raise invalid(f"a session may have at most {PARTITIONS_MAX} partitions")
     return session.partitions
 
 

@@ -141,7 +141,7 @@ class MetricHistory:
             bool(request.topic) + bool(request.group) + bool(request.queue) + request.topic_rates
             > 1
         ):
-            why = "give one of topic, group, queue and topic_rates at most"
+            why = "set at most one of topic, group, queue and topic_rates"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         self._advance()
         if request.topic_rates:

@@ -74,7 +74,7 @@ class RecoveryService(ByListener):
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
                 f"node_id is {request.node_id}, but node {self._node_id} answers: ask the node "
-                "whose replica shall go on",
+                "whose replica should survive",
             )
         try:
             own = self._own_replica(group_id)
@@ -85,7 +85,7 @@ class RecoveryService(ByListener):
                 raise StreamlogError(
                     Reason.INVALID_REQUEST,
                     f"accept_data_loss is {request.accept_data_loss!r}; it must be {consent!r}: "
-                    "what only the lost replicas had is lost",
+                    "records that only the lost replicas had will be lost",
                 )
             async with asyncio.timeout(self._settings.now.request_timeout_ms / 1_000):
                 recovery = await self._host.force_membership(group_id, [own], lost)

@@ -105,7 +105,7 @@ class Responses:
             raise StreamlogError(
                 Reason.OVERLOADED,
                 f"{budget.used} bytes of large records wait for other subscribers to take them, at"
-                f" most {budget.limit} may (subscribe.buffer.bytes): ask another node, or again",
+                f" most {budget.limit} may (subscribe.buffer.bytes): retry, or use another node",
                 retry_after_ms=1_000,
             ) from None
         try:
@@ -119,7 +119,7 @@ class Responses:
             Reason.MESSAGE_TOO_LARGE,
             f"{topic}/{partition}: the record at offset {offset} takes a message of {size_bytes}"
             f" bytes, and the subscription takes {allowed}: raise the client's own limit, and"
-            f" max_message_bytes of the request with it; or go on at offset {offset + 1}",
+            f" max_message_bytes of the request with it; or resume at offset {offset + 1}",
             {
                 "topic": topic,
                 "partition": str(partition),

@@ -27,8 +27,8 @@ def test_what_is_in_the_range_is_taken(ahead_ms: int) -> None:
 @pytest.mark.parametrize(
     ("ahead_ms", "words"),
     [
-        (-1_001, r"allowed is at most 1000 ms before now \(message.timestamp.before.max.ms\)"),
-        (501, r"allowed is at most 500 ms after now \(message.timestamp.after.max.ms\)"),
+        (-1_001, r"it may be at most 1000 ms before now \(message.timestamp.before.max.ms\)"),
+        (501, r"it may be at most 500 ms after now \(message.timestamp.after.max.ms\)"),
     ],
 )
 def test_what_is_out_of_the_range_is_refused(ahead_ms: int, words: str) -> None:

@@ -173,7 +173,7 @@ def test_bad_requests_are_told_why_and_make_no_group(world, monkeypatch):
     refused(Code.INVALID_REQUEST, "name topics", subscribed_topic_names=None)
     refused(Code.INVALID_REQUEST, "rebalance timeout", rebalance_timeout_ms=-1)
     refused(Code.INVALID_REQUEST, "own nothing", topic_partitions=[TopicPartitions()])
-    refused(Code.INVALID_REQUEST, "comes to 1001", topics=map(str, range(1_001)))
+    refused(Code.INVALID_REQUEST, "matches 1001", topics=map(str, range(1_001)))
     refused(Code.INVALID_TOPIC_EXCEPTION, "'?'", topics="?")
     refused(Code.UNSUPPORTED_ASSIGNOR, "uniform, range", server_assignor="roundrobin")
     refused(Code.INVALID_REGULAR_EXPRESSION, "(t", subscribed_topic_regex="(t")

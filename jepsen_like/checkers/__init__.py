@@ -1,8 +1,8 @@
-"""What must hold of a recorded history, as pure functions.
+"""The checkers are pure functions that look for violations in a recorded history.
 
-A history is a list of `history.Operation`, kept as JSON lines. `check` runs all checkers over it
-and returns the violations; `python -m jepsen_like.checkers` does so for a file. Names and
-definitions follow Jepsen's test of Kafka (jepsen-io/jepsen, `jepsen.tests.kafka`).
+A history is a list of `history.Operation`, and is stored as JSON lines. `check` runs all checkers
+on a history and returns the violations. `python -m jepsen_like.checkers` does the same for a file.
+The names and definitions follow Jepsen's test of Kafka (jepsen-io/jepsen, `jepsen.tests.kafka`).
 """
 
 from __future__ import annotations
@@ -34,19 +34,19 @@ from jepsen_like.checkers.writes import duplicates, lost_writes, unseen_writes
 
 @dataclass(frozen=True, slots=True)
 class Checker:
-    """One thing that must not happen."""
+    """A checker looks for one kind of violation, and counts what it examined."""
 
     find: Callable[[Evidence], list[Violation]]
     subject: str
-    """What it goes over, for the report."""
+    """The report's name for the things that the checker examines."""
     count: Callable[[Evidence], int]
-    """How much of that the history has; 0: nothing was checked."""
+    """Counts those things in a history. A count of 0 means that nothing was checked."""
     of: str = "logs"
-    """What it is about: "logs", "groups" that consume them, or "access"."""
+    """The checker's area: "logs", "groups" (consumer groups) or "access"."""
 
     @property
     def name(self) -> str:
-        """Also of its violations."""
+        """The checker's name, which its violations also carry."""
         return self.find.__name__
 
 
@@ -117,6 +117,6 @@ CHECKERS: tuple[Checker, ...] = (
 
 
 def check(history: Sequence[Operation]) -> list[Violation]:
-    """All violations of all checkers."""
+    """Run all checkers on a history, and return their violations."""
     evidence = Evidence(history)
     return [violation for checker in CHECKERS for violation in checker.find(evidence)]

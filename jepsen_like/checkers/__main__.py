@@ -1,4 +1,4 @@
-"""The command: `python -m jepsen_like.checkers HISTORY.jsonl`."""
+"""The command `python -m jepsen_like.checkers HISTORY.jsonl` checks a history file."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ exit code: 0 nothing was found, 1 something was, 2 the history can not be read
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Judge one history; returns the exit code."""
+    """Check one history, and return the exit code."""
     parser = argparse.ArgumentParser(
         prog="python -m jepsen_like.checkers",
         description=DESCRIPTION,

@@ -1,8 +1,9 @@
-"""Who got in: only who had the right, and all who had it.
+"""These checkers verify that nodes admit exactly the callers who have permission.
 
-Policies follow each other in the order of their numbers. A node may judge a call by any policy from the
-last one that it had confirmed when the call began, to the last one that was asked for when it ended. A
-restart of the node excuses nothing. Before the first policy nobody has a right.
+Policies follow each other in the order of their numbers. For a given call, a node may apply any
+policy between the last one that it had confirmed when the call began and the last one that was
+requested when the call ended. That also holds across a restart of the node. Before the first
+policy, nobody has any permission.
 """
 
 from __future__ import annotations
@@ -15,14 +16,17 @@ from jepsen_like.checkers.history import Operation, Violation
 
 
 def unauthorized_calls(evidence: Evidence) -> list[Violation]:
-    """A call succeeded by a right that was never granted, or whose revocation the node had confirmed
-    before the call began."""
+    """Find calls that succeeded without permission.
+
+    Either the permission was never granted, or the node had confirmed its revocation before the
+    call began.
+    """
     calls = [(evidence.began(use), use) for use in evidence.uses if use.kind == "ok"]
     return _unexplained(evidence, calls, "unauthorized_calls", "let a call pass without")
 
 
 def leaked_records(evidence: Evidence) -> list[Violation]:
-    """A node delivered a record to a reader who had no right to it at any time since it was sent."""
+    """Find records delivered to a reader who had no permission at any time since they were sent."""
     deliveries = []
     for delivery in evidence.deliveries:
         log = evidence.log(delivery.partition)
@@ -33,7 +37,7 @@ def leaked_records(evidence: Evidence) -> list[Violation]:
 
 
 def wrongful_denials(evidence: Evidence) -> list[Violation]:
-    """A node refused a caller whose right it had confirmed, and nobody had asked to revoke it."""
+    """Find calls that a node refused despite a confirmed permission that nobody asked to revoke."""
     calls = [(evidence.began(use), use) for use in evidence.uses if use.kind == "fail"]
     return _unexplained(evidence, calls, "wrongful_denials", "refused a call despite")
 
@@ -41,7 +45,10 @@ def wrongful_denials(evidence: Evidence) -> list[Violation]:
 def _unexplained(
     evidence: Evidence, calls: list[tuple[int, Operation]], checker: str, did: str
 ) -> list[Violation]:
-    """Of calls, each with the index at which it began, those that no possible policy explains."""
+    """Return a violation for each call whose outcome no possible policy explains.
+
+    Each call is given with the index in the history at which it began.
+    """
     policies = [o for o in evidence.history if o.what == "policy"]
     rights = {policy.number: policy.value.split() for policy in policies}
     confirmations = defaultdict(list)

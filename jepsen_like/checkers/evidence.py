@@ -1,10 +1,10 @@
-"""What a history says of each partition, worked out once for all checkers.
+"""This module indexes a history once for all checkers, and derives each partition's final log.
 
-The final log of a partition is what its last drain found. A history without a drain of it has
-only what readers polled: then the final log is all that anybody read, from the least offset that a
-consumer was told to begin with, and nothing is known of what lies beyond the last record read.
-That is Jepsen's rule for lost writes; a drain makes it sharper, since one reader went over
-everything.
+The final log of a partition is what its last drain read. If the history has no drain of the
+partition, the final log consists of all records that any reader polled. It then starts at the
+lowest offset that a consumer was assigned, and nothing is known beyond the last record that was
+read. That is Jepsen's rule for lost writes. A drain makes the check stricter, because one reader
+has read the whole log.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from jepsen_like.checkers.shares import shares_of
 
 @dataclass(frozen=True, slots=True)
 class Send(Attempt):
-    """A record that was sent."""
+    """A send is a producer's attempt to store one record."""
 
     @property
     def offset(self) -> int:
-        """Where the acknowledgement says that it is; -1: it does not say."""
+        """The offset in the acknowledgement, or -1 if there is none."""
         return self.ended.offset if self.acknowledged and self.ended is not None else -1
 
     @property
     def lines(self) -> tuple[int, ...]:
-        """Of its invocation and its end."""
+        """The line numbers of the send's invocation and completion."""
         return lines(*([self.invoked] if self.ended is None else [self.invoked, self.ended]))
 
 
 class FinalLog:
-    """What a partition holds in the end, as far as is known."""
+    """A final log holds the records that a partition is known to contain at the end."""
 
     def __init__(
         self,
@@ -43,16 +43,16 @@ class FinalLog:
         drain: Operation | None,
         told: Iterable[int] = (),
     ) -> None:
-        """`told`: offsets of records that somebody was told of, wherever they lie."""
+        """Index the records. `told` has all offsets at which a client was told of a record."""
         self.partition = partition
         self.start = start
-        """The log begins here, or what is known of it does."""
+        """The offset at which the known part of the log begins."""
         self.records = tuple(records)
         self.drain = drain
-        """What told so; None: no drain did."""
+        """The drain that read the log, or None if the log was derived from polls."""
         last = max((offset + 1 for offset, _ in self.records), default=start)
         self.end = last if drain is None else max(last, drain.end)
-        """Exclusive; what lies beyond was not looked at."""
+        """The exclusive end of the known part of the log."""
         self.offsets = sorted({offset for offset, _ in self.records})
         self._let_go = sorted({offset for offset in told if offset < start})
         self._at: dict[int, str] = {}
@@ -62,27 +62,29 @@ class FinalLog:
             self._first.setdefault(value, offset)
 
     def at(self, offset: int) -> str | None:
-        """The value at an offset, None for a gap."""
+        """Return the value at an offset, or None if there is no record."""
         return self._at.get(offset)
 
     def offset_of(self, value: str) -> int:
-        """The first offset of a value, -1 when it is not there."""
+        """Return the first offset of a value, or -1 if the log does not contain it."""
         return self._first.get(value, -1)
 
     def next_from(self, offset: int) -> int | None:
-        """The first record's offset at or after one, None when there is none."""
+        """Return the offset of the first record at or after `offset`, or None."""
         place = bisect_left(self.offsets, offset)
         return self.offsets[place] if place < len(self.offsets) else None
 
     def next_let_go(self, offset: int) -> int | None:
-        """The first offset at or after one, below the start, of which somebody was told that a
-        record is there; None when there is none."""
+        """Return the first offset at or after `offset` of a trimmed record, or None.
+
+        A trimmed record is one below the log's start that some client was told about.
+        """
         place = bisect_left(self._let_go, offset)
         return self._let_go[place] if place < len(self._let_go) else None
 
 
 class Evidence:
-    """A history, indexed."""
+    """Evidence is a history with the indexes that the checkers share."""
 
     def __init__(self, history: Sequence[Operation]) -> None:
         self.history = history
@@ -90,7 +92,7 @@ class Evidence:
         self.sends = [
             Send(o, ends.get(o.op)) for o in history if o.what == "send" and o.kind == "invoke"
         ]
-        """In the order of their invocations."""
+        """All sends, in the order of their invocations."""
         self.by_value = {send.invoked.value: send for send in self.sends}
         self.acknowledged = [send for send in self.sends if send.acknowledged]
         self.assignments = [o for o in history if o.what == "assign" and o.kind == "ok"]
@@ -103,20 +105,21 @@ class Evidence:
         self._began = {o.op: o.index for o in history if o.kind == "invoke"}
         self._logs = self._final_logs()
         self.shares = shares_of(history)
-        """Partitions of consumer groups."""
+        """The operations on each partition of each consumer group."""
 
     def began(self, ended: Operation) -> int:
-        """Index of an operation's invocation, of its end when it has none."""
+        """Return the index of an operation's invocation, or of its completion if it has none."""
         return self._began.get(ended.op, ended.index)
 
     def log(self, partition: int) -> FinalLog | None:
-        """The partition's final log, None when nobody read it."""
+        """Return a partition's final log, or None if nobody read the partition."""
         return self._logs.get(partition)
 
     def position(self, send: Send) -> int:
-        """Where a send's record is: as acknowledged, else as the final log shows it; -1: unknown.
+        """Return the offset of a send's record, or -1 if it is unknown.
 
-        A record that is not idempotent may be there twice: of such only the acknowledgement counts.
+        The offset comes from the acknowledgement, or else from the final log. A record that is not
+        idempotent may be stored twice, so only its acknowledgement counts.
         """
         if send.offset >= 0:
             return send.offset
@@ -126,7 +129,7 @@ class Evidence:
         return log.offset_of(send.invoked.value)
 
     def _told_of(self, partition: int) -> Iterator[int]:
-        """Where records are known to be, or to have been: by acknowledgements and reads."""
+        """Yield the offsets at which an acknowledgement or a poll reported a record."""
         for send in self.acknowledged:
             if send.invoked.partition == partition and send.offset >= 0:
                 yield send.offset
@@ -158,5 +161,5 @@ class Evidence:
 
 
 def lines(*operations: Operation) -> tuple[int, ...]:
-    """Their lines' numbers, ascending, each once."""
+    """Return the operations' distinct line numbers in ascending order."""
     return tuple(sorted({operation.index + 1 for operation in operations}))

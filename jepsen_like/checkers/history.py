@@ -90,68 +90,68 @@ What = Literal[
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One line of a history; fields that do not apply have their defaults."""
+    """An operation is one line of a history. Fields that do not apply have their defaults."""
 
     index: int
-    """Place in the history, from 0; the number of the line is one more."""
+    """The position in the history, from 0. The line number is one higher."""
     time_ms: float
     process: str
-    """Who did it; one operation of a consumer at a time, sends may overlap."""
+    """The client that acted. A consumer's operations are sequential, but sends may overlap."""
     kind: Kind
     what: What
     op: int
-    """Same for an invocation and its end; unique otherwise."""
+    """A unique number that an invocation shares with its completion."""
     partition: int = -1
     value: str = ""
-    """Unique over all sends."""
+    """The value of a send, which is unique among all sends."""
     number: int = -1
-    """Of a send within its producer and partition, ascending in the order of the calls."""
+    """A send's number within its producer and partition, ascending in the order of the calls."""
     idempotent: bool = False
     expected: int = -1
-    """Of a conditional send: the end of the log's data that it asks for; -1: any."""
+    """The end of the log's data that a conditional send requires, or -1 for no condition."""
     offset: int = -1
     records: tuple[tuple[int, str], ...] = ()
-    """(offset, value or digest), in the order in which they came."""
+    """Pairs of an offset and a value or digest, in the order in which they arrived."""
     node: int = -1
     end: int = -1
-    """Exclusive."""
+    """An exclusive end offset."""
     error: str = ""
     group: str = ""
     member: str = ""
-    """One life of a member of the group."""
+    """The id of one incarnation of a consumer group's member."""
     grant: int = 0
-    """Epoch since which the member owns the partition; 0: it does not, or that is not known."""
+    """The epoch since which the member owns the partition. It is 0 if unknown or not owned."""
     epoch: int = 0
-    """Of the member, or of the group; 0: none."""
+    """The epoch of the member or of the consumer group, or 0 for none."""
 
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """Something that a client asked for, from invocation to end."""
+    """An attempt pairs the invocation of a client's request with its completion."""
 
     invoked: Operation
     ended: Operation | None
-    """None: it never ended, which is as good as `info`."""
+    """The completion. None means that the request never completed, which counts as `info`."""
 
     @property
     def acknowledged(self) -> bool:
-        """The client was told that it is done."""
+        """Whether the client was told that the request succeeded."""
         return self.ended is not None and self.ended.kind == "ok"
 
     @property
     def refused(self) -> bool:
-        """The client was told that it is not done and never will be."""
+        """Whether the client was told that the request did not and will never take effect."""
         return self.ended is not None and self.ended.kind == "fail"
 
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """Something that must not happen did."""
+    """A violation describes one breach of a guarantee that a checker found."""
 
     checker: str
     message: str
     lines: tuple[int, ...] = ()
-    """Numbers, from 1, of the lines that show it, ascending."""
+    """The numbers of the history's lines that show the violation, ascending from 1."""
 
     def __str__(self) -> str:
         return f"{self.checker}: {self.message}"
@@ -163,7 +163,7 @@ _DEFAULTS: Final[dict[str, Any]] = {
 
 
 def to_json_lines(history: Iterable[Operation]) -> str:
-    """One line an operation, defaults left out, keys in a fixed order."""
+    """Return one JSON line per operation, without defaults and with keys in a fixed order."""
     lines = []
     for operation in history:
         entries = {f.name: getattr(operation, f.name) for f in fields(operation)}

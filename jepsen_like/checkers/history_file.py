@@ -1,7 +1,8 @@
-"""Reads histories that anybody may have written: says which line is wrong, and why.
+"""This module parses and validates history files, which other tools may have written.
 
-A checker that guesses what a bad line meant may acquit. So every line must have exactly the fields
-that `history` lists, of the right types, and the lines must agree with each other.
+A checker that guessed the meaning of a malformed line could miss a violation. Every line must
+therefore have only the fields that `history` lists, with the right types, and the lines must be
+consistent with each other. An error says which line is wrong, and why.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _CHOICES: Final = {"kind": get_args(Kind), "what": get_args(What)}
 
 
 class HistoryUnreadable(Exception):
-    """A line that is none of a history, by its number from 1."""
+    """A line of a history is invalid. `line` is its number, counted from 1."""
 
     def __init__(self, line: int, reason: str) -> None:
         self.line = line
@@ -42,9 +43,10 @@ class HistoryUnreadable(Exception):
 
 
 def from_json_lines(text: str) -> list[Operation]:
-    """The history that a file holds; `index` is the place of the line, blank ones counted.
+    """Parse a history. Each operation's `index` is its line's position, counting blank lines.
 
-    Raises HistoryUnreadable, also for a history without operations: there is nothing to acquit.
+    Raises HistoryUnreadable for an invalid history, and also for an empty one, which proves
+    nothing.
     """
     history: list[Operation] = []
     for index, line in enumerate(text.split("\n")):
@@ -81,7 +83,7 @@ def _operation(index: int, line: str) -> Operation:
 
 
 def _wrong(name: str, value: Any) -> str:
-    """What is wrong with a field; empty: nothing."""
+    """Return what is wrong with a field, or an empty string if it is valid."""
     whole = isinstance(value, int) and not isinstance(value, bool)
     if name in _CHOICES:
         choices = _CHOICES[name]
@@ -112,7 +114,7 @@ def _are_records(value: Any) -> bool:
 
 
 def _check_agreement(history: list[Operation]) -> None:
-    """Invocations and ends belong together, and no two sends have the same value."""
+    """Check that invocations match their completions, and that the sends' values are unique."""
     invoked: dict[int, Operation] = {}
     ended: dict[int, Operation] = {}
     values: dict[str, Operation] = {}

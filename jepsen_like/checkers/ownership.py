@@ -1,7 +1,8 @@
-"""Who owned a partition of a group, and when: by epochs, for nobody can say by the clock.
+"""These checkers verify who owned each partition of a consumer group.
 
-A member's interval begins at the epoch of its grant and ends at the highest epoch under which it
-was told that it still owns the partition, or under which a commit of it counted.
+They order events by epochs, because clocks cannot decide ownership. A member's ownership begins at
+the epoch of its grant. It ends at the highest epoch under which the member was told that it still
+owns the partition, or under which one of its commits was accepted.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from jepsen_like.checkers.shares import Share
 
 
 def overlapping_ownership(evidence: Evidence) -> list[Violation]:
-    """Two members, or one under two grants, owned a partition at the same epoch."""
+    """Find partitions that two members, or one under two grants, owned at the same epoch."""
     violations = []
     for share in evidence.shares:
         intervals: dict[tuple[str, int], tuple[int, Operation]] = {}
@@ -43,8 +44,7 @@ def overlapping_ownership(evidence: Evidence) -> list[Violation]:
 
 
 def stale_commits(evidence: Evidence) -> list[Violation]:
-    """A commit counted although the partition had been granted anew, or its position reset, before
-    it was sent."""
+    """Find accepted commits that were sent after a newer grant or after a reset of the offset."""
     return [found for share in evidence.shares for found in _stale_commits(share)]
 
 
@@ -77,18 +77,18 @@ def _stale_commits(share: Share) -> list[Violation]:
 
 
 def _told_resets(share: Share) -> list[Operation]:
-    """Those that counted, in the order in which that was told."""
+    """Return the acknowledged resets, in the order of their acknowledgements."""
     told = [w.ended for w in share.writes if w.reset_epoch and w.ended is not None]
     return sorted(told, key=lambda operation: operation.index)
 
 
 def _epoch_of(operation: Operation) -> int:
-    """Of a grant, or of the group after a reset."""
+    """Return the epoch of a grant, or the consumer group's epoch after a reset."""
     return operation.grant or operation.epoch
 
 
 class _Newest:
-    """Of operations in the order of the lines, the one of the highest epoch so far."""
+    """This cursor walks operations in history order, and remembers the highest epoch so far."""
 
     def __init__(self, operations: list[Operation]) -> None:
         self._operations = operations
@@ -96,7 +96,10 @@ class _Newest:
         self._newest: Operation | None = None
 
     def before(self, other: Operation) -> Operation | None:
-        """Each time for a later one. None: there was none."""
+        """Return the operation with the highest epoch before `other`, or None.
+
+        Successive calls must pass operations in history order.
+        """
         while self._next < len(self._operations):
             operation = self._operations[self._next]
             if operation.index > other.index:
@@ -108,7 +111,7 @@ class _Newest:
 
 
 def late_ownership(evidence: Evidence) -> list[Violation]:
-    """After everything was healed, a partition had no owner that knew it for too long."""
+    """Find partitions that took too long after healing to get an owner that knows of them."""
     violations = []
     for share in evidence.shares:
         for began, ended in share.settles:

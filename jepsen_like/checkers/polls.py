@@ -1,8 +1,8 @@
-"""What a consumer sees as it goes: one log, forwards, without a gap.
+"""These checkers verify that a consumer reads the log in order and without gaps.
 
-Internal: within the records of one poll. External: from one poll of a process to its next one, and
-from an assignment to the poll that follows. What must not be skipped is what the final log has; a
-consumer that was never assigned may begin anywhere.
+An internal violation lies within the records of one poll. An external violation lies between two
+consecutive polls of a process, or between an assignment and the next poll. A consumer must not skip
+a record of the final log. A consumer that was never assigned an offset may begin anywhere.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from jepsen_like.checkers.history import Operation, Violation
 
 @dataclass(frozen=True, slots=True)
 class _Step:
-    """A poll with records, and where its process stood before it."""
+    """A step is a poll that returned records, with its process's position before the poll."""
 
     poll: Operation
     position: int
-    """The next offset that the process waited for."""
+    """The next offset that the process expected."""
     told_by: Operation
-    """The poll or the assignment that said so."""
+    """The poll or assignment that set `position`."""
 
 
 def internal_poll_skips(evidence: Evidence) -> list[Violation]:
-    """One poll went past a record that the final log has."""
+    """Find polls that skipped a record of the final log between two of their own records."""
     violations = []
     for poll in evidence.polls:
         for (before, _), (offset, _) in pairwise(poll.records):
@@ -45,7 +45,7 @@ def internal_poll_skips(evidence: Evidence) -> list[Violation]:
 
 
 def external_poll_skips(evidence: Evidence) -> list[Violation]:
-    """A consumer's poll began after a record that the final log has and that it had not got."""
+    """Find polls that began after a record of the final log that the consumer had not received."""
     violations = []
     for step in _steps(evidence):
         poll = step.poll
@@ -64,7 +64,7 @@ def external_poll_skips(evidence: Evidence) -> list[Violation]:
 
 
 def internal_nonmonotonic_polls(evidence: Evidence) -> list[Violation]:
-    """One poll, or the drain, brought an offset at or below one that it had brought."""
+    """Find polls and drains whose offsets do not strictly increase."""
     violations = []
     for read in evidence.reads:
         for (before, _), (offset, value) in pairwise(read.records):
@@ -81,7 +81,7 @@ def internal_nonmonotonic_polls(evidence: Evidence) -> list[Violation]:
 
 
 def external_nonmonotonic_polls(evidence: Evidence) -> list[Violation]:
-    """A consumer's poll began below what it had got before, without having been moved."""
+    """Find polls that began below the consumer's position, although it was not reassigned."""
     violations = []
     for step in _steps(evidence):
         poll = step.poll
@@ -99,7 +99,7 @@ def external_nonmonotonic_polls(evidence: Evidence) -> list[Violation]:
 
 
 def _steps(evidence: Evidence) -> Iterator[_Step]:
-    """Every poll with records of which is known where its process stood."""
+    """Yield every poll that returned records and whose starting position is known."""
     stands: dict[tuple[str, int], tuple[int, Operation]] = {}
     for operation in sorted([*evidence.assignments, *evidence.polls], key=lambda o: o.index):
         key = (operation.process, operation.partition)
@@ -116,7 +116,7 @@ def _steps(evidence: Evidence) -> Iterator[_Step]:
 
 
 def _missed(evidence: Evidence, partition: int, start: int, end: int) -> int | None:
-    """The first offset of [start, end) that the final log has."""
+    """Return the final log's first offset in [start, end), or None."""
     log = evidence.log(partition)
     known = None if log is None else log.next_from(start)
     return known if known is not None and known < end else None

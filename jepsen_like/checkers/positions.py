@@ -1,8 +1,8 @@
-"""What a group committed is kept, and covers nothing that nobody was through with.
+"""These checkers verify that committed offsets are kept, and cover only processed records.
 
-A position is read in two ways: somebody asks for it (`committed`), or a member is told it with a
-grant. The first is ordered by the clock, the second by its epoch (see `shares`). What a member asks for
-after a grant comes after that grant, too.
+A committed offset is read in two ways. A client can ask for it (`committed`), and that read is
+ordered by the clock. A member can also receive it with a grant, and that read is ordered by its
+epoch (see `shares`). A member's request after a grant is also ordered after that grant.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from jepsen_like.checkers.shares import NEVER, NO_POSITION, Share, Write
 
 
 def lost_commits(evidence: Evidence) -> list[Violation]:
-    """A position was read that nothing explains: neither the last write that had counted, nor one
-    that may have come since."""
+    """Find reads of a committed offset that match neither the last acknowledged write nor a write
+    that may have followed it.
+    """
     violations = []
     for share in evidence.shares:
         for read in sorted([*share.reads, *share.grants], key=lambda o: o.index):
@@ -40,7 +41,7 @@ def lost_commits(evidence: Evidence) -> list[Violation]:
 
 
 def _before_read(evidence: Evidence, write: Write, read: Operation) -> bool:
-    """The write took effect before the read did."""
+    """Return whether the write took effect before the read did."""
     if read.what == "committed" and write.end_index < evidence.began(read):
         return True
     if write.by_member:
@@ -69,9 +70,10 @@ def _explained(writes: list[Write], before: list[Write], read: Operation) -> boo
 
 
 def unhandled_positions(evidence: Evidence) -> list[Violation]:
-    """A position counts as committed although no member is through with all that lies below it.
+    """Find committed offsets that lie beyond a record that no member has processed.
 
-    Whoever is no member, and who resets, may set any position: below it nothing is asked for.
+    A reset, or a commit by a non-member, may set any offset. The records below that offset need not
+    be processed.
     """
     return [
         found
@@ -115,9 +117,11 @@ def _unhandled(share: Share, log: FinalLog | None) -> list[Violation]:
 
 
 class _Covered:
-    """Ranges, of which only the end of the one that begins at 0 is of interest. Offsets without
-    records need nobody: they are covered with what lies before them. So are those below the log's
-    start of which nobody was told that there was a record."""
+    """This set of processed ranges tracks the end of the contiguous range that begins at 0.
+
+    Offsets without records need no processing, so they extend the range before them. The same
+    applies to offsets below the log's start at which no client was told of a record.
+    """
 
     def __init__(self, log: FinalLog | None) -> None:
         self._log = log

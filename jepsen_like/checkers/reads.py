@@ -1,8 +1,8 @@
-"""What readers got: what was sent, once it was committed, and the same as everybody else.
+"""These checkers verify that all readers see the same records, and only committed ones.
 
-Precommitted reads: Jepsen means a transaction that reads what it wrote itself. Without
-transactions, a record is read too early when its send had not even begun, or when it is gone
-later: it was shown before a majority had it.
+In Jepsen, a precommitted read is a transaction that reads its own write. There are no transactions
+here, so a read is precommitted in two other cases. Either the record's send had not begun, or the
+record later disappeared, which means that it was served before a majority had it.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from jepsen_like.checkers.history import Operation, Violation
 
 
 def inconsistent_offsets(evidence: Evidence) -> list[Violation]:
-    """Two readers, or a reader and an acknowledgement, disagree on what an offset holds."""
+    """Find offsets on whose value two readers, or a reader and an acknowledgement, disagree."""
     violations = []
     held: dict[tuple[int, int], tuple[str, str, Operation]] = {}
 
@@ -39,7 +39,7 @@ def inconsistent_offsets(evidence: Evidence) -> list[Violation]:
 
 
 def aborted_reads(evidence: Evidence) -> list[Violation]:
-    """A record was read whose sender was told that it is not stored and never will be."""
+    """Find records that were read although their send definitely failed."""
     violations = []
     for operation in evidence.reads:
         for offset, value in operation.records:
@@ -57,7 +57,7 @@ def aborted_reads(evidence: Evidence) -> list[Violation]:
 
 
 def phantom_reads(evidence: Evidence) -> list[Violation]:
-    """A record was read that nobody ever sent to that partition."""
+    """Find records that were read from a partition to which nobody sent them."""
     violations = []
     for operation in evidence.reads:
         for offset, value in operation.records:
@@ -74,7 +74,7 @@ def phantom_reads(evidence: Evidence) -> list[Violation]:
 
 
 def precommitted_reads(evidence: Evidence) -> list[Violation]:
-    """A record was read before its send was called, or is gone from the final log."""
+    """Find records that were read before their send began, or are missing from the final log."""
     violations = []
     for operation in evidence.reads:
         log = evidence.log(operation.partition)

@@ -1,7 +1,7 @@
-"""Writes a history while real clients work; one for all clients of a process.
+"""This module records one history for all real clients of a process.
 
-The order of the lines is the order of the events, since one event loop records them all: an
-operation is invoked before its call leaves and ends after its answer came.
+One event loop records everything, so the order of the lines is the order of the events. An
+invocation is recorded before its request is sent, and a completion after the response arrived.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from jepsen_like.checkers.history import Operation, What
 
 
 class Recording:
-    """A history that grows.
+    """A recording appends operations to a history as they happen.
 
-    Invariant: operation numbers are unique; an invocation and its end share one.
+    Invariant: operation numbers are unique, and an invocation shares one with its completion.
     """
 
     def __init__(self, now_ms: Callable[[], float]) -> None:
@@ -35,7 +35,7 @@ class Recording:
         expected: int = -1,
         node: int = -1,
     ) -> Operation:
-        """An operation begins."""
+        """Record the start of an operation, and return its invocation."""
         self._ops += 1
         return self._add(
             Operation(
@@ -61,20 +61,20 @@ class Recording:
         records: tuple[tuple[int, str], ...] = (),
         end: int = -1,
     ) -> None:
-        """It succeeded."""
+        """Record that the operation succeeded."""
         self._add(replace(invoked, kind="ok", offset=offset, records=records, end=end))
 
     def happened(self, process: str, what: What, partition: int, **told: Any) -> None:
-        """One line: something that was not asked for."""
+        """Record an event that has no invocation, as a single `ok` line."""
         self._ops += 1
         self._add(Operation(0, 0.0, process, "ok", what, self._ops, partition, **told))
 
     def fail(self, invoked: Operation, error: str, *, end: int = -1) -> None:
-        """It certainly did not happen; `end`: of the log that a condition met."""
+        """Record a definite failure. `end` is the log's end that made a condition fail."""
         self._add(replace(invoked, kind="fail", error=error, end=end))
 
     def info(self, invoked: Operation, error: str) -> None:
-        """Nobody knows whether it happened."""
+        """Record that the operation's outcome is unknown."""
         self._add(replace(invoked, kind="info", error=error))
 
     def _add(self, operation: Operation) -> Operation:

@@ -7,7 +7,7 @@ from jepsen_like.checkers.history import Operation, Violation
 
 
 def divergent_replicas(evidence: Evidence) -> list[Violation]:
-    """Two replicas of a partition differ at an offset, or in where their logs end."""
+    """Find replicas of a partition that differ at an offset, or in the end of their logs."""
     violations = []
     first: dict[int, Operation] = {}
     for operation in evidence.replicas:

@@ -1,4 +1,4 @@
-"""A verdict on a history, for people and for programs."""
+"""This module runs all checkers on a history, and formats the verdict as a table or as JSON."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from jepsen_like.checkers.evidence import Evidence
 from jepsen_like.checkers.history import Operation, Violation
 
 ABSENT: Final = ("torn_transactions and write_read_cycles: there are no transactions yet",)
-"""Checkers of Jepsen's that have nothing to look at."""
+"""Jepsen's checkers that do not apply here."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What one checker said."""
+    """A finding is the result of one checker."""
 
     checker: str
     subject: str
@@ -26,18 +26,18 @@ class Finding:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What all checkers said."""
+    """A verdict holds the results of all checkers on one history."""
 
     operations: int
     findings: tuple[Finding, ...]
 
     @property
     def valid(self) -> bool:
-        """No violation was found."""
+        """Whether no checker found a violation."""
         return not any(finding.violations for finding in self.findings)
 
     def as_table(self, cases: int) -> str:
-        """For people: each checker's row, then the first `cases` of each that found something."""
+        """Return a table with a row per checker, followed by each one's first `cases` violations."""
         rows = [
             (
                 finding.checker,
@@ -65,7 +65,7 @@ class Verdict:
         return "\n".join(text) + "\n"
 
     def as_json(self, cases: int) -> dict[str, Any]:
-        """For programs."""
+        """Return the verdict as JSON data, with each checker's first `cases` violations."""
         return {
             "valid": self.valid,
             "lines": self.operations,

@@ -1,9 +1,10 @@
-"""The order of one producer's records in a partition.
+"""These checkers verify the order of one producer's records in a partition.
 
-Jepsen tells internal (within a transaction) from external (from one to the next). Here, internal is
-between sends that were under way together: an idempotent producer's keep the order of the calls,
-others may overtake each other. External is between a send and one that was acknowledged before it
-was called: everybody's lies behind that.
+Jepsen distinguishes internal order (within a transaction) from external order (between
+transactions). Here, internal order applies to sends that were in flight together. An idempotent
+producer must store them in the order of the calls, but other producers need not. External order
+applies to every producer: a record must lie after each one that was acknowledged before its send
+began.
 """
 
 from __future__ import annotations
@@ -17,18 +18,18 @@ from jepsen_like.checkers.history import Violation
 
 @dataclass(frozen=True, slots=True)
 class _Inversion:
-    """A send that lies at or before one that was called earlier."""
+    """An inversion is a send whose record lies at or before that of an earlier send."""
 
     send: Send
     position: int
     earlier: Send
     earlier_position: int
     external: bool
-    """The earlier one had been acknowledged."""
+    """Whether the earlier send was acknowledged before this one began."""
 
 
 def internal_nonmonotonic_sends(evidence: Evidence) -> list[Violation]:
-    """Records of an idempotent producer, under way together, are not in the order of the calls."""
+    """Find concurrent sends of an idempotent producer that were stored out of order."""
     return [
         _violation(
             "internal_nonmonotonic_sends",
@@ -42,7 +43,7 @@ def internal_nonmonotonic_sends(evidence: Evidence) -> list[Violation]:
 
 
 def external_nonmonotonic_sends(evidence: Evidence) -> list[Violation]:
-    """A record lies at or before one that had been acknowledged when its send was called."""
+    """Find records that lie at or before one that was acknowledged before their send began."""
     return [
         _violation(
             "external_nonmonotonic_sends",
@@ -65,7 +66,7 @@ def _violation(checker: str, inversion: _Inversion, what: str) -> Violation:
 
 
 def _inversions(evidence: Evidence) -> Iterator[_Inversion]:
-    """Of each send at most one, an external one if there is any."""
+    """Yield at most one inversion per send, and prefer an external one."""
     groups: dict[tuple[str, int], list[Send]] = {}
     for send in evidence.sends:
         groups.setdefault((send.invoked.process, send.invoked.partition), []).append(send)

@@ -1,9 +1,9 @@
-"""What a history says of consumer groups: one `Share` for each partition of each group.
+"""This module splits a history into one `Share` per partition of each consumer group.
 
-What orders events here is not only the clock of whoever recorded them. Epochs do, too: a commit
-that counted under epoch e came before every grant above e, and a grant at g before every commit
-under it, however late anybody heard of it. So what a member is told long after it was decided (it
-was frozen, or its way blocked) is judged by what it is about.
+Epochs order events here, in addition to the recorder's clock. A commit that was accepted under
+epoch e precedes every grant above e. A grant precedes every commit under it, however late a client
+learned of either. A frozen or disconnected member may receive a message long after it was decided,
+so the message is ordered by its epoch.
 """
 
 from __future__ import annotations
@@ -14,37 +14,37 @@ from dataclasses import dataclass, field
 from jepsen_like.checkers.history import Attempt, Operation
 
 NEVER = 1 << 62
-"""Index of an end that never came."""
+"""The index of a completion that never happened."""
 NO_POSITION = -1
 
 
 @dataclass(frozen=True, slots=True)
 class Write(Attempt):
-    """Something that sets a group's position in a partition, or takes it away."""
+    """A write is a commit, reset or deletion of a consumer group's offset in a partition."""
 
     @property
     def position(self) -> int:
-        """Afterwards."""
+        """The committed offset after the write."""
         return NO_POSITION if self.invoked.what == "forget" else self.invoked.offset
 
     @property
     def end_index(self) -> int:
-        """From then on it has taken effect for sure; NEVER: nobody knows."""
+        """The index by which the write has certainly taken effect, or NEVER if that is unknown."""
         return self.ended.index if self.ended is not None and self.acknowledged else NEVER
 
     @property
     def by_member(self) -> bool:
-        """A commit that is fenced by epochs."""
+        """Whether the write is a member's commit, which epochs fence."""
         return self.invoked.what == "commit" and self.invoked.epoch > 0
 
     @property
     def reset_epoch(self) -> int:
-        """Of the group after a reset that counted; 0: it is none, or that is not known."""
+        """The consumer group's epoch after an acknowledged reset, or 0 for any other write."""
         known = self.invoked.what == "reset" and self.ended is not None and self.acknowledged
         return self.ended.epoch if known and self.ended is not None else 0
 
     def precedes(self, other: Write) -> bool:
-        """It took effect before the other one did, if both did."""
+        """Return whether this write took effect before the other, assuming that both did."""
         if self.end_index < other.invoked.index:
             return True
         if other.by_member and other.invoked.grant > 0:
@@ -65,31 +65,31 @@ class Write(Attempt):
 
 @dataclass(slots=True)
 class Share:
-    """One partition of one group, in the order of the lines."""
+    """A share holds the operations on one partition of one consumer group, in history order."""
 
     group: str
     partition: int
     told: list[Operation] = field(default_factory=list)
-    """`grant` and `own`."""
+    """The `grant` and `own` operations."""
     writes: list[Write] = field(default_factory=list)
     reads: list[Operation] = field(default_factory=list)
-    """`committed`."""
+    """The `committed` operations."""
     done: list[Operation] = field(default_factory=list)
     settles: list[tuple[Operation, Operation | None]] = field(default_factory=list)
 
     @property
     def grants(self) -> list[Operation]:
-        """Each as it was first told."""
+        """The first notification of each grant."""
         return [operation for operation in self.told if operation.what == "grant"]
 
     @property
     def acknowledged(self) -> list[Write]:
-        """Commits of members that counted."""
+        """The members' acknowledged commits."""
         return [write for write in self.writes if write.acknowledged and write.by_member]
 
 
 def shares_of(history: Sequence[Operation]) -> list[Share]:
-    """By group and partition."""
+    """Return a history's shares, sorted by consumer group and partition."""
     shares: dict[tuple[str, int], Share] = {}
     ends = {o.op: o for o in history if o.group and o.kind != "invoke"}
     for operation in history:

@@ -1,4 +1,4 @@
-"""What became of writes: none lost, none out of reach, none doubled."""
+"""These checkers verify that no write is lost, unreadable or duplicated."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from jepsen_like.checkers.history import Operation, Violation
 
 
 def lost_writes(evidence: Evidence) -> list[Violation]:
-    """An acknowledged record is missing although readers got past its offset."""
+    """Find acknowledged records that are missing although readers passed their offsets."""
     violations = []
     for send, log in _missing(evidence):
         if log is not None and _was_passed(send, log):
@@ -19,8 +19,7 @@ def lost_writes(evidence: Evidence) -> list[Violation]:
 
 
 def unseen_writes(evidence: Evidence) -> list[Violation]:
-    """An acknowledged record lies where the final drain did not get to, or in a partition that
-    nobody read to its end."""
+    """Find acknowledged records that lie beyond what was read, or in a partition nobody read."""
     violations = []
     for send, log in _missing(evidence):
         if log is None:
@@ -32,7 +31,7 @@ def unseen_writes(evidence: Evidence) -> list[Violation]:
 
 
 def _missing(evidence: Evidence) -> Iterator[tuple[Send, FinalLog | None]]:
-    """Acknowledged records that the final log has not, without those before its start."""
+    """Yield acknowledged records that the final log lacks, except those that may be trimmed."""
     for send in evidence.acknowledged:
         log = evidence.log(send.invoked.partition)
         if log is None:
@@ -42,14 +41,14 @@ def _missing(evidence: Evidence) -> Iterator[tuple[Send, FinalLog | None]]:
 
 
 def _may_be_gone(send: Send, log: FinalLog) -> bool:
-    """The record was stored before the log's start, or, when its place is unknown, maybe so."""
+    """Return whether the record lies below the log's start, or may if its offset is unknown."""
     if send.offset >= 0:
         return send.offset < log.start
     return log.drain is not None and log.start > 0
 
 
 def _was_passed(send: Send, log: FinalLog) -> bool:
-    """Readers must have met the record; of one whose place is unknown only a drain tells."""
+    """Return whether readers passed the record. An unknown offset needs a drain to decide."""
     if send.offset >= 0:
         return send.offset < log.end
     return log.drain is not None
@@ -67,7 +66,7 @@ def _absence(checker: str, send: Send, log: FinalLog | None, how_far: str) -> Vi
 
 
 def duplicates(evidence: Evidence) -> list[Violation]:
-    """A record of an idempotent producer was acknowledged or read at more than one place."""
+    """Find idempotent sends that were acknowledged or read at more than one position."""
     places: dict[str, dict[tuple[int, int], Operation]] = {}
     for send in evidence.sends:
         if send.invoked.idempotent:

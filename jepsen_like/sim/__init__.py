@@ -1,1 +1,1 @@
-"""A whole cluster in one process, in virtual time, from one seed."""
+"""The simulator runs a whole cluster in one process, in virtual time, from one seed."""

@@ -1,7 +1,8 @@
-"""A cluster of nodes that run the real node code on simulated ports.
+"""This module runs a cluster of nodes with the real node code on simulated ports.
 
-A node's life is a process: a loop, a network, a clock, a disk as the last life left it, and what
-`streamlog.node.node.build_node` builds on them: the composition root of `streamlog server`.
+A *life* of a node is one process. It has an event loop, a network, a clock, and the disk that the
+previous life left. `streamlog.node.node.build_node` builds the node on these ports, as it does for
+`streamlog server`.
 """
 
 from __future__ import annotations
@@ -37,36 +38,36 @@ from streamlog.storage.identity import IdentityRefused
 PORT: Final = 9092
 KAFKA_PORT: Final = 19_092
 REFUSALS: Final = (ReplicationError, StreamlogError, IdentityRefused)
-"""With these a node says that it will not go on, and why; `streamlog server` prints them."""
+"""The errors with which a node refuses to start or continue. `streamlog server` prints them."""
 DISK_ERRORS: Final = (*REFUSALS, OSError)
-"""What a node may end with when its disk fails; `streamlog server` prints these, too."""
+"""The errors with which a node may end when its disk fails. `streamlog server` prints them too."""
 CLOCK_OFFSET_SECONDS_MAX: Final = 10_000.0
-"""Monotonic clocks begin anywhere up to here."""
+"""The highest value at which a process's monotonic clock may start."""
 
 
 class NodeLike(Protocol):
-    """What the simulator needs of `streamlog.node.node.Node`."""
+    """This protocol is the part of `streamlog.node.node.Node` that the simulator uses."""
 
     async def start(self) -> None:
-        """Recover, listen, take part."""
+        """Recover the data, start listening, and join the cluster."""
         ...
 
     async def stop(self) -> None:
-        """End in an orderly way."""
+        """Stop gracefully."""
         ...
 
     async def failed(self) -> Exception:
-        """Returns, once the node can not go on, the reason."""
+        """Wait until the node cannot continue, and return the reason."""
         ...
 
     @property
     def failure(self) -> Exception | None:
-        """Why the node can not go on; None while it can."""
+        """The reason why the node cannot continue, or None."""
         ...
 
     @property
     def parts(self) -> NodeParts | None:
-        """Its parts, once it takes part."""
+        """The node's components, or None until it takes part in the cluster."""
         ...
 
     @property
@@ -76,7 +77,7 @@ class NodeLike(Protocol):
 
     @property
     def counters(self) -> NodeCounters:
-        """What it counts for operators, since its start."""
+        """The node's counters since it started."""
         ...
 
 
@@ -85,7 +86,7 @@ BuildNode = Callable[[NodeConfig, Ports, AccessPorts], NodeLike]
 
 @dataclass(slots=True)
 class Life:
-    """One process of a node."""
+    """A life is one process of a node, from its start until it stops or is killed."""
 
     number: int
     loop: SimLoop
@@ -93,15 +94,15 @@ class Life:
     clock: SimClock
     node: NodeLike
     task: asyncio.Task[None]
-    """`start`, later `stop`."""
+    """The task that starts the node, and later the one that stops it."""
     started: bool = False
     stopping: bool = False
     failing: asyncio.Task[None] | None = None
-    """Waits for the node to give up."""
+    """The task that waits for the node to fail."""
 
 
 class SimNode:
-    """A node over all of its lives."""
+    """A simulated node holds the configuration, disk and fault state that outlast its processes."""
 
     def __init__(self, node_id: NodeId, config: NodeConfig, disk: SimDisk) -> None:
         self.node_id, self.config, self.disk = node_id, config, disk
@@ -112,30 +113,34 @@ class SimNode:
         self.paused = False
         self.wall_offset_ms = 0.0
         self.disk_fails = False
-        """It has met an error of its disk: it may give up, if it knows why, and is started anew."""
+        """Whether a disk error was injected. The node may end with a typed error, and is restarted.
+        """
         self.rotten = False
-        """What it needs to know what it promised was damaged: it may refuse to start or go on."""
+        """Whether the record of the node's promises was damaged. It may refuse to start or
+        continue.
+        """
         self.outdated = False
-        """An old copy of its directory was put back: it may say so, and is started anew."""
+        """Whether an old copy of its directory was restored. It may report that, and is restarted.
+        """
         self.retired = False
-        """It refused: it stays down."""
+        """Whether the node refused to run, and stays down."""
 
     @property
     def address(self) -> str:
-        """host:port."""
+        """The node's address, as host:port."""
         return f"{self.host}:{PORT}"
 
     @property
     def is_serving(self) -> bool:
-        """It has started, and neither stops nor is paused."""
+        """Whether the node has started, and is neither stopping nor paused."""
         life = self.life
         return life is not None and life.started and not life.stopping and not self.paused
 
 
 class SimCluster:
-    """All nodes, and what can be done to them.
+    """A simulated cluster starts, stops, kills and pauses its nodes.
 
-    Invariant: `failures` holds whatever went wrong inside of a node that no fault explains.
+    Invariant: `failures` holds every failure inside a node that no fault explains.
     """
 
     def __init__(
@@ -154,7 +159,7 @@ class SimCluster:
         self._scheduler, self._fabric, self._trace = scheduler, fabric, trace
         self._invariants = invariants
         self._witnessed: Counter[str] = Counter()
-        """By nodes' lives that are over."""
+        """The effects of faults that were counted by processes that have ended."""
         self._options = options
         self._build_node = build_node
         self._rng = scheduler.random("cluster")
@@ -169,24 +174,24 @@ class SimCluster:
 
     @property
     def addresses(self) -> list[str]:
-        """Of all nodes."""
+        """The addresses of all nodes."""
         return [node.address for node in self.nodes.values()]
 
     def members(self) -> list[SimNode]:
-        """Nodes that belong to the cluster still: those that are not retired."""
+        """Return the nodes that are not retired."""
         return [node for node in self.nodes.values() if not node.retired]
 
     def running(self) -> list[SimNode]:
-        """Nodes with a process, paused ones too."""
+        """Return the nodes that have a process, including paused ones."""
         return [node for node in self.nodes.values() if node.life is not None]
 
     def topic_id(self, name: str) -> int:
-        """Of a topic that some running node knows."""
+        """Return the id of a topic that some running node knows."""
         members = (node.life.node.parts for node in self.nodes.values() if node.life is not None)
         return next(t.topic_id for m in members if m and (t := m.cluster.view.topic(name)))
 
     def start(self, node: SimNode) -> None:
-        """A new process; it begins with whatever is on the disk. A retired node stays down."""
+        """Start a new process on the node's current disk. A retired node stays down."""
         assert node.life is None
         if node.retired:
             return
@@ -223,9 +228,12 @@ class SimCluster:
         self._gave_up(node, "gave up", error)
 
     def _gave_up(self, node: SimNode, what: str, error: BaseException) -> None:
-        """A node that ends by itself: when its disk failed it may, and its process is ended, as when it
-        stops while its disk is full; a rotten one may, too, and is not started again. It must know
-        why."""
+        """Handle a node that failed, and record a failure unless a fault explains its error.
+
+        A node may fail if its disk failed, or if it is stopping on a full disk. Its process is then
+        killed. A node with damaged data may also fail, and is retired. In each case the error must
+        be of an expected type.
+        """
         what = f"{what}: {error!r}"
         if isinstance(error, DirectoryOutdated) and (node.outdated or node.rotten):
             self._trace.add(f"node {node.node_id}", what)
@@ -253,7 +261,7 @@ class SimCluster:
         self._scheduler.call_later(0.0, end)
 
     def _begin_anew(self, node: SimNode) -> None:
-        """As `streamlog server` does: end what was started, and start again."""
+        """Stop the node and start it again, as `streamlog server` does."""
         life = node.life
         if life is None or life.stopping:
             return
@@ -294,7 +302,7 @@ class SimCluster:
         self.failures.append(f"{host}: {method} failed: {error!r}")
 
     def kill(self, node: SimNode, *, power_cut: bool) -> None:
-        """End the process; a power cut takes what was not fsynced too."""
+        """Kill the node's process. A power cut can also lose whatever was not fsynced."""
         life = node.life
         assert life is not None
         self._witnessed += _witnessed(life.node)
@@ -310,7 +318,7 @@ class SimCluster:
         self._trace.add(f"node {node.node_id}", "loses power" if power_cut else "is killed")
 
     def stop(self, node: SimNode) -> None:
-        """Stop in an orderly way; the process ends when `stop` returned."""
+        """Begin a graceful stop. The process ends when the node's `stop` returns."""
         life = node.life
         assert life is not None
         if not life.started or life.stopping:
@@ -332,7 +340,7 @@ class SimCluster:
             self.kill(node, power_cut=False)
 
     def pause(self, node: SimNode) -> None:
-        """SIGSTOP."""
+        """Pause the node's process, like SIGSTOP."""
         if node.life is not None and not node.paused:
             node.paused = True
             self._scheduler.pause(node.life.loop)
@@ -340,7 +348,7 @@ class SimCluster:
             self._trace.add(f"node {node.node_id}", "is paused")
 
     def resume(self, node: SimNode) -> None:
-        """SIGCONT."""
+        """Resume the node's process, like SIGCONT."""
         if node.life is not None and node.paused:
             node.paused = False
             self._fabric.resume(node.host)
@@ -348,19 +356,19 @@ class SimCluster:
             self._trace.add(f"node {node.node_id}", "goes on")
 
     def jump_clock(self, node: SimNode, offset_ms: float) -> None:
-        """Set the wall clock to so much off the truth."""
+        """Set the node's wall clock to be off by `offset_ms`."""
         node.wall_offset_ms = offset_ms
         if node.life is not None:
             node.life.clock.wall_offset_ms = offset_ms
         self._trace.add(f"node {node.node_id}", f"wall clock is off by {offset_ms:.0f} ms")
 
     def witnessed(self) -> Counter[str]:
-        """What all nodes counted of the effects of faults (`options.WITNESSED`)."""
+        """Return the effects of faults that all nodes counted (see `options.WITNESSED`)."""
         living = [node.life.node for node in self.nodes.values() if node.life is not None]
         return sum((_witnessed(node) for node in living), self._witnessed)
 
     def all_failures(self) -> list[str]:
-        """What went wrong, with exceptions that nobody took."""
+        """Return all failures, including unhandled exceptions on the nodes' event loops."""
         for node in self.nodes.values():
             if node.life is not None:
                 self._collect_failures(node, node.life)
@@ -402,7 +410,7 @@ SESSION_LIFETIME_MS: Final = 2_000
 
 
 def node_config(options: SimOptions, number: int) -> NodeConfig:
-    """The configuration of one node."""
+    """Return the configuration of one node."""
     controllers = tuple((n, f"node{n}:{PORT}") for n in range(1, options.controllers + 1))
     config = NodeConfig(
         node_id=number,

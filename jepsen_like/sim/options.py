@@ -1,7 +1,8 @@
-"""What one seed simulates: the size of the cluster, its tempers, its faults, its load.
+"""This module derives from a seed what it simulates: cluster size, timing, faults and load.
 
 Everything is drawn from the seed, so that thousands of seeds cover the combinations. Each option
-is drawn by its name: adding one, or narrowing a run down (`narrowing`), changes no other.
+has its own named source of random numbers. Adding an option, or reducing a run (see `narrowing`),
+therefore changes no other option.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ ROT: Final = (
     "misdirected write",
     "lost file",
 )
-"""Damage to what is stored, on one node of a run; see `rot`."""
+"""The faults that damage stored data, on one node per run. See `rot`."""
 
 GROUP_FAULTS: Final = (
     "member leaves",
@@ -39,20 +40,23 @@ GROUP_FAULTS: Final = (
     "delete group",
     "add partitions",
 )
-"""What happens to consumer groups, in simulations that have some; see `group_faults`."""
+"""The faults of consumer groups, in simulations that have some. See `group_faults`."""
 
 CERTIFICATE_FAULTS: Final = ("expired certificate", "foreign certificate", "rotate CA")
-"""Of closed clusters; see `certificate_faults`."""
+"""The faults that only secured clusters have. See `certificate_faults`."""
 
 CLOSED: Final = range(75, 100)
-"""Of each hundred seeds, those whose cluster is closed."""
+"""The last two digits of the seeds whose cluster is secured."""
 
 KAFKA: Final = (*range(31, 40), *range(65, 75), *range(84, 90))
-"""Of each hundred seeds, those with Kafka's clients: a quarter, also of the closed ones and of CI's,
-and none that a planted bug of other code is looked for with."""
+"""The last two digits of the seeds with Kafka's clients.
+
+They are about a quarter of all seeds, of the secured ones, and of those that CI runs. They avoid
+the seeds that find planted bugs in other code.
+"""
 
 QUEUES_FROM: Final = 1_000_000
-"""From this seed on clusters have a queue, and little other load."""
+"""The first of the seeds that have a queue, and little other load."""
 
 OPERATORS: Final = (
     "move partition",
@@ -61,7 +65,7 @@ OPERATORS: Final = (
     "maintenance",
     "other controllers",
 )
-"""What operators ask for; it counts when it is taken, not when it is refused or gets lost."""
+"""The faults that are operators' requests. Each counts only when a node accepts it."""
 
 EIO: Final = (
     "EIO on read",
@@ -69,7 +73,7 @@ EIO: Final = (
     "EIO on fsync",
     "EIO on open",
 )
-"""What a failing disk does, each counted when an operation failed; see `failing_disk`."""
+"""The effects of a failing disk, each counted when an operation fails. See `failing_disk`."""
 
 FAULTS: Final = (
     "kill one",
@@ -99,10 +103,10 @@ FAULTS: Final = (
     *OPERATORS,
     *GROUP_FAULTS,
 )
-"""Names of what a nemesis does; see `nemesis`."""
+"""The names of all faults. See `nemesis`."""
 
 STRUCK: Final = (*FAULTS, *EIO, "index rot")
-"""Names of what a nemesis counts: a seed draws of the faults, and some of them have several effects."""
+"""The nemesis's counters: one per fault, and more for faults that have several effects."""
 
 WITNESSED: Final = (
     "message lost",
@@ -116,10 +120,10 @@ WITNESSED: Final = (
     "Kafka read on follower",
     *CHANGES,
 )
-"""What faults lead to, as the network and the nodes count it, and changes of access."""
+"""The counters for the consequences of faults, and for changes of access."""
 
 COUNTED: Final = (*STRUCK, *WITNESSED)
-"""Names of what a run counts."""
+"""The names of all counters of faults and their consequences."""
 
 COUNTED_LATER: Final = (
     "failing disk",
@@ -130,23 +134,23 @@ COUNTED_LATER: Final = (
     "add partitions",
     *OPERATORS,
 )
-"""Faults that a strike only prepares or asks for: they count themselves when they take effect."""
+"""The faults that a strike only prepares or requests. They are counted when they take effect."""
 
 
 @dataclass(frozen=True, slots=True)
 class SimOptions:
-    """One simulation."""
+    """These options define the cluster, the load and the faults of one simulation."""
 
     seed: int
     nodes: int
     controllers: int
-    """Of the nodes, how many found the cluster; the others join it."""
+    """The number of nodes that bootstrap the cluster. The others join it."""
     partitions: int
     replication_factor: int
     faults: tuple[str, ...]
-    """Kinds that may strike; empty: none does."""
+    """The kinds of faults that may strike."""
     fault_pause_ms: tuple[float, float]
-    """Between one fault and the next."""
+    """The range of the pause between two strikes."""
     fault_length_ms: tuple[float, float]
     load_ms: float
     """How long clients work under faults."""
@@ -154,7 +158,7 @@ class SimOptions:
     consumers: int
     records_per_producer: int
     record_pause_ms: float
-    """Between two records of a producer, on average."""
+    """The average pause between two records of a producer."""
     delay_ms: float
     """Longest ordinary delay of a message."""
     spike_probability: float
@@ -163,57 +167,59 @@ class SimOptions:
     """Longest fsync."""
     cold_read_probability: float
     drift: float
-    """Clocks run up to so much faster or slower."""
+    """The largest fraction by which a clock runs fast or slow."""
     election_timeout_ms: int
     heartbeat_interval_ms: int
     checkpoint_interval_ms: int
     journal_direct_bytes: int
     segment_bytes: int
     retention_bytes: int
-    """Of each partition of the clients' topic; 0: everything is kept."""
+    """The retention per partition of the clients' topic. With 0, everything is kept."""
     timestamps: str
-    """Who stamps the records of the clients' topic: `message.timestamp.type`."""
+    """The `message.timestamp.type` of the clients' topic."""
     snapshot_records: int
     snapshot_bytes: int
     scrub_ms: int
-    """Between rounds of scrubbing; 0: none before the end."""
+    """The interval between rounds of scrubbing. With 0, nothing is scrubbed before the end."""
     groups: int
-    """Consumer groups with members; 0: there are none, nor anything else of groups."""
+    """The number of consumer groups with members. With 0, the run does not use consumer groups."""
     members: int
-    """Of each group, when nobody is away."""
+    """The number of members per consumer group when none is away."""
     library_share: float
-    """Of the members, how many are made with the client library."""
+    """The fraction of members that use the client library."""
     group_partitions: int
-    """Of `__consumer_offsets`."""
+    """The number of partitions of `__consumer_offsets`."""
     session_ms: int
     rebalance_ms: int
     aimed_disk_errors: bool = False
-    """A failing disk is aimed at what seldom happens: see `failing_disk`."""
+    """Whether disk errors are aimed at rare operations. See `failing_disk`."""
     appenders: int = 0
-    """Clients that contend for the end of a partition of their own; see `contention`."""
+    """The number of clients that compete with conditional appends. See `contention`."""
     closed: bool = False
-    """Clients log in, and rights and certificates change; see `users`."""
+    """Whether the cluster is secured: clients log in, and permissions and certificates change."""
     kafka: bool = False
-    """Nodes have a Kafka listener and a rack; every other producer and consumer is Kafka's."""
+    """Whether nodes have a Kafka listener and a rack, and every second client uses Kafka's
+    protocol.
+    """
     classic_group: str = ""
-    """With `kafka`: its members speak the classic protocol; every other one of the rest, KIP-848."""
+    """The consumer group that uses Kafka's classic protocol. Other Kafka members use KIP-848."""
     reader_rack: str = ""
-    """Of the consumers of both protocols."""
+    """The rack that the consumers of both protocols name."""
     queues: bool = False
-    """A queue is worked; see `queue_clients`."""
+    """Whether the run has a queue. See `queue_clients`."""
     without: tuple[str, ...] = ()
-    """Of `faults`, those that are switched off: their strikes do nothing."""
+    """The kinds in `faults` that are switched off, so that their strikes do nothing."""
     strikes_max: int | None = None
-    """Only so many strikes, the first ones; None: as many as there are."""
+    """The number of strikes after which the nemesis stops, or None for no limit."""
     skip: tuple[int, ...] = ()
     """Numbers of strikes, from 0, that do nothing."""
 
     def speaks_kafka(self, number: int) -> bool:
-        """Of a producer, a consumer or a member."""
+        """Return whether the producer, consumer or member with this number is a Kafka client."""
         return self.kafka and number % 2 == 0
 
     def network(self) -> NetworkConditions:
-        """The network's conditions."""
+        """Return the network's conditions."""
         return NetworkConditions(
             delay_ms=(0.1, self.delay_ms),
             spike_probability=self.spike_probability,
@@ -221,7 +227,7 @@ class SimOptions:
         )
 
     def disk(self) -> DiskLatency:
-        """Every disk's latencies."""
+        """Return the latencies of every disk."""
         return DiskLatency(
             read_ms=(0.01, 0.2),
             write_ms=(0.0, 0.1),
@@ -230,12 +236,12 @@ class SimOptions:
         )
 
     def __str__(self) -> str:
-        """One line an option."""
+        """Return one line per option."""
         return "\n".join(f"  {f.name:<24} {getattr(self, f.name)}" for f in fields(self))
 
 
 class _Draw:
-    """Draws options, each from a source of its own."""
+    """This class draws each option from its own source of random numbers."""
 
     def __init__(self, seed: int) -> None:
         self._seed = seed
@@ -248,7 +254,7 @@ class _Draw:
 
 
 def draw_options(seed: int) -> SimOptions:
-    """The options of a seed."""
+    """Return the options of a seed."""
     draw = _Draw(seed)
     nodes = draw.one("nodes", [1, 3, 3, 4, 4, 5])
     groups = draw.one("groups", [0, 0, 1, 1, 2])
@@ -346,4 +352,4 @@ _NODES_NEEDED: Final = {
     "drain one": 4,
     "other controllers": 4,
 }
-"""Without others there is nobody to cut off, to hand over to, to repair from or to move to."""
+"""The smallest cluster for each fault that needs peers to cut off, repair from or move to."""

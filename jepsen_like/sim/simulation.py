@@ -1,20 +1,20 @@
-"""One simulation: a seed in, an outcome out.
+"""This module simulates one seed and returns its outcome.
 
 | phase | ends when |
 |---|---|
-| close | in a closed cluster: every node knows the users of all clients |
-| found | the topic is created |
-| load | its time is over; meanwhile the nemesis strikes |
-| heal | the metadata decided something, and every partition took a record; within 10 s |
-| own | every partition of every consumer group has an owner, and every member knows what it owns |
-| finish | producers have heard of everything they sent |
-| work off | with a queue: its workers have emptied it |
-| commit | groups have committed everything that was acknowledged; then their members leave |
-| drain | a reader has read every partition to its end |
-| rest | nothing moves between nodes any more |
-| settle | replicas have the same committed end, and coordinators the state that their log says |
+| close | In a secured cluster, every node knows the users of all clients. |
+| found | The topic is created. |
+| load | Its time is over. The nemesis strikes during this phase. |
+| heal | The metadata has committed a decision and every partition a record, within 10 s. |
+| own | Every partition of every consumer group has an owner, and every member knows what it owns. |
+| finish | The producers have an outcome for everything that they sent. |
+| work off | If there is a queue, its workers have emptied it. |
+| commit | The consumer groups have committed all acknowledged records, and their members have left. |
+| drain | A reader has read every partition to its end. |
+| rest | No replica is moving between nodes. |
+| settle | Replicas have the same committed end, and each coordinator's state matches its log. |
 
-Then the checkers look at the history. Nothing but the seed (and the code) decides what happens.
+The checkers then examine the history. Only the seed and the code determine what happens.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ from streamlog.storage.damage import DamagedRange
 T = TypeVar("T")
 
 HEALED_WITHIN_S: Final = 10.0
-"""What RELIABILITY promises: with a majority a partition serves again within this time."""
+"""The time within which a partition must serve again once it has a majority."""
 FINISH_WITHIN_S: Final = 90.0
 WORK_OFF_WITHIN_S: Final = 180.0
 DRAIN_WITHIN_S: Final = 60.0
@@ -65,23 +65,23 @@ REST_WITHIN_S: Final = 60.0
 SETTLE_POLL_S: Final = 0.1
 REPAIRED_WITHIN_S: Final = 60.0
 OWNED_SLACK_S: Final = 5.0
-"""For members that wait between two tries."""
+"""Extra time for members that are waiting between two retries."""
 COMMIT_WITHIN_S: Final = 60.0
 ENOUGH_TO_REPAIR: Final = 3
-"""Nodes, so that others have what one of them can not read back."""
+"""The number of nodes with which peers can replace data that one node cannot read."""
 NOT_JUDGED: Final = "not judged"
-"""Count of the histories of appends for which the search found no verdict, or was not there."""
+"""The counter of append histories for which the search was undecided or unavailable."""
 DISTRUSTED: Final = frozenset({"replica_distrusted"})
-"""Told of each replica whose journal is damaged."""
+"""The event that is logged for each replica whose journal is damaged."""
 
 
 class StepFailed(Exception):
-    """A phase did not end as it must."""
+    """A phase of the simulation failed or did not end in time."""
 
 
 @dataclass(slots=True)
 class Outcome:
-    """What came of a seed."""
+    """An outcome holds the violations, trace, history and counters of one run."""
 
     seed: int
     options: SimOptions
@@ -90,22 +90,22 @@ class Outcome:
     history: list[Operation] = field(default_factory=list)
     access_history: list[Operation] = field(default_factory=list)
     traced: str = ""
-    """Digest of the trace."""
+    """The digest of the trace."""
     network: str = ""
-    """What the network counted."""
+    """The network's counters, as text."""
     events: int = 0
     virtual_s: float = 0.0
     cpu_s: float = 0.0
     strikes: dict[str, int] = field(default_factory=dict)
     strikes_tried: int = 0
-    """With those that did nothing."""
+    """The number of strikes, including those that had no effect."""
     load_ms: float = 0.0
-    """How much of the load had passed at the end."""
+    """The time from the start of the load to the end of the run."""
     counts: dict[str, int] = field(default_factory=dict)
 
     @property
     def digest(self) -> str:
-        """Of trace, history, events and time: equal for two runs of a seed."""
+        """A digest of the trace, history, event count and time. Two runs of a seed must share it."""
         digest = hashlib.sha256(self.traced.encode())
         digest.update(to_json_lines([*self.history, *self.access_history]).encode())
         digest.update(f"{self.events} {self.virtual_s!r} {self.network}".encode())
@@ -113,18 +113,18 @@ class Outcome:
 
 
 _left: Final[list[object]] = []
-"""Worlds of a process that ends."""
+"""Finished simulations that are kept alive, because their process is about to exit."""
 
 
 class Simulation:
-    """The parts of one run."""
+    """A simulation builds the cluster, clients and nemesis of one seed, and runs its phases."""
 
     def __init__(self, options: SimOptions, build_node: BuildNode) -> None:
         self.options = options
         self.load_began = 0.0
-        """Virtual time."""
+        """The virtual time at which the load began."""
         self.topic_id = 0
-        """Of the clients' topic, once it is created."""
+        """The id of the clients' topic, once it is created."""
         self.scheduler = Scheduler(options.seed)
         self.trace = Trace(self.scheduler)
         self.fabric = Fabric(self.scheduler, options.network())
@@ -174,7 +174,7 @@ class Simulation:
         )
 
     def run(self) -> None:
-        """All phases. Raises StepFailed, InvariantBroken."""
+        """Run all phases. Raises StepFailed or InvariantBroken."""
         options, scheduler = self.options, self.scheduler
         rng = scheduler.random("start")
         for node in self.cluster.nodes.values():
@@ -241,7 +241,10 @@ class Simulation:
         self.trace.add("simulation", f"{phase} done")
 
     def _owned_within_s(self) -> float:
-        """A session and a revocation may have to run out after the cluster serves again."""
+        """Return how long consumer groups may take to stabilise after the faults are healed.
+
+        A session and a revocation may both have to time out after the cluster serves again.
+        """
         options = self.options
         return HEALED_WITHIN_S + OWNED_SLACK_S + (options.session_ms + options.rebalance_ms) / 1000
 
@@ -255,7 +258,7 @@ class Simulation:
         ]
 
     def _own(self, healed_s: float, settling: list[Operation]) -> None:
-        """Groups come to rest in time, which the history tells."""
+        """Wait until the consumer groups are stable, and record that in the history."""
         scheduler = self.scheduler
         if not self.options.groups:
             return
@@ -280,7 +283,7 @@ class Simulation:
         self._complete("work off", self.queues.finish(), WORK_OFF_WITHIN_S)
 
     def _commit(self) -> None:
-        """Groups get to the end of what was acknowledged; then everybody leaves."""
+        """Wait until the consumer groups have committed everything, then make their members leave."""
         if not self.options.groups:
             return
         deadline = self.scheduler.now + COMMIT_WITHIN_S
@@ -293,8 +296,10 @@ class Simulation:
         self._complete("commit", self.operator.read_positions(), COMMIT_WITHIN_S)
 
     def _repair(self) -> None:
-        """Everything that rotted is found and repaired, unless the node refuses to go on; so is
-        what a disk would not give for once, where others have it."""
+        """Wait until all corruption is found and repaired, unless its node refuses to continue.
+
+        Damage from a failed read must also be repaired, if other nodes have the data.
+        """
         deadline = self.scheduler.now + REPAIRED_WITHIN_S
         if any(self.nemesis.strikes[name] for name in ROT):
             self._scrub(self.nemesis.rot.node, deadline)
@@ -305,7 +310,7 @@ class Simulation:
             self.scheduler.run(self.scheduler.now + SETTLE_POLL_S)
 
     def _damage(self) -> list[DamagedRange]:
-        """Of all nodes that serve."""
+        """Return the unrepaired damage on all serving nodes."""
         return [
             damaged
             for node in self.cluster.members()
@@ -315,7 +320,7 @@ class Simulation:
         ]
 
     def _scrub(self, node: SimNode, deadline: float) -> None:
-        """Read everything on the node that rots, once it knows that all of it is committed."""
+        """Scrub the corrupted node until a round ends with its logs committed and undamaged."""
         scheduler = self.scheduler
         while not node.retired:
             life = node.life
@@ -335,14 +340,14 @@ class Simulation:
             scheduler.run(scheduler.now + SETTLE_POLL_S)
 
     def _run_until_done(self, task: asyncio.Task[T], node: SimNode, deadline: float) -> None:
-        """Until the task of a node ends, or the node's process does, or the time is up."""
+        """Run until the node's task ends, its process ends, or the deadline passes."""
         life = node.life
         self.scheduler.run(deadline, lambda: task.done() or node.life is not life)
 
     def _have_operator(
         self, failure: str, work: Callable[[SimNode], Coroutine[None, None, bool]]
     ) -> None:
-        """Have an operator do it, through whichever node serves, until it is done."""
+        """Retry an operator's `work` through a serving node until it returns True."""
         scheduler = self.scheduler
         deadline = scheduler.now + REST_WITHIN_S
         while True:
@@ -359,7 +364,7 @@ class Simulation:
             scheduler.run(scheduler.now + SETTLE_POLL_S)
 
     def _compare(self) -> None:
-        """Have what the replicas hold in the history, all as of one moment."""
+        """Record the logs of all replicas in the history, as of a single moment."""
         scheduler = self.scheduler
         deadline = scheduler.now + REPAIRED_WITHIN_S
         self._settle()
@@ -383,7 +388,7 @@ class Simulation:
             self.scheduler.run(self.scheduler.now + SETTLE_POLL_S)
 
     def dispose(self) -> None:
-        """Forget everything; to be collected within `silence`."""
+        """Release all processes. The caller must collect the garbage within `silence`."""
         self.fabric.on_handler_error = None
         self.scheduler.let_go(
             [*self.cluster.loops, *self.workload.loops, *self.groups.loops, *self.contention.loops]
@@ -393,8 +398,10 @@ class Simulation:
 def simulate(
     seed: int, options: SimOptions | None = None, *, process_ends: bool = False
 ) -> Outcome:
-    """Run a seed and check it. In a process that ends afterwards its world is left as it is: taking
-    that apart costs a tenth of the time."""
+    """Run and check one seed.
+
+    With `process_ends`, the simulation is not disposed of, which saves a tenth of the time.
+    """
     from streamlog.node.node import build_node  # the root that `streamlog server` has
 
     outcome = Outcome(seed, options if options is not None else draw_options(seed))
@@ -445,8 +452,10 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
 
 @contextmanager
 def _logging_to(handler: logging.Handler) -> Iterator[None]:
-    """What simulated nodes log goes there and nowhere else: a record that somebody keeps keeps the
-    frames of dead processes alive."""
+    """Send all log records to `handler` only.
+
+    Another handler might keep a record, which would keep the frames of dead processes alive.
+    """
     root = logging.getLogger()
     before, root.handlers = root.handlers, [handler]
     try:
@@ -521,11 +530,11 @@ def _conclude_access(outcome: Outcome, load: AccessLoad) -> None:
 
 @contextmanager
 def _undisturbed() -> Iterator[None]:
-    """No garbage collection while a simulation runs: when it comes depends on what ran before,
-    and it runs code (of abandoned coroutines, for instance).
+    """Disable garbage collection while a simulation runs.
 
-    What was there before is kept out of the collection at the end: going through all modules took
-    a tenth of a simulation's time.
+    The timing of a collection depends on what ran before, and a collection runs code, such as that
+    of abandoned coroutines. Existing objects are frozen, because scanning all modules in the final
+    collection would take a tenth of a simulation's time.
     """
     enabled = gc.isenabled()
     gc.disable()

@@ -1,4 +1,4 @@
-"""What happened in a simulation, in words, and a digest that two runs of one seed must share."""
+"""The trace describes a simulation's events as text, with a digest that reruns must reproduce."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from jepsen_like.sim.ports.loop import SimLoop
 from jepsen_like.sim.ports.scheduler import Scheduler
 
 LINES_MAX: Final = 200_000
-"""Beyond it lines only go into the digest."""
+"""The number of lines that are kept. Later lines only update the digest."""
 LINES_SHOWN_MAX: Final = 60
-"""Of a failure, the last ones."""
+"""The number of final lines that are shown for a failure."""
 
 
 class Trace:
-    """Lines of a run, each with its virtual time."""
+    """A trace collects the lines of a run, each with its virtual time."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self.lines: list[str] = []
@@ -25,7 +25,7 @@ class Trace:
         self._digest = hashlib.sha256()
 
     def add(self, who: str, what: str) -> None:
-        """Something worth reading happened."""
+        """Add a line at the current virtual time."""
         line = f"{self._scheduler.now * 1000:12.3f} ms  {who:<10} {what}"
         self._digest.update(line.encode())
         self._digest.update(b"\n")
@@ -33,7 +33,7 @@ class Trace:
             self.lines.append(line)
 
     def digest(self) -> str:
-        """Over all lines so far."""
+        """Return the digest of all lines so far."""
         return self._digest.hexdigest()
 
 
@@ -47,16 +47,19 @@ EXPLAINED: Final = frozenset(
         "group_coordinator_failed",
     }
 )
-"""Errors that faults explain: rot is reported when it is found; a node that gives up is judged by
-`cluster`, which knows whether its disk failed; a coordinator that gave up without a reason has
-another state in the end than its log says (`coordinator_replay`)."""
+"""Logged errors that do not fail a seed, because faults cause them or other checks cover them.
+
+Corruption is logged when it is found. `cluster` decides whether a node's failure is justified. A
+coordinator that failed without cause ends with a state that `coordinator_replay` rejects.
+"""
 
 
 QUEUES_NOT_REPLAYED: Final = "log ERROR: queue_coordinator_failed"
-"""Without a traceback it is no defect, if the coordinator has caught up in the end (`replicas`)."""
+"""An error that is harmless without a traceback. `replicas` checks that the coordinator catches up.
+"""
 
 FULL_DISK: Final = "disk is full"
-"""In the reason of what a node could not do for want of room; it tries again."""
+"""The text in an error's reason that shows that the node lacked space and will retry."""
 
 
 EXPLAINED_BY_ROT: Final = frozenset(
@@ -68,20 +71,22 @@ EXPLAINED_BY_ROT: Final = frozenset(
         "problem_found",
     }
 )
-"""Likewise, of a node whose journal, checkpoints or state were damaged, or are an old copy."""
+"""Errors that a node may log if its journal, checkpoints or state are damaged or an old copy."""
 
 
 class TraceLog(logging.Handler):
-    """Takes what node code logs: warnings into the trace, errors to `errors` as well."""
+    """This handler copies the nodes' warnings and errors to the trace, and keeps unexplained
+    errors.
+    """
 
     def __init__(self, trace: Trace) -> None:
         super().__init__(logging.WARNING)
         self.errors: list[tuple[str, str, str]] = []
-        """Who, event, and what else."""
+        """The process, event name and full text of each unexplained error."""
         self._trace = trace
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Called by logging, on the loop of the process that logs."""
+        """Handle a record. This runs on the event loop of the process that logs it."""
         loop = asyncio._get_running_loop()  # noqa: SLF001  # None outside of loops
         who = loop.name if isinstance(loop, SimLoop) else "outside"
         what = f"log {record.levelname}: {record.getMessage()}"

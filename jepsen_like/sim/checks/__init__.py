@@ -1,1 +1,1 @@
-"""What must hold of a simulated cluster, after every turn and in the end."""
+"""These modules check a simulated cluster's state, after every turn and at the end of a run."""

@@ -1,7 +1,7 @@
-"""The state of every coordinator is the replay of its log, on each replica.
+"""This module checks that each consumer group coordinator's state equals a replay of its log.
 
-A log is folded once, from its first entry on, as it is committed; the nodes' states also come from
-snapshots, copies and restarts, and must be equal to it.
+The check replays each committed log once, from its first entry. The replicas also get their states
+from snapshots, copies and restarts, and each must equal that replay.
 """
 
 from __future__ import annotations
@@ -23,11 +23,14 @@ class _Fold:
     end: Offset = Offset(0)
     state: CoordinatorState = field(default_factory=CoordinatorState)
     waiting: list[tuple[Offset, Offset, bytes]] = field(default_factory=list)
-    """Base, end and bytes of what is not folded yet."""
+    """The base offset, end offset and bytes of each entry that is not replayed yet."""
 
 
 class CoordinatorReplay:
-    """Hears of every committed entry once, in order (`invariants.OnCommitted`)."""
+    """The replay collects committed entries, and computes the state that coordinators must have.
+
+    It receives every entry once and in order, through `invariants.OnCommitted`.
+    """
 
     def __init__(self) -> None:
         self.records = 0
@@ -35,13 +38,15 @@ class CoordinatorReplay:
         self._folds: dict[GroupId, _Fold] = {}
 
     def committed(self, group: ReplicatedGroup, base: Offset, end: Offset, frame: bytes) -> None:
-        """An entry of some group; kept until it is known what the group is for."""
+        """Keep a partition's entry, which is replayed if the partition proves to have a
+        coordinator.
+        """
         if group.creation.kind == "partition":
             fold = self._folds.setdefault(group.creation.group_id, _Fold())
             fold.waiting.append((base, end, frame))
 
     def differing(self, cluster: SimCluster) -> str | None:
-        """A coordinator whose state is not the replay of its log; None: there is none."""
+        """Describe a coordinator whose state differs from the replay of its log, or return None."""
         for node_id, coordinator in coordinators(cluster):
             group = coordinator.group
             fold = self._folds.get(group.creation.group_id)

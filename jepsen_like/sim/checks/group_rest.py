@@ -1,4 +1,4 @@
-"""Have the groups come to rest: what their coordinators say, beside what every member was told."""
+"""These checks decide whether consumer groups are stable, by comparing coordinators and members."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from streamlog.groups.coordinator import GroupCoordinator
 
 
 def coordinators(cluster: SimCluster) -> list[tuple[NodeId, GroupCoordinator]]:
-    """On nodes that serve."""
+    """Return the coordinators on all serving nodes, each with its node's id."""
     found: list[tuple[NodeId, GroupCoordinator]] = []
     for node in cluster.nodes.values():
         life = node.life
@@ -25,7 +25,7 @@ def coordinators(cluster: SimCluster) -> list[tuple[NodeId, GroupCoordinator]]:
 
 
 def leader_of(cluster: SimCluster, load: GroupLoad, name: str) -> GroupCoordinator | None:
-    """The group's coordinator, of the highest term."""
+    """Return the consumer group's leading coordinator with the highest term, or None."""
     number = partition_of(GroupName(name), load.options.group_partitions)
     leading = [
         each
@@ -36,8 +36,11 @@ def leader_of(cluster: SimCluster, load: GroupLoad, name: str) -> GroupCoordinat
 
 
 def unsettled(cluster: SimCluster, load: GroupLoad) -> str | None:
-    """What is missing until every partition has an owner and every member knows what it owns;
-    None: nothing. Groups without members have nothing to settle."""
+    """Describe why a consumer group is not stable yet, or return None if all are.
+
+    A consumer group is stable when every partition has an owner and every member knows what it
+    owns. Consumer groups without members are skipped.
+    """
     for name in load.names:
         living = load.living(name)
         if not living:
@@ -61,7 +64,10 @@ def unsettled(cluster: SimCluster, load: GroupLoad) -> str | None:
 
 
 def _not_shared_out(living: list[MemberProcess], count: int) -> str | None:
-    """Of a classic group, whose coordinator knows no owners. Added partitions may be missing."""
+    """Check the members of a classic consumer group, whose coordinator does not know the owners.
+
+    Partitions that were added later may be unassigned.
+    """
     held = sorted(n for e in living if isinstance(e.member, KafkaMember) for n in e.member.held)
     return None if held == list(range(max(count, len(held)))) else f"its members hold {held}"
 
@@ -105,14 +111,14 @@ def _not_owned(cluster: SimCluster, group: Group) -> str | None:
 
 
 def partitions_of(cluster: SimCluster, load: GroupLoad, name: str) -> int:
-    """How many partitions the group shares out; 0: not known."""
+    """Return how many partitions the consumer group assigns, or 0 if that is unknown."""
     coordinator = leader_of(cluster, load, name)
     group = coordinator.state.groups.get(GroupName(name)) if coordinator is not None else None
     return sum(view.partition_count for view in group.topics.values()) if group is not None else 0
 
 
 def behind(cluster: SimCluster, load: GroupLoad) -> str | None:
-    """What members have yet to commit of all that was acknowledged; None: nothing."""
+    """Describe acknowledged records that a consumer group has not committed, or return None."""
     for name in load.names:
         if not load.living(name):
             continue

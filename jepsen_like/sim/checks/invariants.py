@@ -1,17 +1,17 @@
-"""Raft's invariants, looked at after every turn of a node in which one of its groups changed.
+"""This module checks Raft's invariants after every turn in which a node's Raft group changed.
 
-| invariant | how it is seen |
+| invariant | how it is checked |
 |---|---|
-| election safety | the first process that leads a term owns it; nobody else ever leads it |
-| leader completeness | a new leader's log holds, with its term, the furthest commit seen so far |
-| log matching and state machine safety | a running checksum over the committed bytes is the same on every replica wherever two of them committed up to the same offset |
-| commits do not move back | within the life of a process |
-| terms do not move back | within the life of a process; and a node never forgets a term it led |
-| state machines are equal at equal offsets | the metadata and the coordinators of all replicas, as far as they have followed (`state_machines`) |
-| what was fsynced is there | when a node dies, what its leader counts as fsynced there is remembered and looked for after the restart |
+| election safety | Only the first process that leads a term may ever lead that term. |
+| leader completeness | A new leader's log holds the furthest commit seen so far, with its term. |
+| log matching and state machine safety | A running checksum of the committed bytes is equal on all replicas at equal offsets. |
+| commits do not move back | The commit never decreases during the life of a process. |
+| terms do not move back | The term never decreases during the life of a process, and a node never forgets a term that it led. |
+| state machines are equal at equal offsets | `state_machines` compares the metadata and the coordinators of all replicas, as far as they have applied their logs. |
+| fsynced entries survive | When a node dies, the check remembers what its leader counts as fsynced there, and looks for it after the restart. |
 
-The groups are seen through `replication.group.ReplicatedGroup` only. Observers just note that
-something changed: the checks run after the turn, so that node code is never disturbed.
+The checks see Raft groups only through `replication.group.ReplicatedGroup`. Observers merely note
+that something changed. The checks run after the turn, so they never disturb node code.
 """
 
 from __future__ import annotations
@@ -40,16 +40,16 @@ class InvariantBroken(AssertionError):
 
 @dataclass(slots=True)
 class _Canon:
-    """What is known of a group, over all its replicas."""
+    """The canon holds what is known about one Raft group across all its replicas."""
 
     leaders: dict[Term, tuple[NodeId, int]] = field(default_factory=dict)
-    """Term to (node, life)."""
+    """The node and life that led each term."""
     checksums: dict[Offset, int] = field(default_factory=lambda: {Offset(0): 0})
-    """Committed end to the checksum of all bytes below it."""
+    """The checksum of all bytes below each committed end."""
     commit_end: Offset = Offset(0)
     commit_term: Term = Term(0)
     read_end: Offset = Offset(0)
-    """`Invariants.on_committed` was told of all entries below it."""
+    """The offset below which all entries were passed to `on_committed`."""
 
 
 _Key: TypeAlias = tuple[NodeId, GroupId, ReplicaId]
@@ -58,24 +58,26 @@ _Key: TypeAlias = tuple[NodeId, GroupId, ReplicaId]
 
 @dataclass(frozen=True, slots=True)
 class _Claim:
-    """Up to where a node was known to have fsynced a group's log when it died."""
+    """A claim records how far a node was known to have fsynced a log when it died."""
 
     end: Offset
     term: Term
 
 
 class _GroupWatch:
-    """One group of one process; implements `replication.group.GroupObserver`."""
+    """A watch observes one Raft group in one process, as a `replication.group.GroupObserver`."""
 
     def __init__(self, process: WatchedProcess, group_id: GroupId, group: ReplicatedGroup) -> None:
         self.process, self.group_id, self.group = process, group_id, group
         self.roles: list[tuple[Role, Term]] = [(group.role, group.term)]
         self.commit_end = group.commit_end
         self.moved_back: tuple[Offset, Offset] | None = None
-        """A commit that moved back, from and to."""
+        """The old and the new offset of a commit that moved back."""
         self.term = Term(0)
         self.checked_end: Offset | None = Offset(0)
-        """Committed bytes below it are in `checksum`; None: not known where to go on from."""
+        """The end of the committed bytes in `checksum`, or None if there is no known starting
+        point.
+        """
         self.checksum = 0
         self.dirty = False
         replica_id = group.log.creation.local_replica_id
@@ -88,32 +90,28 @@ class _GroupWatch:
             self.process.dirty.append(self)
 
     def role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
-        """See GroupObserver."""
         self.roles.append((role, term))
         self._mark()
 
     def leadership_established(self, term: Term) -> None:
-        """See GroupObserver."""
         self._mark()
 
     def committed(self, end: Offset) -> None:
-        """See GroupObserver."""
         if end < self.commit_end:
             self.moved_back = (self.commit_end, end)
         self.commit_end = end
         self._mark()
 
     def log_replaced(self) -> None:
-        """See GroupObserver: the bytes are others, but committed ones are the same."""
+        """Schedule a check. The log was replaced, but its committed bytes must be the same."""
         self._mark()
 
     def membership_changed(self, membership: Membership, committed: bool) -> None:
-        """See GroupObserver."""
         self._mark()
 
 
 class WatchedProcess:
-    """One life of a node."""
+    """A watched process gives the checks access to one life of a node."""
 
     def __init__(
         self,
@@ -125,23 +123,23 @@ class WatchedProcess:
     ) -> None:
         self.node_id, self.life, self.disk = node_id, life, disk
         self.groups = groups
-        """The node's groups; empty until it has any."""
+        """Returns the node's Raft groups, which may be none yet."""
         self.applied = applied
-        """What the state machine of a group has followed; None: it has none."""
+        """Returns a Raft group's applied offset and state, or None if it has no state machine."""
         self.known: Mapping[GroupId, ReplicatedGroup] = {}
-        """What `groups` returned last: a node that begins anew has another mapping."""
+        """The mapping that `groups` returned last. A node that starts over has a new mapping."""
         self.watches: dict[GroupId, _GroupWatch] = {}
         self.dirty: list[_GroupWatch] = []
 
 
 OnCommitted: TypeAlias = Callable[[ReplicatedGroup, Offset, Offset, bytes], None]
-"""A group's committed entry: base, end and bytes."""
+"""A callback that receives a Raft group and a committed entry's base, end and bytes."""
 
 
 class Invariants:
-    """Everything that is watched, and what is known of it.
+    """This class watches the Raft groups of all running nodes, and checks their invariants.
 
-    `on_committed` is told of every committed entry that some node could read, once and in order.
+    `on_committed` receives every committed entry that some node could read, once and in order.
     """
 
     def __init__(self, trace: Trace, on_committed: OnCommitted | None = None) -> None:
@@ -158,11 +156,11 @@ class Invariants:
         self._led: dict[_Key, Term] = {}
 
     def watch(self, loop: SimLoop, process: WatchedProcess) -> None:
-        """From now on."""
+        """Start to check the process that runs on `loop`."""
         self._processes[loop] = process
 
     def after_turn(self, loop: SimLoop) -> None:
-        """Look at what changed. Raises InvariantBroken."""
+        """Check the Raft groups that changed in the loop's turn. Raises InvariantBroken."""
         process = self._processes.get(loop)
         if process is None:
             return
@@ -177,14 +175,14 @@ class Invariants:
             self._check(watch)
 
     def settle(self) -> None:
-        """Look at everything that could not be read when it changed."""
+        """Check all Raft groups, including entries that were unreadable when they were committed."""
         for loop in list(self._processes):
             process = self._processes[loop]
             for watch in process.watches.values():
                 self._check(watch)
 
     def leaders(self) -> list[NodeId]:
-        """Nodes that lead a group now, once for each."""
+        """Return the node of each current leader, once per Raft group that it leads."""
         return [
             process.node_id
             for process in self._processes.values()
@@ -193,7 +191,7 @@ class Invariants:
         ]
 
     def process_dies(self, loop: SimLoop) -> None:
-        """Remember what must be there after the restart."""
+        """Stop watching a process, and remember what its logs must contain after the restart."""
         process = self._processes.pop(loop, None)
         if process is None:
             return
@@ -203,8 +201,10 @@ class Invariants:
                 self._claims[watch.key] = claim
 
     def disk_replaced(self, node_id: NodeId) -> None:
-        """The node will find an older directory: what it had fsynced is not there, and it may take
-        a moment until it is told."""
+        """Forget what a node fsynced and led, because it will start on an older directory.
+
+        The node may run for a moment before its peers notify it of that.
+        """
         for known in (self._claims, self._led):
             for key in [key for key in known if key[0] == node_id]:
                 del known[key]
@@ -349,7 +349,7 @@ class Invariants:
             watch.process.dirty.append(watch)
 
     def _read(self, watch: _GroupWatch, end: Offset) -> bytes:
-        """Committed frames from `checked_end` on; empty when they can not be read now."""
+        """Return the committed frames from `checked_end` on, or no bytes if they are unreadable."""
         assert watch.checked_end is not None
         faults = watch.process.disk.faults
         cold, faults.cold_read_probability = faults.cold_read_probability, 0.0

@@ -1,4 +1,4 @@
-"""What the replicas of a settled cluster hold, read from the nodes' own logs."""
+"""This module decides whether the replicas have converged, and reads their logs into the history."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ READ_WITHIN_S = 60.0
 
 
 def settled(cluster: SimCluster) -> str | None:
-    """None when every replica that the metadata names is there, of every group committed up to
-    its log's end, and they agree; else what is still missing."""
+    """Describe why the replicas have not converged yet, or return None if they have.
+
+    Every replica in the metadata must exist and be committed to the end of its log. The replicas of
+    a Raft group must end at the same offset.
+    """
     ends: dict[GroupId, tuple[int, int]] = {}
     for node in cluster.members():
         life = node.life
@@ -54,7 +57,7 @@ def _queues_behind(cluster: SimCluster) -> str | None:
 
 
 def _absent(cluster: SimCluster) -> str | None:
-    """A replica that the metadata, as any node knows it, places on a node that has it not (yet)."""
+    """Describe a replica that some node's metadata lists but that does not exist, or return None."""
     for node in cluster.members():
         parts = None if node.life is None else node.life.node.parts
         state = None if parts is None else parts.cluster.view.state
@@ -69,7 +72,7 @@ def _absent(cluster: SimCluster) -> str | None:
 
 
 def _is_there(node: SimNode, group_id: GroupId, replica: Replica) -> bool:
-    """A node that is down for good has none."""
+    """Return whether the node has the replica. A retired node is not required to have it."""
     if node.retired:
         return True
     group = None if node.life is None else node.life.node.groups.get(group_id)
@@ -77,10 +80,12 @@ def _is_there(node: SimNode, group_id: GroupId, replica: Replica) -> bool:
 
 
 def record_replicas(scheduler: Scheduler, cluster: SimCluster, recorder: Recorder) -> bool:
-    """Read the log of every partition of the clients' topic on every node into the history. False:
-    nothing was recorded. Some log grew meanwhile (retention moves its start by an entry), and others
-    may have been read before; or damage was met, which scrubbing had passed over because its round
-    was cut short there."""
+    """Read every replica of the clients' topic into the history, and return whether that worked.
+
+    Nothing is recorded in two cases. A log may have grown after others were read, because retention
+    appends an entry to move the log's start. A read may also meet damage that an interrupted round
+    of scrubbing missed.
+    """
     topic_id = cluster.topic_id(TOPIC)
     found: list[tuple[SimNode, ReplicatedGroup, Offset, tuple[tuple[int, str], ...]]] = []
     for node in cluster.members():
@@ -104,7 +109,7 @@ def record_replicas(scheduler: Scheduler, cluster: SimCluster, recorder: Recorde
 
 
 async def _read_all(group: ReplicatedGroup) -> tuple[tuple[int, str], ...]:
-    """(base offset, digest) of every frame."""
+    """Return the base offset and the digest of every frame."""
     log = group.log
     records: list[tuple[int, str]] = []
     position, end = log.start.end, log.end.end

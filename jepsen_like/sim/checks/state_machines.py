@@ -1,8 +1,8 @@
-"""State machines are equal at equal offsets, and no partition of a consumer group has two owners.
+"""This module checks that replicated state machines are equal at equal offsets.
 
-They are looked at after every turn in which their Raft group changed, as far as they have followed
-by then: the metadata's on all nodes, the coordinators' on all replicas. The first state that is
-seen at an offset is what all others must be there.
+It also checks that no partition has two owners in a consumer group. The checks run on the applied
+state of the metadata and of the coordinators, after every turn in which their Raft group changed.
+The first state that is seen at an offset is the reference for all other replicas.
 """
 
 from __future__ import annotations
@@ -18,23 +18,24 @@ from streamlog.cluster.metadata.state import MetadataState
 from streamlog.queues.core.state import State as QueuesState
 
 STATES_KEPT: Final = 64
-"""Of each machine, those at the newest offsets that were looked at: replicas are that close."""
+"""The number of recent states that are kept per state machine. Replicas are at most that far apart.
+"""
 
 State: TypeAlias = MetadataState | CoordinatorState | QueuesState
 Applied: TypeAlias = tuple[Offset, State]
-"""Everything below the offset is in the state."""
+"""An offset, and the state after all entries below it."""
 
 
 class StateMachines:
-    """What is known of all machines."""
+    """This class keeps recent states of each state machine, and compares replicas with them."""
 
     def __init__(self) -> None:
         self.compared = 0
-        """States that were held against that of another replica."""
+        """The number of states that were compared with another replica's."""
         self._seen: dict[GroupId, OrderedDict[Offset, State]] = {}
 
     def wrong(self, group_id: GroupId, applied: Applied) -> str | None:
-        """What is wrong with a replica's state; None: nothing that is known."""
+        """Describe what is wrong with a replica's state, or return None."""
         end, state = applied
         if not end:
             return None

@@ -1,1 +1,1 @@
-"""What goes wrong in a simulation, and the nemesis that lets it."""
+"""These modules implement the simulator's faults, and the nemesis that schedules them."""

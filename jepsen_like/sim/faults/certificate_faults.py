@@ -1,4 +1,7 @@
-"""Certificates that change, in the model of `ports.tls`: one change at a time, healed by a renewal."""
+"""These faults change certificates in the model of `ports.tls`.
+
+Only one change is active at a time, and a renewal of all certificates heals it.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from jepsen_like.sim.trace import Trace
 
 
 class CertificateFaults:
-    """Strikes at what nodes present and trust."""
+    """This class changes the certificates that nodes present and the CAs that they trust."""
 
     def __init__(self, fabric: Fabric, hosts: list[str], trace: Trace) -> None:
         self._fabric, self._hosts, self._trace = fabric, hosts, trace
@@ -22,7 +25,7 @@ class CertificateFaults:
         self._renew()
 
     def faults(self) -> dict[str, Strike]:
-        """By name."""
+        """Return the strikes by the name of their fault."""
         return {
             "expired certificate": partial(self._strike, self._expire),
             "foreign certificate": partial(self._strike, self._estrange),
@@ -32,7 +35,7 @@ class CertificateFaults:
     def _strike(
         self, change: Callable[[str, random.Random], None], rng: random.Random
     ) -> Heal | None:
-        """A change shows at the next handshake, so some or all connections of its victim break."""
+        """Apply a change, and break some or all of the victim's connections to force handshakes."""
         if self._changing:
             return None
         self._changing = True
@@ -51,8 +54,10 @@ class CertificateFaults:
         self._fabric.certificates[victim].issuer = FOREIGN_CA
 
     def _rotate(self, victim: str, rng: random.Random) -> None:
-        """Half-way: some nodes have certificates of the new CA. The victim may have been left out
-        when that was added to what nodes trust."""
+        """Leave a CA rotation half done, so that some nodes have certificates from the new CA.
+
+        The victim may not trust the new CA yet.
+        """
         both = (self._ca, self._ca + 1)
         self._ca += 1
         for host in self._hosts:

@@ -1,19 +1,19 @@
-"""Disks whose operations fail with EIO, each kind counted when an operation failed.
+"""These faults make disk operations fail with EIO. Each is counted when an operation fails.
 
 | fault | what fails | what a node may do |
 |---|---|---|
-| EIO on read | a read of a running node, or of one that starts | what was read of a log is repaired from a peer; else it ends |
-| EIO on write | a write, durable or not | it ends |
-| EIO on fsync | of a file or a directory; what was pending of a file is lost | it ends |
-| EIO on open | of any file | as for reads, or it ends |
+| EIO on read | A read of a running or starting node. | It repairs a log's data from a peer, or else ends. |
+| EIO on write | A write, durable or not. | It ends. |
+| EIO on fsync | A sync of a file or directory. A file's pending writes are lost. | It ends. |
+| EIO on open | The opening of any file. | It reacts as to a failed read, or ends. |
 
-A strike prepares it: the next operation of one kind fails, unless the strike heals before. Few
-reads get as far as the disk, since what was written last is in memory, and most of the rest in the
-page cache. So with `aimed_disk_errors` four of five strikes are aimed at reads and opens. Of those,
-half end the node's process first, and meet the next one somewhere on its way up; the others make
-the node's page cache cold, and wait longer than a strike lasts.
+A strike arms the disk so that the next operation of one kind fails, unless the strike heals first.
+Few reads reach the disk, because recent data is in memory and most other data is in the page cache.
+With `aimed_disk_errors`, four of five strikes are therefore aimed at reads and opens. Half of those
+kill the node's process, and hit the next process while it starts. The others make the page cache
+cold, and stay armed for longer than a strike lasts.
 
-A node that ends must say why in an error of a type (`cluster.DISK_ERRORS`), and is started again.
+A node that ends must report a typed error (`cluster.DISK_ERRORS`), and is then restarted.
 """
 
 from __future__ import annotations
@@ -38,22 +38,22 @@ FAILING: Final = {
     "sync_directory": "EIO on fsync",
     "open": "EIO on open",
 }
-"""Names of the faults by the kind of operation (`disk.DiskOperation`)."""
+"""The name of the fault for each kind of operation (`disk.DiskOperation`)."""
 AIMED: Final = ("read", "open")
 AIMED_PROBABILITY: Final = 0.8
 AT_START_PROBABILITY: Final = 0.5
 START_OPERATIONS: Final = 16
-"""At a start one of so many operations of the kind fails."""
+"""The number of a starting node's first operations of a kind, among which one fails."""
 WAITS_S: Final = 3.0
-"""So long an aimed strike waits for an operation."""
+"""How long an aimed strike waits for an operation."""
 ENDS_MS: Final = (100.0, 600.0)
-"""After a failure that was aimed; then a node that gave up is started again."""
+"""The range of the delay between an aimed failure and the restart of a node that it ended."""
 
 
 class FailingDisks:
-    """Strikes at disks.
+    """This class injects I/O errors into the nodes' disks.
 
-    Invariant: a node in `_aimed` has a failure before it, and no other strike touches its disk.
+    Invariant: a node in `_aimed` has a failure pending, and no other strike touches its disk.
     """
 
     def __init__(
@@ -67,15 +67,15 @@ class FailingDisks:
         self._scheduler, self._cluster = scheduler, cluster
         self._options, self._trace, self._fired = options, trace, fired
         self._aimed: dict[int, SimNode] = {}
-        """By the number of the aimed strike."""
+        """The victim of each aimed strike, by the strike's number."""
         self._number = 0
 
     def faults(self) -> dict[str, Strike]:
-        """By name."""
+        """Return the strikes by the name of their fault."""
         return {"failing disk": self._strike}
 
     def calm(self) -> None:
-        """No aimed failure comes any more."""
+        """Disarm all aimed failures that are still pending."""
         for number in list(self._aimed):
             self._disarm(number)
 
@@ -128,7 +128,7 @@ class FailingDisks:
     def _arm(
         self, node: SimNode, kind: str, failed: Callable[[], None], passed_over: int = 0
     ) -> None:
-        """Let the next operation of a kind fail, or one that comes after so many of them."""
+        """Make an operation of this kind fail, after `passed_over` of them have succeeded."""
         faults, left = node.disk.faults, [passed_over]  # faults survive the node's lives
 
         def hook(operation: DiskOperation) -> OSError | None:
@@ -153,7 +153,7 @@ class FailingDisks:
             node.disk.faults.cold_read_probability = self._options.cold_read_probability
 
     def _end(self, node: SimNode) -> None:
-        """A node that gave up by now is started again; one that goes on has got over it."""
+        """End the fault, and restart the node if it has failed."""
         if node.life is not None and node.life.node.failure is not None:
             self._cluster.kill(node, power_cut=False)
         node.disk_fails = False

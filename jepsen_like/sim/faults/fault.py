@@ -1,4 +1,4 @@
-"""What a fault is to the nemesis."""
+"""These types are the interface between the faults and the nemesis."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 Heal: TypeAlias = Callable[[], None]
-"""Undoes a strike."""
+"""A function that undoes a strike."""
 
 Strike: TypeAlias = Callable[[random.Random], Heal | None]
-"""Strikes, with a source of randomness of its own; None: there was nothing to strike."""
+"""A function that injects a fault and returns its `Heal`, or None if it found no target."""
 
 Fired: TypeAlias = Callable[[str], None]
-"""Counts a fault by its name, at the moment at which it takes effect."""
+"""A function that counts a fault by name, at the moment when it takes effect."""

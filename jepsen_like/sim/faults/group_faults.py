@@ -1,7 +1,7 @@
-"""What happens to members of consumer groups, and what operators do to groups that are in use.
+"""These faults hit the members of consumer groups, or are operators' actions on active ones.
 
-A freeze or a silence must be longer than a session to mean anything, so these last as long as they
-draw, not as long as other strikes; `GroupLoad.calm` ends them.
+A freeze or a hang matters only if it can outlast a session. These faults therefore draw their own
+durations, instead of lasting as long as other strikes. `GroupLoad.calm` ends them.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from jepsen_like.sim.trace import Trace
 SESSIONS: Final = (0.2, 2.5)
 """How long a member is away, in session timeouts."""
 DELETION_EVERY_S: Final = 3.0
-"""So that members have time to do something in between."""
+"""The shortest time between two deletions, which lets members do some work in between."""
 
 
 class GroupFaults:
-    """Strikes at groups; there is nothing to strike in a simulation without any."""
+    """This class injects faults into consumer groups. It does nothing in a run without any."""
 
     def __init__(
         self, load: GroupLoad, operator: GroupOperator, trace: Trace, fired: Fired
@@ -30,7 +30,7 @@ class GroupFaults:
         self._deleted_s = float("-inf")
 
     def faults(self) -> dict[str, Strike]:
-        """By name."""
+        """Return the strikes by the name of their fault."""
         return {
             "member leaves": self._leave,
             "member hangs": self._hang,
@@ -43,7 +43,7 @@ class GroupFaults:
         }
 
     def _member(self, rng: random.Random) -> MemberProcess | None:
-        """One that nothing is being done to."""
+        """Choose a member that is neither frozen nor leaving, or return None."""
         idle = [e for e in self._load.processes if not e.frozen and not e.member.going]
         return rng.choice(idle) if idle else None
 
@@ -113,4 +113,4 @@ class GroupFaults:
 
 
 def _nothing() -> None:
-    """What was done to members and groups is over by itself, or stays."""
+    """Heal nothing, because these faults either end by themselves or are permanent."""

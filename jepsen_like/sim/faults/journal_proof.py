@@ -1,8 +1,8 @@
-"""Which parts of a journal may rot so that the promises still hold.
+"""This module finds the parts of a journal whose corruption a node must be able to detect.
 
-Rot in a flush that no later MARK covers can not be told from a torn tail (`docs/explanation/guarantees.md`
-names the window), so only flushes that one covers are struck; and the MARK must be on the platter,
-for the power may be cut next.
+Corruption of a flush that no later MARK covers cannot be distinguished from a torn write, as
+`docs/explanation/guarantees.md` explains. Only covered flushes are therefore corrupted. The MARK
+must be on the platter, because the power may be cut next.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ JOURNAL = "journal/"
 
 @dataclass(frozen=True, slots=True)
 class FlushPlace:
-    """Where a flush lies, in whole blocks."""
+    """This is the byte range of one flush in a journal file, in whole blocks."""
 
     path: str
     start: int
@@ -36,12 +36,12 @@ class FlushPlace:
 
 
 def journal_files(disk: SimDisk) -> list[str]:
-    """Paths, in the order of writing."""
+    """Return the paths of the journal's files, in the order in which they were written."""
     return [p for p in disk.files() if p.startswith(JOURNAL) and p.endswith(".journal")]
 
 
 def proven_flushes(disk: SimDisk) -> list[FlushPlace]:
-    """Flushes on the platter that a MARK on the platter proves to have been durable."""
+    """Return the flushes that a MARK on the platter proves to have been durable."""
     found: list[tuple[FlushPlace, int]] = []
     durable_lsn = 0
     for path in journal_files(disk):

@@ -1,4 +1,4 @@
-"""Faults of machines that say so: disks that are slow or full, clocks that jump."""
+"""These faults make a machine's disk slow or full, or its wall clock wrong."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from streamlog.storage.disk_space import PATH as RESERVE
 
 CLOCK_JUMP_MS_MAX: Final = 3_600_000.0
 STROBE_PAUSES_S: Final = (0.01, 0.05, 0.2)
-"""Between two turns of a clock that goes back and forth."""
+"""The possible pauses between two jumps of a strobing clock."""
 RESERVE_TAKEN: Final = (0.0, 0.5, 1.0)
-"""Of what a node gives up of its reserve, others get so much."""
+"""The possible fractions of a node's released reserve that other programs take."""
 WRONG_CLOCKS_MS: Final = (30 * 86_400_000.0, -float(EPOCH_MS))
-"""A month ahead, and at 1970: beyond the retention of every topic."""
+"""Clock offsets of a month ahead and back to 1970. Both exceed every topic's retention."""
 
 
 class MachineFaults:
-    """Strikes at disks and clocks."""
+    """This class injects faults into the nodes' disks and clocks."""
 
     def __init__(
         self, scheduler: Scheduler, cluster: SimCluster, trace: Trace, fired: Fired
@@ -32,7 +32,7 @@ class MachineFaults:
         self._trace, self._fired = trace, fired
 
     def faults(self) -> dict[str, Strike]:
-        """By name."""
+        """Return the strikes by the name of their fault."""
         return {
             "slow disk": self._slow_disk,
             "full disk": self._full_disk,
@@ -54,8 +54,10 @@ class MachineFaults:
         return heal
 
     def _full_disk(self, rng: random.Random) -> Heal | None:
-        """Others fill it to the last byte, and may take of the reserve what the node gives up; it
-        counts when the node learns that, and refuses records from then on."""
+        """Fill a node's disk completely, and possibly take the reserve that the node releases.
+
+        The fault counts when the node notices it, and from then on the node refuses records.
+        """
         node = rng.choice(list(self._cluster.nodes.values()))
         faults, volume = node.disk.faults, node.disk.volume
         reserve = len(volume.file(RESERVE).content) if RESERVE in volume.root.entries else 0
@@ -76,7 +78,7 @@ class MachineFaults:
         return heal
 
     def _strobe(self, rng: random.Random) -> Heal:
-        """The wall clock goes back and forth, many times within the strike."""
+        """Make a node's wall clock jump back and forth until the strike heals."""
         node = rng.choice(list(self._cluster.nodes.values()))
         offset_ms = CLOCK_JUMP_MS_MAX * (2 * rng.random() - 1)
         pause_s = rng.choice(STROBE_PAUSES_S)
@@ -101,8 +103,10 @@ class MachineFaults:
         return lambda: self._cluster.jump_clock(node, 0.0)
 
     def _set_wrong(self, rng: random.Random) -> Heal:
-        """For good: nothing sets it right but another fault of the same clock that ends. It is always the
-        same node's, as two wrong clocks may be a majority."""
+        """Set a node's wall clock wrong, until the healing of another clock fault corrects it.
+
+        The victim is always the same node, because two wrong clocks could be a majority.
+        """
         nodes = list(self._cluster.nodes.values())
         node = self._scheduler.random("wrong clock").choice(nodes)
         self._cluster.jump_clock(node, rng.choice(WRONG_CLOCKS_MS))

@@ -1,9 +1,9 @@
-"""What operators do while everything else goes wrong: partitions move, nodes are drained or rest,
-controllers and replication factors change.
+"""These faults are operators' requests that arrive while other faults are active.
 
-Every request goes through some node's own operations, and may be refused or get lost. What is asked
-for never costs a partition its third replica, so that the damage to one node stays a minority's. Such a
-fault counts when a request was taken.
+They move partitions, drain nodes, put nodes into maintenance, and change the controllers and
+replication factors. Each request goes through some node's `Operations`, and may be refused or lost.
+No request leaves a partition with fewer than three replicas, so one damaged node remains a
+minority. A fault counts when a node accepts its request.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ OperatorsWork = Callable[[Operations, MetadataState, list[NodeId]], Awaitable[bo
 
 
 class MembershipFaults:
-    """Strikes by asking for changes; and brings everything to rest in the end."""
+    """This class requests changes of placement and membership, and completes them at the end."""
 
     def __init__(
         self, cluster: SimCluster, options: SimOptions, trace: Trace, fired: Fired
@@ -42,10 +42,10 @@ class MembershipFaults:
         self._cluster, self._options, self._trace = cluster, options, trace
         self._fired = fired
         self._asked: list[tuple[SimNode, Life, asyncio.Task[None]]] = []
-        """Requests, some of which may not be answered yet."""
+        """Recent requests, some of which may still be unanswered."""
 
     def faults(self) -> dict[str, Strike]:
-        """By name."""
+        """Return the strikes by the name of their fault."""
         return {
             "move partition": self._move,
             "change factor": self._resize,
@@ -69,7 +69,7 @@ class MembershipFaults:
         )
 
     def _topic(self, rng: random.Random) -> tuple[str, int]:
-        """One that may move, with its partitions: the coordinators' too, where there are groups."""
+        """Choose a topic to change, possibly an internal one. Return its name and partition count."""
         options = self._options
         if options.queues:
             topic = rng.choice([QUEUES, SCHEDULES, queue.TOPIC, queue.DEAD_LETTERS])
@@ -121,8 +121,10 @@ class MembershipFaults:
     def _ask(
         self, rng: random.Random, fault: str | None, what: str, request: Request
     ) -> Heal | None:
-        """Ask some node; nobody waits for the answer. `fault` counts when the request is taken.
-        None: no node serves."""
+        """Send a request to a random node without waiting, or return None if no node is serving.
+
+        `fault` is counted when the node accepts the request.
+        """
         serving = [node for node in self._cluster.running() if _operations(node) is not None]
         if not serving:
             return None
@@ -135,7 +137,7 @@ class MembershipFaults:
         return lambda: None
 
     def _unanswered(self) -> list[tuple[SimNode, Life, asyncio.Task[None]]]:
-        """Requests that may still be taken: the process that has them lives."""
+        """Return the unanswered requests whose process is still alive."""
         return [each for each in self._asked if not each[2].done() and each[0].life is each[1]]
 
     async def _send(
@@ -156,13 +158,17 @@ class MembershipFaults:
                 self._fired(fault)
 
     async def into_service(self, node: SimNode) -> bool:
-        """As a careful operator, through a node that serves: all nodes that are not down for good
-        back into service, which nobody may have heard when it was asked. True when they are."""
+        """Ask `node` to reactivate a node that is not retired. Return True once all are active.
+
+        This is necessary because the request that healed a fault may have been lost.
+        """
         return await self._as_operator(node, self._into_service)
 
     async def bring_to_rest(self, node: SimNode) -> bool:
-        """As `into_service`, and nothing on its way to nodes that are down for good. True when
-        nothing moves any more."""
+        """Act like `into_service`, and also redirect moves that involve retired nodes.
+
+        Return True once no partition is moving.
+        """
         if self._unanswered():
             return False
         return await self._as_operator(node, self._bring_to_rest)
@@ -211,7 +217,7 @@ class MembershipFaults:
 
 
 def _operations(node: SimNode) -> Operations | None:
-    """Of a node that serves."""
+    """Return the node's `Operations`, or None if the node is not serving."""
     if not node.is_serving or node.life is None:
         return None
     parts = node.life.node.parts

@@ -1,25 +1,26 @@
-"""The nemesis: which fault strikes when and for how long, all drawn from the seed.
+"""The nemesis draws from the seed which fault strikes when, and for how long.
 
 | faults | module |
 |---|---|
-| of processes | `process_faults` |
-| of the network | `network_faults` |
-| of certificates | `certificate_faults` |
-| of disks and clocks, told by errors and delays | `machine_faults`, `failing_disk` |
-| of what is stored, told by nobody | `rot`, `old_copies` |
-| of operators | `membership_faults` |
-| of consumer groups | `group_faults` |
+| processes | `process_faults` |
+| the network | `network_faults` |
+| certificates | `certificate_faults` |
+| disk errors, disk delays and clocks | `machine_faults`, `failing_disk` |
+| silent damage to stored data | `rot`, `old_copies` |
+| operators' requests | `membership_faults` |
+| consumer groups | `group_faults` |
 
-Each fault is a function that strikes and returns what heals it. They overlap freely; at the end
-everything is healed and every node runs, so that the cluster must come back.
+A *strike* is one occurrence of a fault. Each fault is a function that strikes and returns a
+function that heals it. Strikes overlap freely. At the end, all are healed and the nodes are
+started, so the cluster must recover.
 
-A fault counts when it takes effect: most when they strike, those of COUNTED_LATER when an
-operation of the disk failed, the node learned that its disk is full, or a node did what an operator
-asked for.
+A fault is counted when it takes effect, which is usually when it strikes. Those in COUNTED_LATER
+count when a disk operation fails, a node notices its full disk, or a node accepts an operator's
+request.
 
-Each strike draws from a source of its own, named by its number, and comes at a moment that does not
-depend on what the others do. So a strike that is left out (`options.without`, `skip`,
-`strikes_max`) leaves the others what they were, as far as the cluster lets them.
+Each strike has its own source of random numbers, named by its number, and its time does not depend
+on what other strikes do. Omitting a strike (`options.without`, `skip`, `strikes_max`) therefore
+leaves the others unchanged, as far as the cluster's state allows.
 """
 
 from __future__ import annotations
@@ -44,9 +45,9 @@ from jepsen_like.sim.trace import Trace
 
 
 class Nemesis:
-    """Strikes until it is told to heal.
+    """The nemesis injects faults from `start` until `heal_all`.
 
-    Invariant: every strike that has not been healed is in `_open`, in the order of striking.
+    Invariant: `_open` holds every strike that is not healed yet, in the order of striking.
     """
 
     def __init__(
@@ -60,10 +61,10 @@ class Nemesis:
         options: SimOptions,
         groups: Callable[[Fired], Mapping[str, Strike]] | None = None,
     ) -> None:
-        """`groups`: strikes at consumer groups, where there are any."""
+        """Collect all faults. `groups` builds those of consumer groups, if there are any."""
         self.strikes: dict[str, int] = dict.fromkeys(STRUCK, 0)
         self.number = 0
-        """Strikes so far, those included that did nothing."""
+        """The number of strikes so far, including those that had no effect."""
         self._scheduler, self._fabric, self._cluster = scheduler, fabric, cluster
         self._trace, self._options = trace, options
         self._open: dict[int, Heal] = {}
@@ -92,7 +93,7 @@ class Nemesis:
             self._next()
 
     def heal_all(self) -> None:
-        """Strike no more; undo what is open; start every node."""
+        """Stop striking, heal all active strikes, and start every node."""
         self._active = False
         self._processes.stop_rolling()
         self.failing.calm()

@@ -1,4 +1,4 @@
-"""Faults of the network: ways that are blocked, connections that break, delays."""
+"""These faults block links, break connections and delay messages."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from jepsen_like.sim.trace import Trace
 
 
 class NetworkFaults:
-    """Strikes at the ways between hosts."""
+    """This class injects faults into the links between hosts."""
 
     def __init__(self, fabric: Fabric, hosts: list[str], options: SimOptions, trace: Trace) -> None:
         self._fabric, self._all_hosts = fabric, hosts
         self._options, self._trace = options, trace
 
     def faults(self) -> dict[str, Strike]:
-        """By name."""
+        """Return the strikes by the name of their fault."""
         return {
             "isolate one": self._isolate,
             "split majority": self._split,
@@ -29,7 +29,7 @@ class NetworkFaults:
         }
 
     def _hosts(self, rng: random.Random) -> list[str]:
-        """All nodes in a random order."""
+        """Return the hosts of all nodes in a random order."""
         return rng.sample(self._all_hosts, len(self._all_hosts))
 
     def _block(self, ways: list[tuple[str, str]], what: str) -> Heal:
@@ -63,7 +63,7 @@ class NetworkFaults:
         return self._block([(one, two)], f"nothing gets from {one} to {two}")
 
     def _ring(self, rng: random.Random) -> Heal:
-        """Every node sees its two neighbours only (with three nodes: one link is cut)."""
+        """Let each node reach only its two neighbours. With three nodes, cut one link instead."""
         hosts = self._hosts(rng)
         count = len(hosts)
         cut = [

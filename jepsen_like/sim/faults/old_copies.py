@@ -1,9 +1,9 @@
-"""An old copy of a data directory is put back: a volume's snapshot, say, or a backup.
+"""This fault restores an old copy of a data directory, such as a volume snapshot or a backup.
 
-It is always the directory of the one node that may rot, so that a minority of every partition's replicas
-is harmed. The copy is one of a node that ran, and it is put back only when each of the other nodes has
-on its platter that the node has got further since: what is known by fewer, or was not written down yet,
-could be forgotten in a power cut of them all, and then nobody can tell.
+The victim is always the one node that may be corrupted, so only a minority of each partition's
+replicas is harmed. The copy is taken while the node runs. It is restored only after every other
+node has durably recorded that the victim got further. Otherwise, a power cut of all nodes could
+erase that knowledge, and nobody could detect the old copy.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from streamlog.storage.v1 import storage_pb2
 class _Copy:
     disk: SimDisk
     lsn: int
-    """Nothing in its journal is above."""
+    """An upper bound on the LSNs in the copy's journal."""
 
 
 class OldCopies:
-    """Copies the node's directory at one strike, and puts the copy back at a later one."""
+    """This class copies the node's directory at one strike, and restores it at a later one."""
 
     def __init__(
         self, cluster: SimCluster, invariants: Invariants, node: SimNode, trace: Trace
@@ -42,7 +42,7 @@ class OldCopies:
         self._copy: _Copy | None = None
 
     def faults(self) -> dict[str, Strike]:
-        """By name."""
+        """Return the strikes by the name of their fault."""
         return {"old copy": self._strike}
 
     def _strike(self, rng: random.Random) -> Heal | None:
@@ -73,7 +73,7 @@ class OldCopies:
 
 
 def _heard_lsn(disk: SimDisk, node_id: NodeId) -> int:
-    """How far the disk's newest checkpoint, on the platter, knows another node's journal."""
+    """Return the LSN that the disk's newest durable checkpoint records for another node."""
     try:
         platter = disk.volume.directory(checkpoint.DIRECTORY).durable
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""Faults of processes: kills, power cuts, pauses, orderly restarts, leaderships that move."""
+"""These faults kill, pause and restart nodes, cut their power, and transfer leaderships."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ LOOK_AGAIN_S: Final = 0.05
 
 
 class ProcessFaults:
-    """Strikes at nodes as a whole.
+    """This class injects faults that affect a whole node.
 
-    Invariant: at most one rolling restart is under way; it goes on until each node was restarted
-    once or `stop_rolling` is called, however long its strike was to last.
+    Invariant: at most one rolling restart is in progress. Regardless of its strike's duration, it
+    continues until each node has restarted once or `stop_rolling` is called.
     """
 
     def __init__(
@@ -40,7 +40,7 @@ class ProcessFaults:
         """Nodes that a rolling restart has not restarted yet."""
 
     def faults(self) -> dict[str, Strike]:
-        """By name."""
+        """Return the strikes by the name of their fault."""
         count = len(self._cluster.nodes)
         majority = count // 2 + 1
         return {
@@ -56,14 +56,14 @@ class ProcessFaults:
         }
 
     def start_when_stopped(self, node: SimNode) -> None:
-        """Start it, once it is down if it is stopping now."""
+        """Start a node that is down. If it is still stopping, start it once it has stopped."""
         if node.life is None:
             self._cluster.start(node)
         elif node.life.stopping:
             self._scheduler.call_later(LOOK_AGAIN_S, lambda: self.start_when_stopped(node))
 
     def stop_rolling(self) -> None:
-        """Restart nobody else."""
+        """End the rolling restart."""
         self._rolling.clear()
 
     def _some_running(self, rng: random.Random, count: int) -> list[SimNode]:
@@ -107,7 +107,7 @@ class ProcessFaults:
         return lambda: self.start_when_stopped(victims[0])
 
     def _roll(self, rng: random.Random) -> Heal | None:
-        """Every node in turn, as for an upgrade: the next one when the one before serves again."""
+        """Restart all nodes in turn, as in an upgrade, each once the previous one serves again."""
         if self._rolling:
             return None
         self._rolling = rng.sample(list(self._cluster.nodes.values()), len(self._cluster.nodes))
@@ -116,8 +116,11 @@ class ProcessFaults:
         return lambda: None
 
     def _roll_on(self, left: list[SimNode], stopped_life: int) -> None:
-        """`left` is emptied, here or by `stop_rolling`; `stopped_life`: of the first node, the
-        life that was told to stop, 0 when none was."""
+        """Advance the rolling restart until `left` is empty, which `stop_rolling` can also cause.
+
+        `stopped_life` is the life of the first node in `left` that was asked to stop, or 0 if none
+        was.
+        """
         while left and left[0].retired:
             left.pop(0)
         if not left:
@@ -137,7 +140,7 @@ class ProcessFaults:
         self._scheduler.call_later(LOOK_AGAIN_S, lambda: self._roll_on(left, stopped_life))
 
     def _hand_over(self, rng: random.Random) -> Heal | None:
-        """An operator moves a leadership; it may or may not succeed."""
+        """Request a leadership transfer, which may or may not succeed."""
         led = [
             (node, group)
             for node in self._cluster.running()

@@ -1,21 +1,21 @@
-"""Damage to what is stored: on one node of a run, so that it is a minority of every partition.
+"""These faults damage stored data on one node per run, which is a minority of every partition.
 
 | fault | what is damaged | how |
 |---|---|---|
-| bit rot (of an index: index rot, too) | segments, their indexes and states | a bit turns over, a chunk is zeros or another chunk, the end is missing |
-| journal rot | journal files | the same, within what `journal_proof` allows |
-| checkpoint rot | checkpoints | the same, or the file is an older one |
-| state rot | `cluster.state`, `node.identity` | the same |
-| snapshot rot | snapshots of state machines | the same; or a chunk is found in another place, too, or was meant for a segment |
-| lost write | segments, indexes, states, snapshots, journal | a write that was reported durable never reached the platter |
-| misdirected write | the same | and it landed in another place, of the same file or of another |
-| lost file | any of these, but for the newest journal file | its name is gone; who has it open goes on with it |
+| bit rot (also counted as index rot in an index) | segments, their indexes and state files | A bit flips, a chunk is replaced by zeros or another chunk, or the end is missing. |
+| journal rot | journal files | The same, within the limits of `journal_proof`. |
+| checkpoint rot | checkpoints | A bit flips, the end is missing, or the file is an older one or another node's. |
+| state rot | `cluster.state`, `node.identity` | A bit flips, the end is missing, or the file is an older one. |
+| snapshot rot | snapshots of state machines | As for state rot. A snapshot can also be another log's, repeat a chunk, or contain a segment's bytes. |
+| lost write | segments, indexes, state files, snapshots, journal | A write that was reported as durable never reached the platter. |
+| misdirected write | the same | Such a write landed elsewhere, in the same file or in another. |
+| lost file | any of these files, except the newest journal file | The name is gone, but open handles keep working. |
 
-All but bit rot show when the node starts, so its process is ended when the strike heals.
+All faults except bit rot show when the node starts, so healing usually restarts its process.
 
-What may come of it: nothing; a repair from peers; for files without which a node can not know what
-it promised, a refusal to start or to go on, in a typed error. Then the node stays down
-(`SimNode.retired`), and the others must do without it.
+The damage may have no effect, or the node may repair it from its peers. If the node no longer knows
+what it promised, it may refuse to start or continue, with a typed error. It then stays down
+(`SimNode.retired`), and the other nodes must manage without it.
 """
 
 from __future__ import annotations
@@ -39,39 +39,41 @@ from streamlog.storage.segments.segment_file import INDEX, SEGMENT, STATE, TIME_
 
 INDEXES: Final = (f".{INDEX}", f".{TIME_INDEX}")
 SEGMENT_FILES: Final = tuple(f".{kind}" for kind in (SEGMENT, INDEX, TIME_INDEX, STATE))
-"""What can be repaired from peers or made again while the node runs on."""
+"""The files that a running node can rebuild, or repair from its peers."""
 CHECKPOINT: Final = ".checkpoint"
 SNAPSHOT: Final = ".snapshot"
 STATE_FILES: Final = ("cluster.state", "node.identity")
 WRITTEN_FILES: Final = (*SEGMENT_FILES, SNAPSHOT)
-"""Outside the journal, what a write may be lost of, or land in."""
+"""The files outside the journal that can lose a write or receive a misdirected one."""
 TEMPORARY: Final = ".tmp"
-"""A file that is written whole has it after its name until it is renamed."""
+"""The suffix that an atomically written file has until it is renamed."""
 WRITES_REMEMBERED_MAX: Final = 200
 VERSIONS_REMEMBERED_MAX: Final = 4
-"""Earlier contents of each small file."""
+"""The number of earlier versions that are kept of each small file."""
 STATE_ROT_PROBABILITY: Final = 0.25
-"""How often a strike at a file that the node can not do without is carried out: it ends the
-node, and with it what else can be seen of rot in a run."""
+"""The probability that a strike at an indispensable file is carried out.
+
+Such a strike ends the node, which hides all other corruption for the rest of the run.
+"""
 SEEN_AT_ONCE_PROBABILITY: Final = 0.7
-"""How often the node's process ends when damage heals, so that the next one meets it."""
+"""The probability that healing kills the node's process, so that the next one meets the damage."""
 
 
 @dataclass(frozen=True, slots=True)
 class RememberedWrite:
-    """A write, and what was there before."""
+    """A remembered write keeps the bytes that it replaced, so that it can be undone."""
 
     path: str
-    """Where the file is once it has its name."""
+    """The file's final path, after any rename."""
     inode: Inode
     offset: int
     before: bytes
-    """As long as `after`; zeros beyond the file's end then."""
+    """The replaced bytes, padded with zeros to the length of `after`."""
     after: bytes
 
 
 class Rot:
-    """Damages the files of one node."""
+    """This class damages the files of one node."""
 
     def __init__(
         self,
@@ -91,7 +93,7 @@ class Rot:
             self.node.disk.faults.witness = self._witness
 
     def faults(self) -> dict[str, Strike]:
-        """By name."""
+        """Return the strikes by the name of their fault."""
         return {
             "bit rot": self._rot_segments,
             "journal rot": self._rot_journal,
@@ -104,7 +106,7 @@ class Rot:
         }
 
     def remember(self) -> None:
-        """Keep what small files hold now: later it is stale."""
+        """Save the current contents of the small files, to restore them later as stale versions."""
         if not self._remembers:
             return
         for path in self._files(*STATE_FILES, SNAPSHOT, CHECKPOINT):
@@ -119,7 +121,7 @@ class Rot:
         return self.node.disk
 
     def _files(self, *suffixes: str) -> list[str]:
-        """Paths of files that are not empty; of a node that stays down none."""
+        """Return the paths of non-empty files with these suffixes, or none for a retired node."""
         disk = self._disk
         if self.node.retired:
             return []
@@ -155,7 +157,7 @@ class Rot:
         self._tell(path, f"is cut to {size} bytes")
 
     def _repeat(self, rng: random.Random, path: str) -> None:
-        """A chunk of the file is found in another place of it, too."""
+        """Copy a chunk of the file over another part of it."""
         content = self._disk.volume.file(path).content
         source, at = rng.randrange(len(content)), rng.randrange(len(content))
         length = min(len(content) - max(source, at), SECTOR_BYTES)
@@ -166,7 +168,7 @@ class Rot:
         self._put(path, 0, content, what)
 
     def _overwrite(self, rng: random.Random, path: str) -> None:
-        """The snapshot is another log's, or got, at its start, a sector meant for a segment."""
+        """Replace a snapshot by another log's, or overwrite its start with a segment's sector."""
         snapshots = [other for other in self._files(SNAPSHOT) if other != path]
         if snapshots and rng.random() < 0.5:
             self._replace(path, self._disk.content(rng.choice(snapshots)), "is another log's")
@@ -176,7 +178,7 @@ class Rot:
         self._put(path, 0, data or bytes(SECTOR_BYTES), "got what was meant for elsewhere")
 
     def _strange(self) -> list[bytes]:
-        """Checkpoints of other nodes."""
+        """Return the contents of other nodes' checkpoints."""
         disks = [node.disk for node in self._cluster.nodes.values() if node is not self.node]
         return [
             content
@@ -239,7 +241,7 @@ class Rot:
         return self._rot_small(rng, self._files(*STATE_FILES))
 
     def _rot_small(self, rng: random.Random, files: list[str]) -> Heal | None:
-        """A file that is written whole."""
+        """Damage or replace one of the files that are always written whole."""
         if not files:
             return None
         path = rng.choice(files[-2:])
@@ -294,7 +296,10 @@ class Rot:
         return self._met_by_the_next_process(rng)
 
     def _lose_file(self, rng: random.Random) -> Heal | None:
-        """A journal file's absence shows by the next one, once its name is on the platter."""
+        """Remove a file.
+
+        A journal file qualifies only if a later one has a durable name, which reveals the gap.
+        """
         files = self._files(*WRITTEN_FILES, CHECKPOINT)
         journal = journal_files(self._disk)
         if journal:
@@ -314,7 +319,7 @@ class Rot:
         return self._met_by_the_next_process(rng)
 
     def _can_be_lost(self, write: RememberedWrite, proven: set[tuple[str, int]]) -> bool:
-        """It is still there, on the platter, and no promise hangs on it alone."""
+        """Return whether the write is still on the platter and, in the journal, proven durable."""
         try:
             inode = self._disk.volume.file(write.path)
         except OSError:

@@ -578,7 +578,7 @@ def test_records_that_go_before_they_are_read(shell: Shell) -> None:
         assert lines < 60_000
         follower.terminate()
         told = follower.communicate(timeout=TIMEOUT_S)[1].decode()
-        assert told.startswith("note: gone/0 begins at offset ")
+        assert told.startswith("note: gone/0 now begins at offset ")
         assert told.count("\n") == 1
         errors = reader.communicate(timeout=TIMEOUT_S)[1].decode()
         assert reader.returncode == 1

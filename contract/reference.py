@@ -44,10 +44,14 @@ _FILE_MESSAGE, _FILE_ENUM, _FILE_SERVICE = 4, 5, 6
 _MESSAGE_FIELD, _ENUM_VALUE, _SERVICE_METHOD = 2, 2, 2
 """Numbers of the fields of descriptors, of which the paths of comments are made."""
 
-_HEAD = """# API reference
+_HEAD = """# gRPC API
 
-Generated from the comments in `proto/streamlog/v1`; a test fails when it is stale. How the calls are
-used is in [protocol.md](protocol.md), what errors mean in [errors.md](errors.md).
+This page lists every service, message and field of the package `streamlog.v1`. It is generated from
+the comments in `proto/streamlog/v1`. [The protocol](protocol.md) explains how a client uses the
+calls, and [Errors](errors.md) explains what each error means.
+
+A field that a request does not set has its zero value: 0, false or empty. Fields marked `optional`,
+and fields that hold a message, can also be absent.
 """
 
 Path_ = tuple[int, ...]
@@ -97,7 +101,7 @@ class Page:
 
     def _service(self, service: ServiceDescriptorProto, path: Path_) -> Iterator[str]:
         yield from self._title(service.name, path)
-        yield from ("| call | request | response | |", "|---|---|---|---|")
+        yield from ("| call | request | response | description |", "|---|---|---|---|")
         for number, method in enumerate(service.method):
             request = _stream(_link(method.input_type), streams=method.client_streaming)
             response = _stream(_link(method.output_type), streams=method.server_streaming)
@@ -110,7 +114,7 @@ class Page:
         if not message.field:
             yield from ("No fields.", "")
             return
-        yield from ("| | field | type | |", "|---|---|---|---|")
+        yield from ("| number | field | type | description |", "|---|---|---|---|")
         maps = {each.name: each for each in message.nested_type if each.options.map_entry}
         for number, field in enumerate(message.field):
             text = self._comment((*path, _MESSAGE_FIELD, number))
@@ -121,7 +125,7 @@ class Page:
 
     def _enum(self, enum: EnumDescriptorProto, path: Path_) -> Iterator[str]:
         yield from self._title(enum.name, path)
-        yield from ("| | value | |", "|---|---|---|")
+        yield from ("| number | value | description |", "|---|---|---|")
         for number, value in enumerate(enum.value):
             text = self._comment((*path, _ENUM_VALUE, number))
             yield f"| {value.number} | `{value.name}` | {text} |"

@@ -136,7 +136,11 @@ def test_mistakes_say_what_to_do(typed: Typed, node: ClosedNode) -> None:
         ("acl allow admin --topic t", 2, "name an operation"),
         ("acl allow admin --topic 't*' --consumer", 2, "'t' with --prefix"),
         ("acl allow admin --topic t --group g --producer", 2, "a group has no operation write"),
-        ("acl deny admin --group g --operation read,create", 2, "it has read, delete, describe"),
+        (
+            "acl deny admin --group g --operation read,create",
+            2,
+            "its operations are read, delete, describe",
+        ),
         ("acl allow admin --topic t --operation reed", 2, "use one of all, read"),
         ("acl allow nobody --topic t --consumer", 1, "there is no user nobody"),
         ("role unassign admin admin", 1, "could not change"),

@@ -54,8 +54,6 @@ from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
-LEAD_RETRY_MS: Final = 100
-"""How long a new leader waits before it asks again for the earlier commits."""
 
 Answer = TypeVar("Answer")
 

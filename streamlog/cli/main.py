@@ -185,10 +185,10 @@ def _wrong_usage(error: BaseException) -> int:
         return EXIT_USAGE
     command = context.command_path if context is not None else "streamlog"
     message = " ".join(message.split()).rstrip(".")
-    message = message.replace(": Value error, ", ": ", 1)  # Some versions of typer add this.
     if command.endswith(" outbox") and "extra argument" in message:  # It may be a password.
         message = "extra arguments; give the DSN as one value: --dsn 'host=db dbname=shop'"
-    echo(f"error: {redact_urls(message)}; see '{command} --help'", err=True)
+    see = " See" if message.endswith("?") else "; see"
+    echo(f"error: {redact_urls(message)}{see} '{command} --help'", err=True)
     return EXIT_USAGE
 
 

@@ -157,14 +157,13 @@ def _of_command(command: Any) -> Facts:
         if parameter.required:
             demands.append(" or ".join(names))
         default = getattr(parameter.default, "value", parameter.default)
-        kind = parameter.type_descriptor.annotation
-        choices = kind if inspect.isclass(kind) and issubclass(kind, Enum) else ()
+        choices = getattr(parameter.type, "choices", ())
         for name in names:
             takes = "no value" if getattr(parameter, "is_flag", False) else "a value"
             offers.append(f"{name} takes {takes}")
             if not parameter.required:
                 offers.append(f"default of {name} is {default}")
-            offers += [f"{name} accepts {choice.value}" for choice in choices]
+            offers += [f"{name} accepts {getattr(choice, 'value', choice)}" for choice in choices]
             if parameter.multiple or parameter.nargs == -1:
                 offers.append(f"{name} may be repeated")
             if parameter.envvar:

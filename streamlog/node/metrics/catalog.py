@@ -531,8 +531,8 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 " node leads), without_leader (no live leader is known) or failed (stopped by an"
                 " error).",
                 "If without_leader lasts longer than an election, which takes a few seconds, a"
-                " majority is down or unreachable. For failed, read the node's log, because the"
-                " replica must be replaced.",
+                " majority is down or unreachable. For failed, read the errors in the node's log,"
+                " then restart the node.",
                 ("state",),
             ),
             MetricInfo(

@@ -16,7 +16,7 @@ RERUNS ?= 0
 # Tests start hundreds of nodes and commands. Without bytecode, each would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install proto kafka-protocol proto-baseline buf toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
+.PHONY: help install proto kafka-protocol pages proto-baseline buf toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
   test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults \
   test-engines test-kafka test-queues test-sqs test-console docs pictures wheels sanitize crash-states storm fuzz bench cluster clean
 
@@ -56,7 +56,11 @@ proto: install  ## Regenerate code, the API reference and test vectors after a c
 # Generate streamlog/protocols/kafka/messages from Kafka's schemas. Needs Maven.
 kafka-protocol: install
 	$(BIN)/python -m contract.kafka
-	$(BIN)/python -m streamlog.protocols.kafka.documentation > docs/reference/kafka-apis.md
+	$(BIN)/python -m contract.pages
+
+# Regenerate the reference pages, the alerts and the dashboard.
+pages: install
+	$(BIN)/python -m contract.pages
 
 BUF := $(CURDIR)/var/buf/node_modules/.bin/buf
 BUF_VERSION := 1.75.0

@@ -8,10 +8,10 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from contract.pages.kafka_apis import message_classes
 from jepsen_like.fuzz.mutations import mutate_bytes, mutate_number
 from jepsen_like.fuzz.runner import Check
 from streamlog.protocols.kafka.codec import Malformed, Message, decode, encode
-from streamlog.protocols.kafka.documentation import message_classes
 from streamlog.protocols.kafka.frames import Frame, request_frame
 
 

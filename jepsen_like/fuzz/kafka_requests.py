@@ -14,6 +14,7 @@ from logging.handlers import BufferingHandler
 from random import Random
 from typing import Any, Final
 
+from contract.pages.kafka_apis import message_classes
 from jepsen_like.fuzz.closed_node import ClosedNode
 from jepsen_like.fuzz.kafka import sample
 from jepsen_like.fuzz.mutations import mutate_bytes, mutate_text
@@ -25,7 +26,6 @@ from replication.ports import ClientStream
 from streamlog.model.log_limit import LOG_LINES_MAX, LOG_WINDOW_S
 from streamlog.protocols.kafka import service
 from streamlog.protocols.kafka.codec import Malformed, Message, encode
-from streamlog.protocols.kafka.documentation import message_classes
 from streamlog.protocols.kafka.frames import Frame, request_frame
 from streamlog.protocols.kafka.messages.consumer_protocol_assignment import (
     ConsumerProtocolAssignment,

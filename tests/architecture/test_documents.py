@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 import typer.main
 
+from contract.pages.commands import leaves
 from jepsen_like.planted.bugs import BUGS, PATCHES
-from streamlog.cli.documentation import leaves
 from streamlog.cli.main import build
 from streamlog.node.metrics.catalog import SECTIONS
 from streamlog.tools.testing import plugin

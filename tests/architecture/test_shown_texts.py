@@ -10,8 +10,8 @@ from typing import Any
 
 import typer.main
 
+from contract.pages.commands import leaves
 from streamlog import client
-from streamlog.cli.documentation import leaves
 from streamlog.cli.main import build
 from streamlog.client import sync
 from tests.support.source import nodes_of
@@ -21,7 +21,7 @@ PAGE = re.compile(
     r"[\w-]+\.md\b|\b(README|ARCHITECTURE|CONTRIBUTING)\b"
     r"|(?<![\w./-])(docs|examples|deploy|benchmarks|proto|tests)/"
 )
-MAKE_PAGES = re.compile(r"documentation\.py$|model/errors\.py$")
+MAKE_PAGES = re.compile(r"model/errors\.py$")
 """Their texts become pages of docs, beside those that they name."""
 SHOWN = [
     path

@@ -23,7 +23,7 @@ import typer.main
 
 import streamlog.client
 import streamlog.client.sync
-from streamlog.cli.documentation import leaves
+from contract.pages.commands import leaves
 from streamlog.cli.main import build
 from streamlog.model.errors import Reason
 from streamlog.model.settings.node import NODE_SETTINGS

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import typer.main
 
-from streamlog.cli.documentation import leaves
+from contract.pages.commands import leaves
 from streamlog.cli.main import build
 from streamlog.model.settings.setting import current_key
 from tests.compatibility.surface import SETTINGS, Facts, breaks, of_signature, surface

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from contract.pages.kafka_apis import message_classes
 from jepsen_like.fuzz.__main__ import TARGETS
-from streamlog.protocols.kafka.documentation import message_classes
 
 PLANTED = """
 import os, sys, time

@@ -1,13 +1,10 @@
-"""Defines and collects a node's metrics, and generates the alerts and the dashboard.
+"""Defines and collects a node's metrics.
 
 - `catalog` defines every metric with its name, kind, labels, meaning and advice.
 - `counters` holds the counters that the node passes to its parts.
 - `measured_disk` times the disk's durable operations.
 - `survey` collects the state of the node's replicas.
 - `sources` reads the node's parts into `samples`, and `exposition` formats those for Prometheus.
-- `alerts` and `dashboard` define the Prometheus rules and the Grafana panels.
-- `documentation` generates `docs/reference/metrics.md`.
-- `monitoring_documentation` generates `docs/reference/alerts.md` and files in `deploy/monitoring`.
 
 A scrape reads values from the node's state where it can. Only events that leave no state are
 counted. The scrape collects numbers on the event loop, yielding at intervals, and formats them on

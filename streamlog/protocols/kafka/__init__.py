@@ -7,7 +7,6 @@
 - `records`, `groups`, `share` and `admin` hold the handlers. They share `errors`, `topic_ids` and
   `authorized_operations`.
 - `throttle` applies quotas, and uses `look_ahead` to notice waiting heartbeats.
-- `documentation` generates the reference page of APIs and versions.
 
 docs/developers/kafka.md explains the design.
 """

@@ -4,7 +4,7 @@ import sys
 import time
 from dataclasses import fields, is_dataclass
 
-from streamlog.protocols.kafka.documentation import message_classes
+from contract.pages.kafka_apis import message_classes
 from tests.support.kafka_batches import read_batches
 
 REQUESTS = {each.__name__.removesuffix("Request"): each for each in message_classes("Request")}

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from streamlog.cli.documentation import render
+from contract.pages.commands import render
 
 PAGE = Path(__file__).parents[4] / "docs" / "reference" / "commands.md"
 
 
 def test_the_page_is_what_the_commands_say() -> None:
     """Every command with its options and examples; made anew after a change of the help."""
-    assert PAGE.read_text() == render(), (
-        "python -m streamlog.cli.documentation > docs/reference/commands.md"
-    )
+    assert PAGE.read_text() == render(), "make pages"
 
 
 def test_options_and_settings_are_each_in_one_place() -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from contract.pages.errors import CODE_NAMES, render
 from streamlog.client.errors import from_wire
-from streamlog.model.error_documentation import CODE_NAMES, render
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.serving.error_mapping import to_proto
 from tests.support.source import tree_of

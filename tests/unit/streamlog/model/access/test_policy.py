@@ -6,7 +6,7 @@ from pathlib import Path
 from random import Random
 
 from consumer_groups.patterns import literal_prefixes
-from streamlog.model.access.documentation import render
+from contract.pages.permissions import render
 from streamlog.model.access.entries import OPERATIONS, Acl, Operation, ResourceType, RoleMember
 from streamlog.model.access.policy import Policy
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from streamlog.model.settings.documentation import render
+from contract.pages.configuration import render
 
 PAGE = Path(__file__).parents[5] / "docs" / "reference" / "configuration.md"
 

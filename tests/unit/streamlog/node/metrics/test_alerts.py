@@ -9,11 +9,11 @@ import pytest
 import yaml
 from prometheus_client import ProcessCollector
 
+from contract.pages.alerts import ALERTS
+from contract.pages.dashboard import dashboard
+from contract.pages.monitoring import files
 from streamlog.model.errors import Reason
-from streamlog.node.metrics.alerts import ALERTS
 from streamlog.node.metrics.catalog import METRICS, Kind
-from streamlog.node.metrics.dashboard import dashboard
-from streamlog.node.metrics.monitoring_documentation import files
 
 ROOT = Path(__file__).parents[5]
 MONITORING = ROOT / "deploy" / "monitoring"
@@ -194,7 +194,7 @@ def promtool(*arguments):
 
 @pytest.mark.parametrize(("path", "text"), files().items(), ids=files())
 def test_the_files_are_current(path, text):
-    """`python -m streamlog.node.metrics.monitoring_documentation PATH > PATH` renews one."""
+    """`make pages` renews them."""
     assert (ROOT / path).read_text() == text
 
 

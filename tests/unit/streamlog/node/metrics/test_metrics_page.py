@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from contract.pages.metrics import render
 from streamlog.node.metrics.catalog import METRICS, SECTIONS, Kind, MetricInfo
-from streamlog.node.metrics.documentation import render
 
 ROOT = Path(__file__).parents[5]
 PAGE = ROOT / "docs" / "reference" / "metrics.md"

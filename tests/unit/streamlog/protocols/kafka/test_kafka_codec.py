@@ -5,10 +5,10 @@ from random import Random
 import pytest
 
 from contract.kafka import ROOT
+from contract.pages.kafka_apis import message_classes, render
 from jepsen_like.fuzz.kafka import sample
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.protocols.kafka.codec import ELEMENTS_MAX, Malformed, decode, encode
-from streamlog.protocols.kafka.documentation import message_classes, render
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.delete_groups import DeleteGroupsRequest
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateRequest

@@ -4,12 +4,12 @@ import pytest
 from aiokafka.record.legacy_records import LegacyRecordBatchBuilder
 from aiokafka.record.memory_records import MemoryRecords
 
+from contract.pages.kafka_apis import message_classes
 from jepsen_like.kafka_wire import STREAM
 from jepsen_like.sim.ports.scheduler import silence
 from replication.ports import CallFailed
 from streamlog.model.access import scram
 from streamlog.protocols.kafka.admin.configs import TOPIC
-from streamlog.protocols.kafka.documentation import message_classes
 from streamlog.protocols.kafka.frames import produce_terms, request_frame
 from streamlog.protocols.kafka.messages import list_offsets
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest

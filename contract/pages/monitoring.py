@@ -1,16 +1,12 @@
-"""Renders Prometheus' rules, Grafana's dashboard and `docs/reference/alerts.md`.
-
-python -m streamlog.node.metrics.monitoring_documentation PATH > PATH
-"""
+"""Renders Prometheus' rules, Grafana's dashboard and `docs/reference/alerts.md`."""
 
 from __future__ import annotations
 
 import json
 import re
-import sys
 
-from streamlog.node.metrics.alerts import ALERTS, Alert
-from streamlog.node.metrics.dashboard import dashboard
+from contract.pages.alerts import ALERTS, Alert
+from contract.pages.dashboard import dashboard
 
 _LABEL = re.compile(r"\{(\w+)\}")
 
@@ -75,9 +71,3 @@ def _row(alert: Alert) -> str:
     lasting = f" for {alert.minutes:,} min" if alert.minutes else ""
     summary = _LABEL.sub(r"*\1*", alert.summary)
     return f"| [Streamlog{alert.name}]({link}) | {summary} | {alert.advice} | `{expression}`{lasting} |"
-
-
-if __name__ == "__main__":
-    if len(sys.argv) != 2 or sys.argv[1] not in files():
-        sys.exit(f"name one of {', '.join(files())}")
-    sys.stdout.write(files()[sys.argv[1]])

@@ -1,11 +1,7 @@
-"""Renders `docs/reference/configuration.md` from the lists of settings.
-
-python -m streamlog.model.settings.documentation > docs/reference/configuration.md
-"""
+"""Renders `docs/reference/configuration.md` from the lists of settings."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping
 from typing import Any
 
@@ -107,7 +103,3 @@ def _allowed(setting: Setting[Any]) -> str:
     low, high = (quantity_text(end, setting.unit) for end in (setting.minimum, setting.maximum))
     unlimited = "" if setting.unlimited is None else f", or unlimited ({setting.unlimited})"
     return f"{low} to {high}{unlimited}"
-
-
-if __name__ == "__main__":
-    sys.stdout.write(render())

@@ -1,11 +1,7 @@
-"""Renders `docs/reference/kafka-apis.md` from the generated messages.
-
-python -m streamlog.protocols.kafka.documentation > docs/reference/kafka-apis.md
-"""
+"""Renders `docs/reference/kafka-apis.md` from the generated messages."""
 
 from __future__ import annotations
 
-import sys
 from importlib import import_module
 from pkgutil import iter_modules
 
@@ -45,7 +41,3 @@ def render() -> str:
         versions = f"{first} to {later[-1]}" if later else first
         rows.append(f"| {kind.KEY} | {kind.__name__.removesuffix('Request')} | {versions} |\n")
     return _HEAD + "".join(rows)
-
-
-if __name__ == "__main__":
-    sys.stdout.write(render())

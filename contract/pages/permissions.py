@@ -1,11 +1,6 @@
-"""Renders `docs/reference/permissions.md` from the table of rules.
-
-python -m streamlog.model.access.documentation > docs/reference/permissions.md
-"""
+"""Renders `docs/reference/permissions.md` from the table of rules."""
 
 from __future__ import annotations
-
-import sys
 
 from streamlog.model.access.rules import DELEGATIONS, KAFKA_RULES, RULES, Right, Usage
 
@@ -61,7 +56,3 @@ def render() -> str:
 def _text(right: Right) -> str:
     field = f" ({right.field})" if right.field else ""
     return f"{right.operation.name} on {right.resource_type.name.lower()}{field}"
-
-
-if __name__ == "__main__":
-    sys.stdout.write(render())

@@ -1,6 +1,6 @@
 """Defines every alert, with its condition, its severity and advice for operators.
 
-`monitoring_documentation` generates the Prometheus rules and the reference page from this list. In
+`monitoring` generates the Prometheus rules and the reference page from this list. In
 Prometheus, each cluster is a job and each node is an instance.
 """
 

@@ -1,11 +1,6 @@
-"""Renders `docs/reference/metrics.md` from the catalog.
-
-python -m streamlog.node.metrics.documentation > docs/reference/metrics.md
-"""
+"""Renders `docs/reference/metrics.md` from the catalog."""
 
 from __future__ import annotations
-
-import sys
 
 from prometheus_client import ProcessCollector
 from prometheus_client.registry import Collector
@@ -55,7 +50,3 @@ def _process(collector: Collector) -> str:
         name = family.name + ("_total" if family.type == "counter" else "")
         lines.append(f"| `{name}` | {family.type} | {family.documentation} |")
     return "\n".join([*lines, ""])
-
-
-if __name__ == "__main__":
-    sys.stdout.write(render())

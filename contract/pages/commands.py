@@ -1,16 +1,12 @@
 """Generates `docs/reference/commands.md` from the commands' help.
 
-    python -m streamlog.cli.documentation > docs/reference/commands.md
-
 `docs/developers/command-line.md` describes what the commands have in common. Options that are node
 settings are left out, because `docs/reference/configuration.md` lists them.
 """
 
 from __future__ import annotations
 
-import os
 import re
-import sys
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -123,8 +119,3 @@ def _row(parameter: Any, context: Any) -> str | None:
 
 def _cell(text: str) -> str:
     return text.replace("|", "\\|").replace("*", "\\*")
-
-
-if __name__ == "__main__":
-    os.environ["COLUMNS"] = "200"
-    sys.stdout.write(render())

@@ -10,7 +10,7 @@ import re
 from dataclasses import dataclass
 from typing import Any, Final
 
-from streamlog.node.metrics.alerts import JOBS
+from contract.pages.alerts import JOBS
 from streamlog.node.metrics.catalog import METRICS
 
 COLUMNS: Final = 24

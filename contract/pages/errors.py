@@ -1,11 +1,6 @@
-"""Renders `docs/reference/errors.md` from the table of reasons.
-
-python -m streamlog.model.error_documentation > docs/reference/errors.md
-"""
+"""Renders `docs/reference/errors.md` from the table of reasons."""
 
 from __future__ import annotations
-
-import sys
 
 from streamlog.model import errors
 from streamlog.model.errors import Reason
@@ -92,7 +87,3 @@ def _section(reason: Reason) -> str:
         keys = ", ".join(f"`{key}`" for key in info.metadata)
         lines += ["", f"*Metadata:* {keys}."]
     return "\n".join([*lines, ""])
-
-
-if __name__ == "__main__":
-    sys.stdout.write(render())

@@ -37,10 +37,12 @@ DIFFERENT = {
         "test_delete_message_using_old_receipt_handle": "'Messages' not in",
     },
     "the same error in other words": {
-        "test_publish_to_sqs_bad": "is not a number",
         "test_publish_fifo_needs_group_id": "MessageGroupId parameter is required",
         "test_publish_with_message_structure_errors": "Message is not valid JSON",
         "test_topics::test_add_permission_errors": "Statement already exists",
+    },
+    "an invalid attribute value has the error code of botocore's model": {
+        "test_publish_to_sqs_bad": "'ParameterValueInvalid' == 'InvalidParameter'",
     },
     "a number out of range is the caller's fault here": {
         "test_subscribe_invalid_filter_policy": "'InvalidParameter' == 'InternalError'",

@@ -1,1 +1,1 @@
-"""The load of a simulation: producers, consumers, members of groups, and their history."""
+"""These modules run a simulation's producers, consumers and members, and record their history."""

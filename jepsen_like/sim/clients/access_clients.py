@@ -1,4 +1,4 @@
-"""The load of `jepsen_like.access` as one process of a closed simulation, with a history of its own."""
+"""This module runs the `jepsen_like.access` workload in a simulation of a secured cluster."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ from streamlog.access.ports import AccessPorts
 
 
 class AccessClients:
-    """To be made before nodes start: it gives them the admin's password."""
+    """The access workload's clients share one process, and have their own history.
+
+    Create this object before the nodes start, because it gives them the administrator's password.
+    """
 
     def __init__(self, cluster: SimCluster, workload: Workload) -> None:
         admin, credential = with_password(ADMIN)
@@ -34,15 +37,15 @@ class AccessClients:
         )
 
     def prepare(self) -> asyncio.Task[None]:
-        """Make the users of all clients."""
+        """Start a task that creates the users of all clients."""
         return self._loop.create_task(self.load.prepare(list(users.entries(self._options))))
 
     def start(self) -> None:
-        """Begin to change rights, and to try them."""
+        """Start to change permissions and to use them."""
         self._working = self._loop.create_task(self.load.work())
 
     def finish(self) -> asyncio.Task[None]:
-        """End that, and read what was stored."""
+        """Stop the workload, and return a task that reads what was stored."""
         self.load.working = False
         return self._loop.create_task(self._finish())
 

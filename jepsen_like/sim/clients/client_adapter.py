@@ -1,4 +1,4 @@
-"""The world of a simulated client: the simulated network behind the client library's protocols."""
+"""This module connects the client library's transport interfaces to the simulated network."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from streamlog.protocols.native.records.connector import RemoteChannel
 
 
 class _Authorized:
-    """`replication.ports.Channel` whose calls carry a header."""
+    """This `replication.ports.Channel` adds an authorization header to every call."""
 
     def __init__(self, channel: SimChannel, authorization: str) -> None:
         self.unary = partial(channel.unary, authorization=authorization)
@@ -42,23 +42,23 @@ class _ClientChannel:
 
 
 class SimConnector:
-    """`streamlog.client.transport.Connector`."""
+    """This `streamlog.client.transport.Connector` opens channels on the simulated network."""
 
     def __init__(self, network: SimNetwork, tap: GroupTap | None) -> None:
         self._network, self._tap = network, tap
 
     def connect(self, address: str) -> _ClientChannel:
-        """A channel; nothing is sent yet."""
+        """Return a channel, without sending anything yet."""
         return _ClientChannel(self._network.connect(address), self._tap)
 
 
 def client_environment(
     network: SimNetwork, clock: SimClock, rng: random.Random, tap: GroupTap | None = None
 ) -> Environment:
-    """All of the world that a simulated client sees; `tap` watches its part in groups."""
+    """Return a simulated client's environment. `tap` records its consumer group traffic."""
     return Environment(SimConnector(network, tap), clock, rng)
 
 
 def logged_in(environment: Environment, credential: Credential) -> Environment:
-    """With the client library's login over its connector."""
+    """Return the environment with the client library's login added to its connector."""
     return environment_of("", credential.security, environment)

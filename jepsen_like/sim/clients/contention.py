@@ -1,12 +1,13 @@
-"""Clients that contend for the end of one partition under faults: is what they were told linearizable?
+"""These clients compete with conditional appends, to check that a partition is linearizable.
 
-Each appends single records where it thinks that the log ends (`expected_end_offset`); a refusal tells
-it better. Now and then one goes without a condition, or asks for the end. They have a topic of their
-own, because others' appends would fail nearly every condition, and a history of their own, which is
-judged by the search of `jepsen_like/linearizability` when all is over.
+Each appender sends single records with the log end that it expects (`expected_end_offset`), and
+learns the actual end from a refusal. Occasionally it appends without a condition, or asks for the
+end. The appenders have their own topic, because other clients' appends would fail nearly every
+condition. They also have their own history, which `jepsen_like/linearizability` checks after the
+run.
 
-The search takes no virtual time, and changes nothing of the run. Its time is bounded; where it comes
-to no verdict, or can not be built (it is in Go), the outcome says so in its counts.
+That search takes no virtual time and does not affect the run. It has a time limit, and needs Go to
+build. If it is undecided or unavailable, the outcome's counts report that.
 """
 
 from __future__ import annotations
@@ -36,9 +37,9 @@ from streamlog.model.errors import Reason
 
 TOPIC: Final = "contended"
 APPENDS_MAX: Final = 40
-"""Of each appender: what the search copes with in milliseconds."""
+"""The number of appends per appender, small enough for the search to take milliseconds."""
 BURST: Final = 5
-"""Operations in quick succession, so that those of two appenders overlap."""
+"""The number of operations in quick succession, which makes appenders overlap."""
 SEARCH_SECONDS_MAX: Final = 5.0
 RETRY_S: Final = 0.1
 POLL_MS: Final = 200
@@ -46,16 +47,16 @@ POLL_MS: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class Judgement:
-    """What the search says of the appends of a run."""
+    """A judgement is the result of the linearizability search on one run's appends."""
 
     operations: int = 0
     violations: tuple[str, ...] = ()
     unknown: int = 0
-    """1: no verdict in time, or no search."""
+    """1 if the search timed out or was unavailable, otherwise 0."""
 
 
 class Contention:
-    """The appenders of one simulation."""
+    """This class runs the appenders of one simulation, and checks their history."""
 
     def __init__(
         self,
@@ -67,34 +68,34 @@ class Contention:
         self._scheduler, self._fabric, self._options = scheduler, fabric, options
         self._bootstrap = ",".join(addresses)
         self.recorder = Recorder(scheduler)
-        """Of their own history."""
+        """The recorder of the appenders' own history."""
         self._working = True
         self._created = False
         self.loops: list[SimLoop] = []
         self.tasks: list[asyncio.Task[None]] = []
         self.defects: list[str] = []
-        """Answers that only a defect of a node explains."""
+        """Responses that only a defect in a node can explain."""
 
     def start(self) -> None:
-        """Begin to append, as soon as the topic can be made."""
+        """Start the appenders, which first create their topic."""
         for number in range(self._options.appenders):
             name = f"appender{number}"
             loop, environment = self._client(name)
             self.tasks.append(loop.create_task(self._append(name, environment)))
 
     def calm(self) -> None:
-        """Appenders end."""
+        """Ask the appenders to stop."""
         self._working = False
 
     def drain(self) -> asyncio.Task[None] | None:
-        """Read all that is there; None when there is no topic."""
+        """Return a task that reads the whole topic, or None if the topic was never created."""
         if not self._created:
             return None
         loop, environment = self._client("contended drain")
         return loop.create_task(self._drain(environment))
 
     def judge(self) -> Judgement:
-        """Look for an order of the operations that explains what everybody was told."""
+        """Search for an order of the operations that explains all responses."""
         operations = appends(self.recorder.history)
         if not operations:
             return Judgement()
@@ -159,7 +160,7 @@ class Contention:
     async def _append_one(
         self, producer: Producer, value: str, expected: int | None, end: int
     ) -> int:
-        """Append; returns where the log is thought to end."""
+        """Append one record, and return the presumed end of the log."""
         sent = self.recorder.invoke(
             value.rpartition("-")[0],
             "send",
@@ -207,6 +208,6 @@ class Contention:
         self.recorder.ok(invoked, records=tuple(got), end=end)
 
     def _look_at(self, error: ClientError) -> None:
-        """Keep what no fault explains."""
+        """Record the error as a defect if no fault explains it."""
         if is_defect(error):
             self.defects.append(f"an appender was told: {error}")

@@ -1,4 +1,4 @@
-"""Calls of GroupService as bytes, without the client library: finds the coordinator and asks it."""
+"""This module finds a coordinator and calls its GroupService without the library's group client."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from streamlog.v1 import group_service_pb2 as pb
 SERVICE: Final = "/streamlog.v1.GroupService/"
 CALL_MS: Final = 3_000.0
 PAUSE_S: Final = (0.02, 0.2)
-"""Between two tries."""
+"""The range of the pause between two attempts."""
 
 AnswerT = TypeVar("AnswerT", bound=Message)
 
 
 class CoordinatorCalls:
-    """The nodes, as one process without a client library sees them."""
+    """This class sends one process's raw requests to the coordinators of consumer groups."""
 
     def __init__(
         self, environment: Environment, addresses: Sequence[str], rng: random.Random
@@ -31,7 +31,7 @@ class CoordinatorCalls:
         self._channels: dict[str, Channel] = {}
 
     async def find(self, group: str) -> Channel:
-        """A channel to the coordinator, as some node knows it. Raises ClientError."""
+        """Ask a random node for the coordinator, and return a channel to it. Raises ClientError."""
         address = self._rng.choice(self._addresses)
         found = await self._ask(
             address,
@@ -53,10 +53,10 @@ class CoordinatorCalls:
         *,
         again: bool = False,
     ) -> AnswerT:
-        """Ask the coordinator until it answers; what may have taken effect is asked again only
-        where `again` says that it does no harm.
+        """Send a request to the coordinator, and retry for up to `patience_ms`.
 
-        Raises ClientError: the refusal, or the last failure.
+        A request that may have taken effect is repeated only if `again` says that this is harmless.
+        Raises ClientError with the refusal or the last failure.
         """
         clock = self._environment.clock
         deadline_ms = clock.monotonic_ms() + patience_ms
@@ -80,7 +80,7 @@ class CoordinatorCalls:
             await self.pause()
 
     async def pause(self) -> None:
-        """A little while."""
+        """Sleep for a short random time."""
         low, high = PAUSE_S
         await asyncio.sleep(low + (high - low) * self._rng.random())
 

@@ -1,10 +1,10 @@
-"""Consumer groups as load: members that come and go.
+"""This workload runs consumer groups whose members join and leave.
 
-Each member is a process of its own. What is done to it (`group_faults`) is done from outside, as to
-a node: it is told to go, falls silent, stands still, dies. Some die and come back under the same
-instance id. `group_operator` looks and meddles.
+Each member is its own process, and `group_faults` acts on it from outside, as on a node. A member
+may be asked to leave, or may hang, freeze or crash. Some return under the same instance id.
+`group_operator` inspects and changes the consumer groups meanwhile.
 
-Invariant: `processes` holds all members' processes that have not ended.
+Invariant: `processes` holds every member's process that has not ended.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ from streamlog.client.transport import Environment
 
 JOIN_WITHIN_S: Final = 1.0
 AWAY_S: Final = (0.0, 1.5)
-"""How long a member that went stays away."""
+"""The range of the time for which a departed member stays away."""
 STATIC_SHARE: Final = 0.4
 RUDE_SHARE: Final = 0.4
 
 
 @dataclass(slots=True)
 class ClientProcess:
-    """A process and what it sees of the world."""
+    """A client process holds its event loop, network, environment and tap."""
 
     name: str
     loop: SimLoop
@@ -54,7 +54,7 @@ class ClientProcess:
 
 @dataclass(slots=True)
 class MemberProcess:
-    """A process that is a member of a group."""
+    """A member process is a client process that runs one member of a consumer group."""
 
     process: ClientProcess
     number: int
@@ -65,13 +65,13 @@ class MemberProcess:
 
     @property
     def member_id(self) -> str:
-        """Of its present life in the group."""
+        """The member's current id in its consumer group."""
         return self.member.member_id
 
 
 @dataclass(slots=True)
 class GroupLoad:
-    """All groups of a simulation."""
+    """This class starts, disturbs and replaces the members of all simulated consumer groups."""
 
     scheduler: Scheduler
     fabric: Fabric
@@ -82,29 +82,29 @@ class GroupLoad:
     loops: list[SimLoop] = field(default_factory=list)
     processes: list[MemberProcess] = field(default_factory=list)
     active: bool = False
-    """Members that go come back."""
+    """Whether members that leave are replaced."""
     topic_id: int = 0
-    """Of the topic that is read, once a member was told of it."""
+    """The id of the topic that the members read, or 0 until a member has learned it."""
     closed: dict[str, None] = field(default_factory=dict)
-    """Groups that nobody joins at present."""
+    """The consumer groups that no member may join at present."""
     _lives: int = 0
     _ended: list[GroupMember] = field(default_factory=list)
 
     @property
     def names(self) -> list[str]:
-        """Of the groups with members."""
+        """The names of the consumer groups that have members."""
         return [f"group{number}" for number in range(self.options.groups)]
 
     @property
     def defects(self) -> list[str]:
-        """Answers that only a defect of a node explains."""
+        """The defects that past and present members have found."""
         members = [*self._ended, *(each.member for each in self.processes)]
         return [defect for member in members for defect in member.defects]
 
     # The course of things.
 
     def start(self) -> None:
-        """Members begin to join."""
+        """Schedule the members' first joins."""
         if not self.options.groups:
             return
         self.active = True
@@ -114,20 +114,20 @@ class GroupLoad:
                 self._join_later(group, number, self._temper(group, number, rng), rng)
 
     def calm(self) -> None:
-        """From now on nothing is done to members, and who is away stays away."""
+        """End all freezes and hangs, and stop replacing members that have left."""
         self.active = False
         for each in self.processes:
             self.thaw(each)
             each.member.hung_until_ms = float("-inf")
 
     def go(self) -> list[asyncio.Task[None]]:
-        """Everybody leaves; ends when they have."""
+        """Ask all members to leave, and return their tasks."""
         for each in self.processes:
             each.member.going = True
         return [each.task for each in self.processes]
 
     def living(self, group: str) -> list[MemberProcess]:
-        """Processes of the group's members."""
+        """Return the processes of a consumer group's members."""
         return [each for each in self.processes if each.temper.group == group]
 
     # Members.
@@ -179,7 +179,7 @@ class GroupLoad:
         return RawMember(temper, self.calls(process), process.tap, rng)
 
     def _left(self, each: MemberProcess) -> None:
-        """It left by itself, or broke."""
+        """Replace a member whose task has ended, and record a defect if the task failed."""
         if each not in self.processes:
             return
         self._forget(each)
@@ -192,7 +192,7 @@ class GroupLoad:
         self._ended.append(each.member)
 
     def _come_back(self, number: int, temper: Temper) -> None:
-        """Somebody takes its place, after a while."""
+        """Schedule a replacement for a member after a random delay."""
         low, high = AWAY_S
         away_s = low + (high - low) * self.scheduler.random(f"away {self._lives}").random()
         self.scheduler.call_later(away_s, lambda: self._join(temper.group, number, temper))
@@ -200,7 +200,7 @@ class GroupLoad:
     # What is done to members.
 
     def freeze(self, each: MemberProcess, seconds: float) -> None:
-        """SIGSTOP, for so long."""
+        """Pause a member's process for `seconds`, like SIGSTOP."""
         each.frozen = True
         self.scheduler.pause(each.process.loop)
         self.fabric.pause(each.process.name)
@@ -208,7 +208,7 @@ class GroupLoad:
         self.scheduler.call_later(seconds, lambda: self.thaw(each))
 
     def thaw(self, each: MemberProcess) -> None:
-        """SIGCONT."""
+        """Resume a member's process, like SIGCONT."""
         if each.frozen and each in self.processes:
             each.frozen = False
             self.fabric.resume(each.process.name)
@@ -216,7 +216,7 @@ class GroupLoad:
             self.trace.add(each.process.name, "goes on")
 
     def crash(self, each: MemberProcess, *, silent: bool) -> None:
-        """The process ends, and its host tells the nodes or does not."""
+        """Kill a member's process. With `silent`, its host does not reset the connections."""
         self._forget(each)
         process = each.process
         self.scheduler.drop(process.loop)
@@ -228,7 +228,7 @@ class GroupLoad:
     # Processes.
 
     def process(self, name: str, user: str, *, reads: bool = False) -> ClientProcess:
-        """A new one; `reads`: what it is granted."""
+        """Create a client process. `reads` says whether it reads the partitions that it is granted."""
         loop = self.scheduler.new_loop(name)
         self.loops.append(loop)
         network = SimNetwork(self.fabric, name, loop)
@@ -239,12 +239,12 @@ class GroupLoad:
         return ClientProcess(name, loop, network, environment, tap)
 
     def calls(self, process: ClientProcess) -> CoordinatorCalls:
-        """Calls of a process without a library."""
+        """Return a raw client through which the process can call coordinators."""
         rng = self.scheduler.random(f"{process.name} calls")
         return CoordinatorCalls(process.environment, self.addresses, rng)
 
     def known_topic_id(self) -> int:
-        """Of the topic that is read; 0: no member was told of it yet."""
+        """Return the id of the topic that the members read, or 0 if none has learned it yet."""
         if not self.topic_id:
             found = (each.process.tap.topic_id for each in self.processes)
             self.topic_id = next((topic_id for topic_id in found if topic_id), 0)

@@ -1,4 +1,4 @@
-"""What the simulator needs of a member of a group, whatever it is made of."""
+"""This module defines the interface and settings that all kinds of simulated members share."""
 
 from __future__ import annotations
 
@@ -6,50 +6,50 @@ from dataclasses import dataclass
 from typing import Protocol
 
 TOPIC = "events"
-"""That groups read."""
+"""The topic that the consumer groups read."""
 PATTERN = "ev.*"
-"""Matches it."""
+"""A subscription pattern that matches TOPIC."""
 
 
 @dataclass(frozen=True, slots=True)
 class Temper:
-    """How a member is."""
+    """A temper holds the settings and the behaviour of one member."""
 
     group: str
     topics: tuple[str, ...]
     pattern: str
     instance_id: str
-    """Empty: a dynamic member."""
+    """The instance id of a static member. It is empty for a dynamic member."""
     assignor: str
     session_ms: int
     rebalance_ms: int
     tick_ms: float
-    """It does something about so often."""
+    """The average interval between the member's actions."""
     rude: bool
-    """It does not fence itself; the library always does."""
+    """Whether the member omits to fence itself. The client library always fences itself."""
     library: bool
-    """It is made with the client library."""
+    """Whether the member uses the client library."""
 
 
 class GroupMember(Protocol):
-    """One process's part in a group, over all of its streams and member ids."""
+    """A member represents one process in a consumer group, across all its streams and member ids."""
 
     going: bool
-    """Set to let it leave."""
+    """Set this to make the member leave."""
     hung_until_ms: float
-    """Until then, by its own clock, it does nothing; the library goes on with its heartbeats."""
+    """The time on its own clock until which it does nothing. The library still sends heartbeats."""
     defects: list[str]
-    """What no fault explains."""
+    """Observations that no fault explains."""
 
     @property
     def member_id(self) -> str:
-        """Of its present life; empty: none yet."""
+        """The current member id, which is empty before the first join."""
         ...
 
     def change_subscription(self) -> None:
-        """Read by pattern what was read by name, or the other way round."""
+        """Switch between subscribing by name and by pattern."""
         ...
 
     async def run(self) -> None:
-        """Take part until it has left."""
+        """Take part in the consumer group until the member has left."""
         ...

@@ -1,7 +1,7 @@
-"""The operator of the simulated consumer groups: looks at them, resets, deletes, adds partitions.
+"""The simulated operator inspects, resets and deletes consumer groups, and adds partitions.
 
-It calls as bytes, without the client library. A group beside the others has no members: the
-operator commits, reads and deletes its positions.
+It sends raw requests to the coordinators. It also commits, reads and deletes the offsets of one
+extra consumer group, which has no members.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ from streamlog.client.operate.admin import Admin
 from streamlog.v1 import group_service_pb2 as pb
 
 ASIDE: Final = "aside"
-"""The group without members."""
+"""The name of the consumer group without members."""
 LOOK_S: Final = (0.2, 0.8)
-"""Between two looks."""
+"""The range of the pause between two of the operator's routine requests."""
 CALL_PATIENCE_MS: Final = 2_000.0
 FINAL_PATIENCE_MS: Final = 30_000.0
 PARTITIONS_MAX: Final = 6
-"""Of the topic, after partitions were added."""
+"""The partition count at which the operator stops adding partitions."""
 
 
 class GroupOperator:
-    """One process; each thing it is about is a task."""
+    """The operator is one client process, and runs each of its actions as a task."""
 
     def __init__(self, load: GroupLoad) -> None:
         self.defects: list[str] = []
-        """Answers that only a defect of a node explains."""
+        """Responses that only a defect in a node can explain."""
         self._load = load
         self._recorder, self._trace = load.recorder, load.trace
         self._process = load.process("operator", "operator")
@@ -43,27 +43,30 @@ class GroupOperator:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Look at the groups now and then."""
+        """Start to inspect the consumer groups periodically."""
         self._ask(self._look(self._load.scheduler.random("operator looks")))
 
     @property
     def busy(self) -> list[asyncio.Task[None]]:
-        """What it is still about."""
+        """The operator's unfinished tasks."""
         return [task for task in self._tasks if not task.done()]
 
     def read_positions(self) -> asyncio.Task[None]:
-        """Ask for all positions a last time. TimeoutError when nobody tells."""
+        """Start a final read of all committed offsets. The task raises TimeoutError if that fails."""
         return self._process.loop.create_task(self._read_positions())
 
     def reset(self, group: str, rng: random.Random, done: Callable[[], None]) -> None:
-        """Set some positions of a group; `done` is called when a coordinator did."""
+        """Reset some of a consumer group's offsets, and call `done` on success."""
         count = rng.randint(1, self._partition_count)
         numbers = sorted(rng.sample(range(self._partition_count), count))
         offsets = {n: rng.randint(0, self._recorder.ends.get(n, 0)) for n in numbers}
         self._ask(self._reset(group, offsets, done))
 
     def delete(self, group: str, done: Callable[[], None]) -> None:
-        """Everybody leaves, and the group is deleted, which calls `done`; then they come back."""
+        """Make all members leave, delete the consumer group, and then let the members return.
+
+        `done` is called if the deletion succeeds.
+        """
         if group in self._load.closed:
             return
         self._load.closed[group] = None
@@ -72,7 +75,7 @@ class GroupOperator:
         self._ask(self._delete_empty(group, done))
 
     def add_partition(self, done: Callable[[], None]) -> bool:
-        """One more of the topic, and `done` when there is; False: there are enough."""
+        """Add a partition and call `done` on success. Return False if the topic has enough."""
         if self._partition_count >= PARTITIONS_MAX:
             return False
         self._partition_count += 1
@@ -83,7 +86,7 @@ class GroupOperator:
         self._tasks.append(self._process.loop.create_task(work))
 
     async def _look(self, rng: random.Random) -> None:
-        """Read positions and descriptions; commit and delete those of the group aside."""
+        """Send random requests that read consumer groups, or change the one without members."""
         low, high = LOOK_S
         while self._load.active:
             await asyncio.sleep(low + (high - low) * rng.random())
@@ -129,7 +132,7 @@ class GroupOperator:
                 raise TimeoutError(f"nobody tells the positions of {group}")
 
     async def _read(self, group: str, patience_ms: float) -> bool:
-        """All positions of a group; whether they were told."""
+        """Read all committed offsets of a consumer group, and return whether that succeeded."""
         topic_id = self._load.known_topic_id()
         if not topic_id:
             return True  # no member was ever told of the topic, so there is no position
@@ -152,7 +155,7 @@ class GroupOperator:
         return True
 
     async def _store(self, rng: random.Random) -> None:
-        """Commit for the group that has no members."""
+        """Commit a random offset for the consumer group without members."""
         topic_id = self._load.known_topic_id()
         if not topic_id:
             return

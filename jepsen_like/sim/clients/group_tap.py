@@ -1,12 +1,12 @@
-"""What a member of a consumer group says and is told, seen on the wire of its process.
+"""The tap records the messages that a member of a consumer group sends and receives.
 
-It stands between a client and the simulated network and writes the history of ownership and
-commits, the same for the client library and for `raw_member`. A message counts as sent when it is
-handed to the transport, and as told when the client has taken it. So what a checker knows of a
-member is what the member itself must know.
+It sits between a client and the simulated network, and writes the history of ownership and commits,
+in the same way for the client library and for `raw_member`. A message counts as sent when the
+transport gets it, and as received when the client takes it. A checker therefore knows about a
+member exactly what the member itself must know.
 
-Invariant: `Part.held` and `revoking` are the newest assignment that the member was told, with the
-grants under which it got the partitions.
+Invariant: `Part.held` and `Part.revoking` are the newest assignment that the member received, with
+the epoch of each partition's grant.
 """
 
 from __future__ import annotations
@@ -24,52 +24,53 @@ MEMBERSHIP: Final = "/streamlog.v1.GroupService/Membership"
 
 @dataclass(slots=True)
 class Part:
-    """One life of a member in a group; times are of its process's own clock."""
+    """A part is the state of one member id in a consumer group. Times are on its process's clock."""
 
     group: str
     member_id: str
     epoch: int = 0
     held: dict[int, int] = field(default_factory=dict)
-    """To read: partition to epoch of the grant."""
+    """The grant's epoch for each partition that the member may read."""
     revoking: dict[int, int] = field(default_factory=dict)
     session_timeout_ms: int = 0
     confirmed_ms: float = float("-inf")
-    """When it sent the newest message whose answer confirmed its session."""
+    """The time at which the member sent the newest message whose response confirmed its session."""
     starts: dict[int, int] = field(default_factory=dict)
-    """Where to begin to read each partition under its newest grant: at what is committed, or at the
-    start."""
+    """The offset at which to start each partition under its newest grant: the committed one, or 0.
+    """
     seen: dict[int, int] = field(default_factory=dict)
-    """Newest grant of each partition that it was ever told."""
+    """The newest grant that the member ever received for each partition."""
 
     def unconfirmed_ms(self, now_ms: float) -> float:
-        """For how long nothing has confirmed its session."""
+        """Return for how long the session has gone unconfirmed."""
         return now_ms - self.confirmed_ms
 
 
 class GroupTap:
-    """All Membership streams of one client process."""
+    """A tap observes all Membership streams of one client process."""
 
     def __init__(self, process: str, recorder: Recorder, clock: Clock, *, reads: bool) -> None:
-        """`reads`: the process reads what it is granted, from the committed position or from the
-        start."""
+        """With `reads`, also record each grant as an `assign`, because the process reads from
+        there.
+        """
         self.process, self.recorder, self.clock = process, recorder, clock
         self.reads = reads
         self.topic_id = 0
-        """Of the topic that groups read; 0: not told yet."""
+        """The id of the topic that the consumer groups read, or 0 until it is known."""
         self.defects: list[str] = []
-        """What the library must not do."""
+        """Behaviour that the client library must not show."""
         self._committed: dict[tuple[str, int, int], int] = {}
-        """By member id, partition and grant."""
+        """The last committed offset, by member id, partition and grant."""
         self.parts: dict[str, Part] = {}
         self.part: Part | None = None
-        """The one that joined last."""
+        """The part that joined most recently."""
 
     def tapped(self, method: str, stream: ClientStream) -> ClientStream:
-        """The stream, watched if it is a member's."""
+        """Return the stream, wrapped for observation if it is a Membership stream."""
         return _TappedStream(self, stream) if method == MEMBERSHIP else stream
 
     def joins(self, request: pb.MemberJoin) -> Part:
-        """A member opens a stream or changes what it says of itself."""
+        """Note a join request, which opens a stream or updates a member, and return its part."""
         part = self.parts.get(request.member_id)
         if part is None:
             part = self.parts[request.member_id] = Part(request.group, request.member_id)
@@ -79,7 +80,7 @@ class GroupTap:
         return part
 
     def told(self, part: Part, assignment: pb.MemberAssignment) -> None:
-        """The member takes an assignment."""
+        """Record an assignment that the member has received."""
         for each in assignment.assigned:
             self.topic_id = each.topic_id
         known = {**part.held, **part.revoking}
@@ -104,7 +105,9 @@ class GroupTap:
                 )
 
     def committed(self, commit: Operation) -> None:
-        """It counted. Nobody seeks here, so that under one grant positions only grow."""
+        """Check that an accepted commit does not move back under one grant. Members never seek
+        here.
+        """
         key = commit.member, commit.partition, commit.grant
         before = self._committed.get(key, 0)
         if commit.offset < before:
@@ -132,13 +135,13 @@ class GroupTap:
 
 
 class _TappedStream:
-    """`streamlog.client.transport.ClientStream`."""
+    """This `streamlog.client.transport.ClientStream` reports its messages to a tap."""
 
     def __init__(self, tap: GroupTap, stream: ClientStream) -> None:
         self._tap, self._stream = tap, stream
         self._part: Part | None = None
         self._joined_ms: float | None = None
-        """When the first join was sent, until it is answered."""
+        """The time at which the first join was sent, or None once it is answered."""
         self._heartbeats: dict[int, float] = {}
         self._commits: dict[int, list[Operation]] = {}
 

@@ -1,13 +1,15 @@
-"""A member of a consumer group as applications make one: the client library's Consumer, and a handler.
+"""This member uses the client library's Consumer, as an application does.
 
-It reads in every way that the library has, works on records for a while, and writes down what it
-was handed and what it is through with. What is checked here is what the library promises for
-itself: it hands out nothing of a partition that it has given up or lost, and nothing while its
-session may have run out, not even when the process stood still in the middle of a batch; and it
-puts no committed position back.
+It reads in every way that the library offers, spends some time on the records, and records what it
+received and what it finished. It also checks the library's own promises:
 
-Invariant: `_through` is where the application is in each partition that it was handed records of,
-under the grant of that time.
+- The library delivers no record of a partition that it gave up or lost.
+- It delivers nothing while its session may have expired, even if the process was paused in the
+  middle of a batch.
+- It never moves a committed offset back.
+
+Invariant: `_positions` holds how far the application has processed each partition, per member id
+and grant.
 """
 
 from __future__ import annotations
@@ -29,11 +31,11 @@ from streamlog.client.transport import Environment
 
 POLL_MS: Final = 200
 WORK_S: Final = 0.02
-"""On a handful of records, at most."""
+"""The longest time that the member spends on one poll's records."""
 BY_HAND_TOO: Final = 0.3
-"""How often who commits automatically does so by hand besides."""
+"""The probability that a member with automatic commits also tries a manual commit."""
 AGAIN_S: Final = 0.2
-"""After an error."""
+"""The pause after an error."""
 CLOCK_SLACK_MS: Final = 1.0
 
 
@@ -42,12 +44,13 @@ class _Through:
     member: str
     grant: int
     start: int
-    """It is through with what lies below, and has not told so yet of what it has in hand."""
+    """The offset below which everything is processed. Records from here to `end` are in progress.
+    """
     end: int
 
 
 class LibraryMember:
-    """`group_member.GroupMember`."""
+    """This `group_member.GroupMember` runs a Consumer of the client library."""
 
     def __init__(
         self,
@@ -66,21 +69,20 @@ class LibraryMember:
         self._subscribe_due = False
         self._in_hand: dict[int, _Through] = {}
         self._positions: dict[tuple[str, int, int], int] = {}
-        """By member id, partition and grant."""
+        """The end of the processed records, by member id, partition and grant."""
 
     @property
     def member_id(self) -> str:
-        """As it joined last."""
+        """The id under which the member last joined."""
         part = self._tap.part
         return "" if part is None else part.member_id
 
     def change_subscription(self) -> None:
-        """See GroupMember."""
         self._by_pattern = not self._by_pattern
         self._subscribe_due = True
 
     async def run(self) -> None:
-        """One consumer after the other, until it is told to go."""
+        """Run one Consumer after another until the member is asked to leave."""
         while not self.going:
             try:
                 async with self._consumer() as consumer:
@@ -110,7 +112,7 @@ class LibraryMember:
         )
 
     async def _consume(self, consumer: Consumer) -> None:
-        """Until it is told to go, or the consumer is of no use any more."""
+        """Consume until the member is asked to leave or the Consumer fails permanently."""
         while not self.going:
             try:
                 if self._subscribe_due:
@@ -130,7 +132,7 @@ class LibraryMember:
                 await asyncio.sleep(AGAIN_S)
 
     async def _read(self, consumer: Consumer) -> None:
-        """A handful of records, in one of the ways there are."""
+        """Read and process some records, in the way that was chosen for this Consumer."""
         rng = self._rng
         self._in_hand_is_done()
         if self._way == "many":
@@ -157,13 +159,13 @@ class LibraryMember:
         await self._work()
 
     async def _work(self) -> None:
-        """Be about what is in hand."""
+        """Spend some time on the current records, and wait out a hang."""
         await asyncio.sleep(WORK_S * self._rng.random())
         while (left_ms := self.hung_until_ms - self._now_ms()) > 0:
             await asyncio.sleep(left_ms / 1000)
 
     async def _commit(self, consumer: Consumer) -> None:
-        """What is through, now or by and by; what is in hand only after it was worked on."""
+        """Randomly commit the processed records, commit them without waiting, or do nothing."""
         chance = self._rng.random()
         if chance < 0.3:
             self._in_hand_is_done()

@@ -1,4 +1,4 @@
-"""The load of `jepsen_like.queues` as processes of a simulation. Workers die and freeze."""
+"""This module runs the `jepsen_like.queues` workload in a simulation, and disturbs its workers."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from replication.group import ReplicatedGroup
 from streamlog.client import Client
 
 MESSAGES_PER_RECORD: Final = 4
-"""So that a seed with fewer operations has fewer messages."""
+"""The ratio of messages to `records_per_producer`, so that shrinking also reduces messages."""
 BURST: Final = 4
 TROUBLE: Final = 0.6
 LIFE_S_MAX: Final = 8.0
 
 
 class QueueClients:
-    """With a history of their own."""
+    """This class runs a queue's clients, kills and freezes workers, and keeps their own history."""
 
     def __init__(self, cluster: SimCluster, workload: Workload) -> None:
         self._cluster, self._workload, self._options = cluster, workload, workload.options
@@ -40,13 +40,13 @@ class QueueClients:
         self.counts: Counter[str] = Counter()
 
     def create(self) -> asyncio.Task[None]:
-        """Topics and queue."""
+        """Start a task that creates the topics and the queue."""
         options, order = self._options, self._rng.choice(["none", "key"])
         creating = self._load.create(options.partitions, options.replication_factor, order)
         return self._operator.loop.create_task(creating)
 
     def start(self) -> None:
-        """Begin to send, to work, and to change settings."""
+        """Start the senders, the workers and the changes of settings."""
         count = MESSAGES_PER_RECORD * self._options.records_per_producer
         pause_s = BURST * self._options.record_pause_ms / MESSAGES_PER_RECORD / 1_000
         sending = self._load.send(count, self._rng.choice([10, 100]), BURST, pause_s)
@@ -59,7 +59,9 @@ class QueueClients:
             self._start_worker()
 
     def finish(self) -> asyncio.Task[None]:
-        """Have the queue emptied, and add what is wrong to the workload's defects."""
+        """Start a task that waits for an empty queue, and adds violations to the workload's
+        defects.
+        """
         return self._operator.loop.create_task(self._finish())
 
     async def _finish(self) -> None:
@@ -93,7 +95,9 @@ class QueueClients:
         return process, QueueLoad(client, note, rng, TROUBLE, self._options.drift)
 
     def _depose(self) -> None:
-        """Other faults seldom meet a dead letter on its way."""
+        """Transfer the coordinators' leaderships, as other faults rarely hit a dead letter in
+        flight.
+        """
         for node in self._cluster.running():
             if node.is_serving and node.life and (parts := node.life.node.parts):
                 for each in parts.queues.coordinators.coordinators():

@@ -1,11 +1,11 @@
-"""A member of a consumer group made of generated messages alone, to try what a library would not.
+"""This member uses only generated messages, so it can do what the client library never would.
 
-It follows the protocol (`consumer_groups`, "What a member must do"), reads nothing, and is through
-with a record as soon as that is acknowledged to its producer. A rude one does not fence itself:
-after a freeze it goes on with what it held, and it commits what it lost under its old epochs. All
-of that the coordinator must refuse.
+It follows the protocol (`consumer_groups`, "What a member must do"). It reads nothing, and treats a
+record as processed once its producer has the acknowledgement. A *rude* member does not fence
+itself. It continues with its old partitions after a freeze, and commits lost partitions under their
+old epochs. The coordinator must refuse all of that.
 
-Invariant: `held` and `revoking` are the newest assignment that it took.
+Invariant: `_held` and `_revoking` are the newest assignment that the member received.
 """
 
 from __future__ import annotations
@@ -34,15 +34,18 @@ FORMER_MAX: Final = 20
 class _Holding:
     grant: int
     epoch: int
-    """In which it was last told that it owns the partition: what it reached, it reached under that.
-    A revocation does not say of which grant it is, so its epoch may be one of a later grant."""
+    """The last epoch at which the member was told that it owns the partition.
+
+    The member reached `position` under this epoch. A revocation does not name the grant that it
+    ends, so its epoch may belong to a later grant.
+    """
     position: int
     committed: int
 
 
 @dataclass(frozen=True, slots=True)
 class _Former:
-    """A commit that it could have sent before it lost the partition."""
+    """This is a commit that the member could have sent before it lost the partition."""
 
     partition: int
     position: int
@@ -50,7 +53,7 @@ class _Former:
 
 
 class RawMember:
-    """`group_member.GroupMember`."""
+    """This `group_member.GroupMember` speaks the Membership protocol directly."""
 
     def __init__(
         self, temper: Temper, calls: CoordinatorCalls, tap: GroupTap, rng: random.Random
@@ -59,7 +62,7 @@ class RawMember:
         self.hung_until_ms = float("-inf")
         self.going = False
         self.staying = True
-        """False once it has left, or found its instance id taken."""
+        """False once the member has left, or has found its instance id taken while leaving."""
         self.defects: list[str] = []
         self._calls, self._tap, self._rng = calls, tap, rng
         self._lives = 0
@@ -76,18 +79,17 @@ class RawMember:
 
     @property
     def member_id(self) -> str:
-        """Of its present life."""
+        """The current member id."""
         return self._member_id
 
     def change_subscription(self) -> None:
-        """See GroupMember."""
         by_pattern = not self._pattern
         self._pattern = PATTERN if by_pattern else ""
         self._topics = () if by_pattern else (TOPIC,)
         self._new_topics = True
 
     async def run(self) -> None:
-        """Take part until it is told to go."""
+        """Take part in the consumer group until the member is asked to leave."""
         while self.staying:
             if self.going and not self._epoch:
                 self.staying = False
@@ -167,7 +169,7 @@ class RawMember:
             self._ended = from_transport(failure, "the coordinator")
 
     def _commit_again(self) -> None:
-        """What was sent may not have counted."""
+        """Mark all positions as uncommitted, because the last commits may have failed."""
         for holding in self._held.values():
             holding.committed = -1
 
@@ -232,7 +234,7 @@ class RawMember:
         )
 
     def _handle(self) -> None:
-        """Be through with some more records."""
+        """Mark some more records as processed."""
         recorder = self._tap.recorder
         for number, held in self._held.items():
             there = recorder.ends.get(number, 0)
@@ -281,7 +283,7 @@ class RawMember:
             )
 
     async def _give_up(self, stream: ClientStream) -> None:
-        """What it was asked for; with a last commit."""
+        """Commit the revoked partitions one last time, and acknowledge their revocation."""
         epoch, revoking = self._epoch, self._revoking
         for number, held in revoking.items():
             if held.position > held.committed:

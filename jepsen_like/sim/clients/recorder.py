@@ -1,7 +1,7 @@
-"""Writes a history while the simulation runs, and makes the values that clients send.
+"""This module records a simulation's history, and creates the values that clients send.
 
-A value tells what it is, `producer-partition-number-size`, and is padded to that size, so that a
-reader sees any change of it.
+A value begins with its name, `producer-partition-number-size`, and is padded to that size with a
+pattern. A reader can therefore detect any change to it.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from jepsen_like.sim.ports.scheduler import Scheduler
 
 
 class Recorder:
-    """One history for all clients.
+    """A recorder appends the operations of all its clients to one history.
 
-    Invariant: operation numbers are unique; an invocation and its end share one.
+    Invariant: operation numbers are unique, and an invocation shares one with its completion.
     """
 
     def __init__(self, scheduler: Scheduler) -> None:
         self.history: list[Operation] = []
         self.ends: dict[int, int] = {}
-        """After the last acknowledged record, by partition."""
+        """The offset after the last acknowledged record, by partition."""
         self._scheduler = scheduler
         self._operations = 0
 
@@ -37,7 +37,7 @@ class Recorder:
         idempotent: bool = False,
         **told: Any,
     ) -> Operation:
-        """An operation begins."""
+        """Record the start of an operation, and return its invocation."""
         return self._begin(
             process,
             "invoke",
@@ -50,20 +50,20 @@ class Recorder:
         )
 
     def ok(self, invoked: Operation, **told: Any) -> None:
-        """It succeeded; `told` are fields of its end."""
+        """Record that the operation succeeded. `told` holds the fields of its completion."""
         self._end(invoked, "ok", **told)
         if invoked.what == "send":
             end = told.get("offset", -1) + 1
             self.ends[invoked.partition] = max(end, self.ends.get(invoked.partition, 0))
 
     def happened(self, process: str, what: What, partition: int, **told: Any) -> None:
-        """One line: something that was not asked for."""
+        """Record an event that has no invocation, as a single `ok` line."""
         self._begin(process, "ok", what, partition, **told)
 
     def _begin(
         self, process: str, kind: Kind, what: What, partition: int, **told: Any
     ) -> Operation:
-        """The first line of an operation."""
+        """Append and return the first line of an operation."""
         self._operations += 1
         operation = Operation(
             index=len(self.history),
@@ -79,11 +79,11 @@ class Recorder:
         return operation
 
     def fail(self, invoked: Operation, error: str, *, end: int = -1) -> None:
-        """It certainly did not happen; `end`: that a condition met."""
+        """Record a definite failure. `end` is the log's end that made a condition fail."""
         self._end(invoked, "fail", error=error, end=end)
 
     def info(self, invoked: Operation, error: str) -> None:
-        """Nobody knows whether it happened."""
+        """Record that the operation's outcome is unknown."""
         self._end(invoked, "info", error=error)
 
     def _end(self, invoked: Operation, kind: Kind, **told: Any) -> None:
@@ -93,7 +93,7 @@ class Recorder:
 
 
 def make_value(producer: str, partition: int, number: int, size: int) -> tuple[str, bytes]:
-    """A value's name and its bytes, at least `size` of them."""
+    """Return a value's name and its bytes, of which there are at least `size`."""
     name = f"{producer}-{partition}-{number}-{size}"
     return name, _padded(name, size)
 
@@ -108,7 +108,7 @@ def _padded(name: str, size: int) -> bytes:
 
 
 def name_of(value: bytes | None) -> str:
-    """The name of a value that was read; a changed one gets a name that nobody sent."""
+    """Return the name of a value that was read. An altered value gets a name that nobody sent."""
     if value is None:
         return "ALTERED: null"
     name = value.partition(b"|")[0].decode(errors="replace")

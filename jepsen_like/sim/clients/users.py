@@ -1,4 +1,4 @@
-"""Whom the clients of a closed simulation log in as: each job has the least rights that it needs."""
+"""This module defines the users of a secured simulation, with the permissions that each needs."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ WITH_QUEUES: Final = {**RIGHTS, "worker": ("ALL TOPIC jobs*", "ALL GROUP jobs.wo
 
 
 def entries(options: SimOptions) -> Iterator[AccessEntry]:
-    """The users, each with a password, an API key and its ACLs."""
+    """Yield each user's password, API key and ACLs."""
     for user, rights in (WITH_QUEUES if options.queues else RIGHTS).items():
         yield with_password(user)[0]
         yield with_key(user)[0]
@@ -33,7 +33,7 @@ def entries(options: SimOptions) -> Iterator[AccessEntry]:
 
 
 def credential_of(options: SimOptions, user: str) -> Credential:
-    """Its password or its key, by the seed."""
+    """Return the user's password or API key, as the seed decides, or ANONYMOUS if unsecured."""
     if not options.closed:
         return ANONYMOUS
     by_key = random.Random(f"{options.seed}/login {user}").random() < 0.4

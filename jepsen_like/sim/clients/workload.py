@@ -1,7 +1,8 @@
-"""Clients that work under faults: producers, consumers, and the drain at the end.
+"""This workload runs producers and consumers under faults, and drains the topic at the end.
 
-They are processes of their own, each with its loop and its host, and use the client library as
-applications do, or are those of `kafka`. They never crash: their history is the evidence.
+Each client is a process with its own event loop and host. It either uses the client library as an
+application does, or is one of the models in `kafka`. These clients never crash, because their
+history is the evidence for the checkers.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ KEEP_EVERYTHING: Final = -1
 
 @dataclass(slots=True)
 class Client:
-    """A client process."""
+    """A client is one simulated process, with its event loop, network and environment."""
 
     name: str
     loop: SimLoop
@@ -62,7 +63,7 @@ class Client:
 
 @dataclass(slots=True)
 class Workload:
-    """All clients of a simulation."""
+    """The workload creates the topic, and starts the producers and consumers of a simulation."""
 
     scheduler: Scheduler
     fabric: Fabric
@@ -73,15 +74,15 @@ class Workload:
     commit_end: Callable[[int], int]
     loops: list[SimLoop] = field(default_factory=list)
     defects: list[str] = field(default_factory=list)
-    """Answers that only a defect of a node explains."""
+    """Observations that only a defect can explain."""
     working: bool = True
-    """False: consumers end."""
+    """Set this to False to stop the consumers."""
     witnessed: Counter[str] = field(default_factory=Counter)
-    """By Kafka's clients; see `options.WITNESSED`."""
+    """The effects of faults that Kafka's clients counted. See `options.WITNESSED`."""
     _reset_from: Counter[int] = field(default_factory=Counter)
 
     def client(self, name: str, user: str = "") -> Client:
-        """A new client process; in a closed cluster it logs in as `user`."""
+        """Create a client process. In a secured cluster, it logs in as `user`."""
         loop = self.scheduler.new_loop(name)
         self.loops.append(loop)
         network = SimNetwork(self.fabric, name, loop)
@@ -92,12 +93,12 @@ class Workload:
         return Client(name, loop, network, environment)
 
     def create_topic(self) -> asyncio.Task[None]:
-        """Make the topic, as soon as the cluster can."""
+        """Start a task that creates the topic as soon as the cluster can."""
         client = self.client("admin", "creator")
         return client.loop.create_task(self._create_topic(client))
 
     def start_producers(self) -> list[asyncio.Task[None]]:
-        """They end when they have sent what they have to send."""
+        """Start the producers, and return tasks that end when all records have an outcome."""
         rng = self.scheduler.random("producers")
         tasks = []
         for number in range(self.options.producers):
@@ -109,7 +110,7 @@ class Workload:
         return tasks
 
     def start_consumers(self) -> list[asyncio.Task[None]]:
-        """They end when `working` is False."""
+        """Start the consumers, and return tasks that end after `working` becomes False."""
         tasks = []
         for number in range(self.options.consumers):
             client = self.client(f"consumer{number}", "reader")
@@ -118,13 +119,12 @@ class Workload:
         return tasks
 
     def probe(self) -> asyncio.Task[None]:
-        """Have the metadata decide something and a record taken by every partition, until each was
-        acknowledged."""
+        """Start a task that ends once the metadata and every partition have acknowledged a write."""
         client = self.client("probe", "prober")
         return client.loop.create_task(self._probe(client))
 
     def drain(self) -> asyncio.Task[None]:
-        """Read every partition from its start to its end."""
+        """Start a task that reads every partition from its start to its end."""
         client = self.client("drain", "reader")
         return client.loop.create_task(self._drain(client))
 
@@ -227,7 +227,7 @@ class Workload:
                 await asyncio.sleep(4 * pause_s * rng.random())
 
     async def _send(self, producer: Producer, invoked: Operation, value: bytes) -> None:
-        """Hand one record over; its end is recorded when it is known."""
+        """Pass one record to the producer. Its outcome is recorded when it is known."""
         while True:
             try:
                 producer.send_nowait(
@@ -292,7 +292,7 @@ class Workload:
                 return
 
     async def _probe_metadata(self, client: Client, admin: Admin) -> None:
-        """Ask for what is so already: it is decided, and told when a majority is behind it."""
+        """Set a topic setting to its current value, which still needs a majority to succeed."""
         retention_bytes = self.options.retention_bytes or KEEP_EVERYTHING
         while True:
             try:
@@ -382,6 +382,6 @@ class Workload:
             self.recorder.ok(operation, offset=starts[pair], records=drained)
 
     def _look_at(self, who: str, error: ClientError) -> None:
-        """Keep what no fault explains."""
+        """Record the error as a defect if no fault explains it."""
         if is_defect(error):
             self.defects.append(f"{who} was told: {error}")

@@ -1,1 +1,1 @@
-"""Clients of the Kafka listener, which act on its answers as the Java client and librdkafka do."""
+"""These models of Kafka clients react to responses as the Java client and librdkafka do."""

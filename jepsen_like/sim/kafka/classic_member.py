@@ -1,4 +1,4 @@
-"""A member of a classic group. It gives everything up before it joins, as eager assignors do."""
+"""This member uses Kafka's classic group protocol, and gives up all partitions before it rejoins."""
 
 from __future__ import annotations
 
@@ -27,10 +27,13 @@ from streamlog.protocols.kafka.messages.sync_group import (
 
 
 class ClassicMember(KafkaMember):
-    """As the leader it assigns at random, so that two assignments of one generation would differ."""
+    """A classic member rebalances eagerly.
+
+    As the leader it assigns at random, so that two assignments of one generation would differ.
+    """
 
     _joined_with = b""
-    """Its subscription; empty while it has to join."""
+    """The subscription of the last successful join. It is empty while the member has to join."""
 
     async def _take_part(self) -> None:
         user_data = bytes([self._by_pattern, len(self._client.leaders)])

@@ -1,4 +1,4 @@
-"""What all simulated Kafka clients have: connections, a login, and the topic's metadata."""
+"""This module gives all simulated Kafka clients their connections, login and topic metadata."""
 
 from __future__ import annotations
 
@@ -30,34 +30,37 @@ MOVED: Final = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
     ErrorCode.KAFKA_STORAGE_ERROR,
 )
-"""After these, producers and consumers ask for metadata and try again."""
+"""The errors after which producers and consumers refresh their metadata and retry."""
 
 
 class Fatal(Exception):
-    """A real client would give up, raise to its application, or go on from a wrong offset."""
+    """A real client would give up here, raise to its application, or continue at a wrong offset."""
 
 
 def expect(code: int, what: str, tolerated: Collection[int] = ()) -> bool:
-    """Whether it succeeded. Raises Fatal for an error that is not tolerated."""
+    """Return whether `code` means success. Raises Fatal for an error that is not tolerated."""
     if code and code not in tolerated:
         raise Fatal(f"{what} was answered {ErrorCode(code).name}")
     return not code
 
 
 class Connection:
-    """Requests leave in order. When it breaks, or one times out, all open ones end with None."""
+    """A connection sends Kafka requests to one node in order.
+
+    If it breaks or a request times out, all pending requests complete with None.
+    """
 
     def __init__(self, network: SimNetwork, address: str, token: str) -> None:
         self.closed = False
         self.open: deque[tuple[int, Message, int, asyncio.Future[Any]]] = deque()
-        """Correlation id, request, version and answer."""
+        """The correlation id, body, version and response future of each pending request."""
         self._loop, self._count = network.loop, 0
         self._unsent: asyncio.Queue[bytes] = asyncio.Queue()
         self._channel = network.connect(address)
         self._task = self._loop.create_task(self._run(token))
 
     def send(self, body: Message, timeout_s: float, version: int = -1) -> asyncio.Future[Any]:
-        """By default in the newest version."""
+        """Queue a request, by default in its newest version, and return its response future."""
         version = body.VERSIONS[-1] if version < 0 else version
         answer: asyncio.Future[Any] = self._loop.create_future()
         timer = self._loop.call_later(timeout_s, self._task.cancel)
@@ -103,27 +106,27 @@ class Connection:
 
 
 class KafkaClient:
-    """Of one process."""
+    """A Kafka client holds one process's connections and its view of the metadata."""
 
     def __init__(
         self, network: SimNetwork, options: SimOptions, user: str, rng: random.Random
     ) -> None:
         self.name, self.loop, self.options, self.rng = network.host, network.loop, options, rng
         self.is_java = rng.random() < 0.5
-        """Else it acts as librdkafka."""
+        """Whether the client acts as the Java client. Otherwise it acts as librdkafka."""
         self.timeout_s = rng.choice([1.0, 3.0])
         self.addresses = {n: f"node{n}:{KAFKA_PORT}" for n in range(1, options.nodes + 1)}
         self.leaders: dict[int, int] = {}
-        """By partition."""
+        """The leader's node id, by partition."""
         self.topic_id = bytes(16)
         self.stale = asyncio.Event()
-        """Set to have the metadata asked for."""
+        """Set this event to request a refresh of the metadata."""
         self._network = network
         self._token = str(with_key(user)[1].security.token) if options.closed else ""
         self._connections: dict[tuple[int, str], Connection] = {}
 
     def connection(self, node: int, purpose: str = "") -> Connection:
-        """One for each node and purpose, made anew when it is closed."""
+        """Return the connection for a node and purpose, and reopen it if it is closed."""
         found = self._connections.get((node, purpose))
         if found is None or found.closed:
             found = Connection(self._network, self.addresses[node], self._token)
@@ -131,7 +134,7 @@ class KafkaClient:
         return found
 
     async def ask_any(self, body: Message) -> Any:
-        """One node after the other, until one answers."""
+        """Send a request to random nodes until one responds, and return the response."""
         while True:
             connection = self.connection(self.rng.choice(list(self.addresses)), "any")
             if answer := await connection.send(body, self.timeout_s):
@@ -139,7 +142,7 @@ class KafkaClient:
             await asyncio.sleep(BACKOFF_S)
 
     async def watch_metadata(self, changed: Callable[[], None] = lambda: None) -> None:
-        """Until it is cancelled. A node's answer may be older than the one before."""
+        """Refresh the metadata until cancelled. A response may be older than the previous one."""
         while True:
             answer = await self.ask_any(MetadataRequest([MetadataRequestTopic(name=TOPIC)]))
             self.stale.clear()

@@ -1,4 +1,7 @@
-"""A Kafka consumer without a group: a long poll at each node, seeks, and followers (KIP-392)."""
+"""This module models a Kafka consumer that belongs to no consumer group.
+
+It keeps a long poll at each node, seeks at random, and reads from followers (KIP-392).
+"""
 
 from __future__ import annotations
 
@@ -35,12 +38,15 @@ _RETRIED: Final = (*MOVED, ErrorCode.REPLICA_NOT_AVAILABLE, ErrorCode.OFFSET_NOT
 class _Place:
     partition: int
     offset: int = EARLIEST
-    """Below 0: to be looked up."""
+    """The next offset to fetch. A negative value must be resolved with ListOffsets first."""
     follower: int = NO_NODE
 
 
 class KafkaConsumer:
-    """Reads all partitions. It stays with a follower until that fails: real ones do for minutes."""
+    """This consumer reads all partitions.
+
+    It stays with a follower until that follower fails, because real consumers stay for minutes.
+    """
 
     def __init__(
         self,
@@ -50,7 +56,7 @@ class KafkaConsumer:
         polled: Callable[[str, int, tuple[tuple[int, str], ...]], None],
     ) -> None:
         self.reset_from: Counter[int] = Counter()
-        """By partition: behind the highest offset that it gave up as out of range."""
+        """The offset after the highest one that was abandoned as out of range, by partition."""
         rng = client.rng
         self._client, self._recorder, self._counts, self._polled = client, recorder, counts, polled
         self._places = [_Place(number) for number in range(client.options.partitions)]
@@ -60,7 +66,7 @@ class KafkaConsumer:
         self._max_bytes = rng.choice([1_000, 20_000, 1 << 20])
 
     async def run(self, working: Callable[[], bool]) -> None:
-        """Afterwards it reads on to the last acknowledged record. Raises Fatal."""
+        """Read while `working`, and then up to the last acknowledged record. Raises Fatal."""
         client, rng, ends = self._client, self._client.rng, self._recorder.ends
         async with OrderedTaskGroup() as tasks:
             work = [client.watch_metadata(), *map(self._read_at, client.addresses)]

@@ -1,7 +1,8 @@
-"""What members of both of Kafka's group protocols do: find the coordinator, fetch offsets, commit.
+"""This module holds what the members of both of Kafka's consumer group protocols share.
 
-As a rude `raw_member` it reads nothing, and also commits what it lost, under the epoch it had it in.
-In the history a generation is an epoch, and a grant is the epoch in which it got the partition.
+They find the coordinator, fetch offsets and commit. Like a rude `raw_member`, they read nothing,
+and also commit lost partitions under their old epochs. The history records a generation as an
+epoch, and a grant as the epoch at which the member got the partition.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class _Holding:
 
 
 class KafkaMember(ABC):
-    """`group_member.GroupMember`."""
+    """This base class implements `group_member.GroupMember` over Kafka's protocol."""
 
     def __init__(self, temper: Temper, client: KafkaClient, tap: GroupTap) -> None:
         self.going = False
@@ -71,19 +72,18 @@ class KafkaMember(ABC):
         self._former: deque[_Holding] = deque(maxlen=5)
 
     def change_subscription(self) -> None:
-        """See GroupMember."""
         self._by_pattern = not self._by_pattern
 
     @abstractmethod
     async def _take_part(self) -> None:
-        """A heartbeat, or a join."""
+        """Send a heartbeat, or join the consumer group."""
 
     @abstractmethod
     async def _leave(self) -> None:
-        """It is tried once."""
+        """Try once to leave the consumer group."""
 
     async def run(self) -> None:
-        """Raises Fatal."""
+        """Take part in the consumer group until the member is asked to leave. Raises Fatal."""
         client, rng = self._client, self._client.rng
         async with OrderedTaskGroup() as tasks:
             watching = tasks.create_task(client.watch_metadata())
@@ -99,7 +99,7 @@ class KafkaMember(ABC):
             watching.cancel()
 
     async def _ask(self, body: Message, wait_s: float = 0.0) -> Any:
-        """The coordinator's answer, which may take `wait_s` longer than others; None: none came."""
+        """Return the coordinator's response, or None if none came. `wait_s` extends the timeout."""
         client = self._client
         while self._coordinator == NO_NODE:
             request = FindCoordinatorRequest(coordinator_keys=[self._temper.group])
@@ -112,7 +112,7 @@ class KafkaMember(ABC):
         return await client.connection(self._coordinator).send(body, client.timeout_s + wait_s)
 
     def _code(self, answer: Any, *tolerated: int) -> int:
-        """Of an answer or a part of one. Raises Fatal."""
+        """Return the error code of a response or of a part of one. Raises Fatal if not tolerated."""
         code: int = answer.error_code if answer else ErrorCode.COORDINATOR_NOT_AVAILABLE
         if code in _UNAVAILABLE:
             self._coordinator = NO_NODE
@@ -121,14 +121,21 @@ class KafkaMember(ABC):
         return code
 
     def _named(self, held: _Holding) -> dict[str, Any]:
-        """Its fields in the history. A static member may go on in its predecessor's generation, and
-        by KIP-848 the next owner may begin within the epoch in which this one gives up."""
+        """Return the fields that identify a held partition in the history.
+
+        A static member is named by its instance id, because it may continue in its predecessor's
+        generation. The epoch is lowered by one, because under KIP-848 the next owner may begin in
+        the epoch in which this one gives up.
+        """
         member, epoch = self._instance_id or held.member_id, max(held.grant, held.epoch - 1)
         return {"group": self._temper.group, "member": member, "grant": held.grant, "epoch": epoch}
 
     def _own(self, partitions: Iterable[int]) -> None:
-        """At the present epoch. Where resets take partitions away at once, that a member holds one
-        shows no more than its grant."""
+        """Hold these partitions at the current epoch, and record that.
+
+        In runs with resets, only the grant is recorded, because a reset takes partitions away
+        before the member knows it.
+        """
         resets = "reset offsets" in self._client.options.faults
         for number in partitions:
             held = self.held.setdefault(number, _Holding(number, self.member_id, self._epoch, 0))
@@ -142,7 +149,7 @@ class KafkaMember(ABC):
         recorder.happened(self._tap.process, what, held.partition, **self._named(held), **told)
 
     async def _give_up(self, partitions: list[int]) -> None:
-        """With a last commit."""
+        """Release these partitions, with a last commit."""
         lost = [self.held.pop(number) for number in partitions]
         self._former.extend(held for held in lost if held.position)
         await self._commit(lost)
@@ -178,7 +185,7 @@ class KafkaMember(ABC):
                 held.position = held.committed = max(0, answer.committed_offset)
 
     async def _commit(self, holdings: list[_Holding]) -> None:
-        """All are of one member id and epoch."""
+        """Commit the positions of holdings that share one member id and epoch."""
         recorder, process = self._tap.recorder, self._tap.process
         if not (holdings := [held for held in holdings if held.position]):
             return

@@ -1,4 +1,7 @@
-"""A member by KIP-848. Its heartbeats say only what changed, and everything after a failure."""
+"""This member uses Kafka's consumer protocol (KIP-848).
+
+Its heartbeats carry only the fields that changed, or all fields after a failure.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,9 @@ from streamlog.protocols.kafka.messages.consumer_group_heartbeat import (
 
 
 class PollingMember(KafkaMember):
-    """It takes some heartbeats to follow an assignment, and owns what it held until then."""
+    """This member may take several heartbeats to apply an assignment, and keeps the old one until
+    then.
+    """
 
     _said: Mapping[str, object] = {}
     _target: tuple[int, ...] = ()

@@ -1,13 +1,15 @@
-"""A Kafka producer: five requests in flight, retries, and epochs that it raises itself (KIP-360).
+"""This module models a Kafka producer with retries and five requests in flight.
+
+The producer raises its own epoch (KIP-360). It behaves like one of two real clients:
 
 | | Java | librdkafka |
 |---|---|---|
-| a request holds | a batch of each partition | one batch |
-| retries go | one at a time | together, once none of the partition is in flight |
-| a new leader is sent to | at once | once none of the partition is in flight |
-| OUT_OF_ORDER_SEQUENCE_NUMBER behind an open batch | retry | new epoch |
-| a new epoch numbers anew the open batches | of that partition | of all partitions |
-| batches expire | in some runs; a gap then takes a new epoch | never: it would send others twice |
+| A request holds | one batch per partition | one batch |
+| Retries are sent | one at a time | together, once no batch of the partition is in flight |
+| A new leader gets batches | at once | once no batch of the partition is in flight |
+| OUT_OF_ORDER_SEQUENCE_NUMBER after an unacknowledged batch causes | a retry | a new epoch |
+| A new epoch renumbers the unacknowledged batches | of that partition | of all partitions |
+| Batches expire | in some runs, and the gap then needs a new epoch | never, because it would send other batches twice |
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ class _Batch:
     values: list[bytes] = field(default_factory=list)
     sequence: int | None = None
     node: int = NO_NODE
-    """To which it is in flight."""
+    """The node to which the batch is in flight, or NO_NODE."""
     was_sent: bool = False
     may_be_stored: bool = False
     is_done: bool = False
@@ -54,7 +56,7 @@ class _Batch:
 
 @dataclass(slots=True, eq=False)
 class _Queue:
-    """A partition's batches, from the oldest that is not done."""
+    """A queue holds one partition's batches, starting at the oldest that is not done."""
 
     partition: int
     batches: deque[_Batch] = field(default_factory=deque)
@@ -62,12 +64,15 @@ class _Queue:
     sequence: int = 0
     retry_s: float = 0.0
     has_gap: bool = False
-    """A batch expired, and the log may lack its sequence numbers."""
+    """Whether a batch expired, so that the log may lack its sequence numbers."""
     needs_epoch: bool = False
 
 
 class KafkaProducer:
-    """Ends each send in the history: as failed only if every try was answered "not stored"."""
+    """This producer batches and retries sends, and records the outcome of each.
+
+    It records a send as failed only if the response to every attempt meant "not stored".
+    """
 
     def __init__(
         self, client: KafkaClient, recorder: Recorder, counts: Counter[str], *, idempotent: bool
@@ -86,7 +91,7 @@ class KafkaProducer:
         self._changed = asyncio.Event()
 
     async def send(self, invoked: Operation, value: bytes) -> None:
-        """Into its partition's newest batch."""
+        """Add a record to its partition's newest batch, or to a new batch."""
         batches = self._queues[invoked.partition].batches
         if not batches or batches[-1].was_sent or len(batches[-1].sends) == self._batch_records:
             batches.append(_Batch(self._client.loop.time() + self._delivery_s))
@@ -95,12 +100,12 @@ class KafkaProducer:
         self._changed.set()
 
     def close(self) -> None:
-        """`run` ends when all sends have."""
+        """Make `run` return once every send has an outcome."""
         self._closing = True
         self._changed.set()
 
     async def run(self) -> None:
-        """Raises Fatal."""
+        """Send batches until the producer is closed and has none left. Raises Fatal."""
         while self._idempotent and self._id < 0:
             given = await self._client.ask_any(InitProducerIdRequest())
             if expect(given.error_code, "InitProducerId", [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS]):
@@ -120,7 +125,7 @@ class KafkaProducer:
             watching.cancel()
 
     def _tidy(self, queue: _Queue) -> None:
-        """Drop what is done or has expired; raise the epoch once nothing is in flight."""
+        """Drop finished and expired batches, and raise the epoch if needed once none is in flight."""
         batches = queue.batches
         while batches and (oldest := batches[0]).node == NO_NODE:
             if oldest.is_done:
@@ -142,7 +147,7 @@ class KafkaProducer:
                 each.sequence = None
 
     def _next(self, queue: _Queue, leader: int) -> _Batch | None:
-        """The batch that may be sent now."""
+        """Return the batch that may be sent now, or None."""
         client = self._client
         window = [each for each in list(queue.batches)[:IN_FLIGHT_MAX] if not each.is_done]
         batch = next((each for each in window if each.node == NO_NODE), None)

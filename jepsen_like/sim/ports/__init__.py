@@ -1,1 +1,1 @@
-"""The simulated ports: virtual time, event loops, disks, a network."""
+"""These modules simulate a process's environment: time, event loop, disk and network."""

@@ -1,12 +1,12 @@
-"""Connections and calls with the semantics of gRPC over TCP.
+"""This module simulates connections and calls with the semantics of gRPC over TCP.
 
-A call has two halves, one for each direction. Each half is first in, first out and has a window:
-`send` waits while the receiver has not taken what was sent. A call ends at each side on its own:
-by the server's status, by the client's cancellation, or because that side found the connection
-broken. What a side sent before that may or may not have arrived: nobody can tell, as in life.
+A call has two halves, one per direction. Each half delivers in order and has a flow-control window,
+so `send` waits while the receiver is too far behind. Each side ends a call independently: through
+the server's status, through the client's cancellation, or because it found the connection broken.
+As on a real network, a side cannot know whether its last messages arrived.
 
-Handlers run as tasks on the server's loop, callers on theirs; everything between them goes
-through `fabric.Pipe`, that is through the scheduler.
+Handlers run as tasks on the server's loop, and callers run on their own. Everything between them
+passes through a `fabric.Pipe`, and therefore through the scheduler.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ from replication.ports import (
 )
 
 MESSAGE_OVERHEAD_BYTES: Final = 5
-"""gRPC's prefix; also bounds the number of empty messages in a window."""
+"""The size of gRPC's message prefix. It also limits how many empty messages fit into a window."""
 GIVEN_UP: Final = "the call was given up here"
 CLIENT_GONE: Final = "the client is gone"
 RESET_BY_PEER: Final = "connection reset by peer"
 RESET_MS: Final = (0.2, 2.0)
-"""Until a host's answer to a connection it does not know arrives."""
+"""The range of the delay until a host resets a connection that it does not know."""
 
 
 @dataclass(frozen=True, slots=True)
 class Open:
-    """First item of a call; a unary call's request travels with it."""
+    """This item begins a call, and carries the request of a unary call."""
 
     method: str
     request: bytes | None = None
@@ -45,17 +45,17 @@ class Open:
 
 @dataclass(frozen=True, slots=True)
 class HalfClose:
-    """The client sends no more."""
+    """This item says that the client will send no more messages."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cancel:
-    """The client gives the call up."""
+    """This item says that the client has cancelled the call."""
 
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """The server's status (None: OK); a unary call's response travels with it."""
+    """This item carries the server's status (None for OK), and the response of a unary call."""
 
     failure: CallFailed | None
     response: bytes | None = None
@@ -63,16 +63,16 @@ class End:
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """The other side of the connection is gone."""
+    """This item says that the other side has closed the connection."""
 
     reason: str
 
 
 class Half:
-    """One direction of a call, at both of its ends.
+    """A half is one direction of a call, with the state of its sender and its receiver.
 
-    Invariants: `outstanding` counts the bytes sent and not yet received; after `sender_error` or
-    `receiver_error` is set, that end never succeeds again.
+    Invariants: `outstanding` counts the bytes that were sent but not yet received. Once
+    `sender_error` or `receiver_error` is set, it stays set.
     """
 
     def __init__(self, fabric: Fabric, sender: Process, receiver: Process) -> None:
@@ -106,20 +106,20 @@ class Half:
         self.outstanding += len(message) + MESSAGE_OVERHEAD_BYTES
 
     def arrived(self, message: bytes) -> None:
-        """A message is at the receiver."""
+        """Queue a message that has reached the receiver."""
         if self.receiver_error is None:
             self._messages.append(message)
             _wake(self._wants_message)
 
     def arrived_end(self, failure: CallFailed | None) -> None:
-        """There are no more messages after those that arrived."""
+        """Note that no message follows those that have arrived."""
         if self.receiver_error is None and not self._ended:
             self._ended = True
             self.receiver_error = failure
             _wake(self._wants_message)
 
     async def receive(self) -> bytes | None:
-        """The next message in order."""
+        """Return the next message, or None at the end of the stream."""
         while not self._messages:
             if self.receiver_error is not None:
                 raise self.receiver_error
@@ -138,13 +138,13 @@ class Half:
         return message
 
     def fail_sender(self, failure: CallFailed) -> None:
-        """Sends fail from now on."""
+        """Make all sends fail from now on."""
         if self.sender_error is None:
             self.sender_error = failure
             _wake(self._wants_window)
 
     def fail_receiver(self, failure: CallFailed, *, drop: bool) -> None:
-        """Receives fail from now on; what arrived may be read before, or is dropped."""
+        """Make receives fail. Queued messages can still be read first, unless `drop` is set."""
         if drop:
             self._fabric.counters.messages_lost += len(self._messages)
             self._messages.clear()
@@ -173,7 +173,7 @@ def _wake(future: asyncio.Future[None] | None) -> None:
 
 
 class SimCall:
-    """One call, at both ends; also the `ServerStream` that its handler gets."""
+    """A simulated call holds the state of both its ends, and is the handler's `ServerStream`."""
 
     def __init__(
         self, connection: Connection, method: str, authorization: str, *, unary: bool
@@ -194,7 +194,7 @@ class SimCall:
         self.up = Half(fabric, client, server)
         self.down = Half(fabric, server, client)
         self.task: asyncio.Task[None] | None = None
-        """The handler."""
+        """The task that runs the handler."""
         self.client_done = False
         self.server_done = False
         self._up_pipe = Pipe(fabric, client.host, server.host, self._at_server)
@@ -219,7 +219,7 @@ class SimCall:
         self._to_server(Open(self.method, request))
 
     async def client_send(self, message: bytes) -> None:
-        """See `ClientStream.send`; a cancelled send gives the call up, as gRPC's does."""
+        """Implement `ClientStream.send`. As in gRPC, cancelling a send cancels the call."""
         try:
             await self.up.wait_for_window(message)
         except asyncio.CancelledError:
@@ -229,12 +229,12 @@ class SimCall:
         self._to_server(message)
 
     def half_close(self) -> None:
-        """See `ClientStream.done_sending`."""
+        """Implement `ClientStream.done_sending`."""
         if not self.client_done:
             self._to_server(HalfClose())
 
     def cancel(self, failure: CallFailed) -> None:
-        """The client gives up, with this as its own outcome."""
+        """Cancel the call from the client's side, where it ends with `failure`."""
         if not self.client_done:
             self._to_server(Cancel())
             self._end_client(failure, drop=True)
@@ -261,11 +261,9 @@ class SimCall:
     # The server's end, as its handler sees it.
 
     async def receive(self) -> bytes | None:
-        """See `ServerStream.receive`."""
         return await self.up.receive()
 
     async def send(self, message: bytes) -> None:
-        """See `ServerStream.send`."""
         await self.down.wait_for_window(message)
         self._count(message)
         self._to_client(message)
@@ -328,7 +326,7 @@ class SimCall:
             self.end_server(CallFailed(StatusCode.UNAVAILABLE, "the call has ended"), drop=True)
 
     def end_server(self, failure: CallFailed, *, drop: bool) -> None:
-        """The server's end is over; a handler that still runs is cancelled."""
+        """End the server's side of the call, and cancel its handler if that is still running."""
         if self.server_done:
             return
         self.server_done = True
@@ -344,7 +342,7 @@ class SimCall:
     # Both.
 
     def break_side(self, at_client: bool, failure: CallFailed, *, drop: bool) -> None:
-        """This side found the connection broken."""
+        """End one side of the call, because that side found the connection broken."""
         if at_client:
             if not self.client_done:
                 self._end_client(failure, drop=drop)
@@ -362,7 +360,7 @@ class SimCall:
 
 
 class Connection:
-    """One TCP connection; each side may find it broken at another time."""
+    """This class models one TCP connection. Each side may find it broken at a different time."""
 
     def __init__(
         self, fabric: Fabric, client: Process, server: Process, listener: Listening
@@ -372,10 +370,12 @@ class Connection:
         self.broken_at_client = False
         self.broken_at_server = False
         self.client_gone = False
-        """The process at that side died silently; its host knows nothing of the connection."""
+        """Whether the client's process died silently, so that its host does not know the
+        connection.
+        """
         self.server_gone = False
         self.unanswered = False
-        """Something was sent to a side that is gone, and is sent again until it is answered."""
+        """Whether data was sent to a dead side. TCP retransmits it until the host responds."""
         self._calls: dict[int, SimCall] = {}
         self._to_server = Pipe(fabric, client.host, server.host, self._reset_at_server)
         self._to_client = Pipe(fabric, server.host, client.host, self._reset_at_client)
@@ -383,22 +383,22 @@ class Connection:
         fabric.counters.connections += 1
 
     def new_call(self, method: str, authorization: str, *, unary: bool) -> SimCall:
-        """A call on this connection; `open` begins it."""
+        """Return a new call on this connection. Its `open` method begins it."""
         call = SimCall(self, method, authorization, unary=unary)
         self._calls[id(call)] = call
         return call
 
     def forget(self, call: SimCall) -> None:
-        """Both ends of a call are over."""
+        """Remove a call that has ended on both sides."""
         self._calls.pop(id(call), None)
 
     @property
     def active_calls(self) -> list[SimCall]:
-        """Calls that are not over at the server."""
+        """The calls that have not ended at the server."""
         return [call for call in self._calls.values() if not call.server_done]
 
     def break_side(self, at_client: bool, reason: str) -> None:
-        """One side concludes that the connection is broken, and tells the other, if it can."""
+        """Break the connection at one side, and send a reset to the other."""
         if self.broken_at_client if at_client else self.broken_at_server:
             return
         self.fabric.counters.connections_broken += 1
@@ -415,8 +415,11 @@ class Connection:
         self._forget_if_over()
 
     def side_gone(self, at_client: bool, *, silent: bool) -> None:
-        """The process at one side died; the other finds out by a reset, or by silence until its
-        keepalive, or when the host is there again and answers what it does not understand."""
+        """Handle the death of one side's process.
+
+        The other side normally gets a reset. After a silent death, it finds out when its keepalive
+        expires, or when the restarted host resets the connection.
+        """
         if at_client:
             self.broken_at_client = True
         else:
@@ -434,14 +437,14 @@ class Connection:
         self._forget_if_over()
 
     def talk_to_the_dead(self, *, at_client: bool) -> None:
-        """The living side sent something."""
+        """Note that the surviving side sent data, and reset it if the dead side's host is up again."""
         self.unanswered = True
         gone = self.server if at_client else self.client
         if gone.host in self.fabric.processes:
             self.answer_for_the_dead(at_client=at_client, within_ms=RESET_MS)
 
     def answer_for_the_dead(self, *, at_client: bool, within_ms: tuple[float, float]) -> None:
-        """The host of the side that is gone is up again: it resets the connection."""
+        """Schedule the reset that the dead side's restarted host sends."""
         delay = self.fabric.draw(within_ms)
         self.fabric.scheduler.call_later(delay, lambda: self.break_side(at_client, RESET_BY_PEER))
 

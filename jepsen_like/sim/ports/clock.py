@@ -1,4 +1,4 @@
-"""The clock of a simulated process: a monotonic one that drifts, a wall clock that also jumps."""
+"""A simulated process has a monotonic clock that drifts, and a wall clock that can also jump."""
 
 from __future__ import annotations
 
@@ -7,26 +7,29 @@ from typing import Final
 from jepsen_like.sim.ports.loop import SimLoop
 
 EPOCH_MS: Final = 1_700_000_000_000
-"""Unix milliseconds at virtual time 0."""
+"""The Unix time in milliseconds at virtual time 0."""
 
 
 class SimClock:
-    """`replication.ports.MachineClock`. A nemesis moves the wall clock through `wall_offset_ms`."""
+    """This class implements `replication.ports.MachineClock` on a simulated event loop.
+
+    The nemesis moves the wall clock through `wall_offset_ms`.
+    """
 
     def __init__(self, loop: SimLoop, wall_offset_ms: float = 0.0) -> None:
         self.wall_offset_ms = wall_offset_ms
-        """From true time; may change at any moment, in either direction."""
+        """The wall clock's offset, which may change at any moment and in either direction."""
         self._loop = loop
 
     def monotonic_ms(self) -> float:
-        """The loop's own time."""
+        """Return the event loop's time."""
         return self._loop.time() * 1000
 
     def elapsed_ms(self) -> float:
-        """Nothing is suspended here."""
+        """Return the monotonic time, because simulated machines are never suspended."""
         return self.monotonic_ms()
 
     def wall_ms(self) -> int:
-        """Unix milliseconds."""
+        """Return the Unix time in milliseconds."""
         elapsed_ms = (self._loop.time() - self._loop.offset) * 1000
         return int(EPOCH_MS + elapsed_ms + self.wall_offset_ms)

@@ -1,7 +1,7 @@
-"""Bytes of a simulated file, in pages that copies share until they are written.
+"""This module stores a simulated file's bytes in copy-on-write pages.
 
-A crash copies every file of a disk, and a journal is megabytes of which little changes: copying
-the bytes took most of a simulation's time.
+A crash copies every file of a disk, and a journal has megabytes of which little changes. Without
+shared pages, copying would take most of a simulation's time.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from typing import Final
 PAGE_BYTES: Final = 4096
 _ZEROS: Final = bytes(PAGE_BYTES)
 _MANY_BYTES: Final = 16 * PAGE_BYTES
-"""Writes from this length on may be all zeros, and share one page."""
+"""The length from which a write is checked for being all zeros, so that it can share one page."""
 
 
 class Content:
-    """A growing and shrinking run of bytes.
+    """A content is a resizable sequence of bytes that is cheap to copy.
 
-    Invariant: every page has PAGE_BYTES bytes; those beyond `size` are zeros.
+    Invariant: every page has PAGE_BYTES bytes, and the bytes beyond the size are zeros.
     """
 
     __slots__ = ("_pages", "_size")
@@ -31,14 +31,14 @@ class Content:
         return self._size
 
     def copy(self) -> Content:
-        """Another one with the same bytes."""
+        """Return a copy that shares its pages with this one."""
         other = Content()
         other._pages = list(self._pages)
         other._size = self._size
         return other
 
     def read(self, offset: int, length: int) -> bytes:
-        """Bytes from `offset`; fewer than `length` only at the end."""
+        """Return `length` bytes from `offset`, or fewer at the end."""
         end = min(offset + length, self._size)
         if offset >= end:
             return b""
@@ -48,7 +48,7 @@ class Content:
         return run[start : start + end - offset]
 
     def write(self, offset: int, data: bytes) -> None:
-        """Put bytes at `offset`; a gap before it is zeros."""
+        """Write bytes at `offset`, and fill any gap before it with zeros."""
         length = len(data)
         if not length:
             return
@@ -74,7 +74,7 @@ class Content:
             start = 0
 
     def resize(self, size: int) -> None:
-        """Cut, or extend with zeros."""
+        """Truncate the content, or extend it with zeros."""
         pages = self._pages
         count = -(-size // PAGE_BYTES)
         if size < self._size:

@@ -1,24 +1,24 @@
-"""A simulated data directory: `replication.ports.Disk` over a `Volume`.
+"""This module simulates a data directory, as a `replication.ports.Disk` over a `Volume`.
 
-A `SimDisk` is one process's view of the volume. Three ways to end it:
+A `SimDisk` is one process's view of the volume. Three methods give the next process's disk:
 
-- `crash(rng)`: a power cut; returns the disk that the next process finds (see `volume`).
-- `crash_image(rng)`: the same disk without ending this one, to enumerate crash states.
-- `process_killed()`: the process dies, the machine lives: the page cache survives.
+- `crash(rng)` cuts the power. `volume` describes what survives.
+- `crash_image(rng)` returns the same result, but leaves this disk running.
+- `process_killed()` ends only the process, so the page cache survives.
 
-Works on any running asyncio loop: latencies are waited for with `call_later`, so virtual time
-applies where the loop has it. Even a latency of 0 yields to the loop once.
+The disk works on any asyncio loop. It waits for latencies with timers, so it uses virtual time if
+the loop does. Even a latency of 0 yields to the loop once.
 
-Semantics that callers may rely on, and no others:
+Callers may rely on these semantics, and on no others:
 
-1. Operations of one file take effect in the order of the calls. A write is seen by reads from
-   the moment it was called; it is durable only when a later sync completed.
-2. `write_durable` is durable when it completes; a crash before tears it like any other write.
+1. The operations on one file take effect in the order of the calls. Reads see a write as soon as it
+is called, but it is durable only after a later sync has completed.
+2. `write_durable` is durable when it completes. An earlier crash tears it like any other write.
 3. Cancelling a caller does not undo an operation.
-4. After the end of the process every operation on an old handle raises OSError(ESTALE), also
-   those that were under way.
+4. After the process has ended, every operation on an old handle raises OSError(ESTALE), including
+those that were in progress.
 
-Faults are injected through `faults`: see `DiskFaults`.
+Faults are injected through the `faults` attribute, which is a `DiskFaults`.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ UNLIMITED_BYTES: Final = 1 << 60
 
 @dataclass(frozen=True, slots=True)
 class DiskLatency:
-    """Ranges (lowest, highest) in milliseconds, drawn uniformly for each operation."""
+    """Each operation's latency is drawn uniformly from one of these ranges, in milliseconds."""
 
     read_ms: tuple[float, float] = (0.0, 0.0)
     write_ms: tuple[float, float] = (0.0, 0.0)
     sync_ms: tuple[float, float] = (0.0, 0.0)
-    """Of syncs, durable writes and directory syncs."""
+    """The latency of syncs, durable writes and directory syncs."""
     directory_ms: tuple[float, float] = (0.0, 0.0)
 
 
@@ -53,11 +53,12 @@ NO_LATENCY: Final = DiskLatency()
 
 @dataclass(frozen=True, slots=True)
 class DiskOperation:
-    """What a fault hook is asked about, before it takes effect."""
+    """This describes an operation to a fault hook, before the operation takes effect."""
 
     kind: str
-    """open, list, mkdir, rename, remove, remove_tree, sync_directory, read, read_nowait, write,
-    write_durable, sync, truncate, close."""
+    """One of open, list, mkdir, rename, remove, remove_tree, sync_directory, free, lock, read,
+    read_nowait, write, write_durable, sync, truncate, size and close.
+    """
     path: str
     offset: int = 0
     length: int = 0
@@ -65,28 +66,31 @@ class DiskOperation:
 
 @dataclass(slots=True)
 class DiskFaults:
-    """How the disk misbehaves; change it at any time."""
+    """These settings make a disk misbehave. They may be changed at any time."""
 
     hook: Callable[[DiskOperation], OSError | None] | None = None
-    """Asked before every operation. An error it returns is raised and the operation has no
-    effect; but a failed sync loses what is pending for good: see `Inode.lose_pending`."""
+    """Called before every operation. If it returns an error, the operation raises it.
+
+    A failed operation has no effect, except that a failed sync permanently loses the pending writes
+    (see `Inode.lose_pending`).
+    """
     capacity_bytes: int = UNLIMITED_BYTES
-    """Writes and extensions beyond it raise OSError(ENOSPC)."""
+    """The size beyond which writes and extensions raise OSError(ENOSPC)."""
     asked_for_space: Callable[[], None] | None = None
-    """Called when the node is told how much is free."""
+    """Called when the node queries the free space."""
     slowdown: float = 1.0
-    """Factor on every latency."""
+    """The factor by which every latency is multiplied."""
     extra_ms: float = 0.0
-    """Added to every latency of reads, writes and syncs."""
+    """The time that is added to each read, write and sync of a file."""
     witness: Callable[[str, Inode, int, bytes], None] | None = None
-    """Told of every write before it takes effect: path, file, offset, data."""
+    """Called with the path, inode, offset and data of every write, before it takes effect."""
     cold_read_probability: float = 0.0
-    """How often `read_nowait` answers None although bytes are there."""
+    """The probability that `read_nowait` returns None, as if the page cache were cold."""
 
 
 @dataclass(slots=True)
 class DiskCounters:
-    """What was asked of the disk."""
+    """These counters record the operations on a disk."""
 
     reads: int = 0
     writes: int = 0
@@ -96,7 +100,7 @@ class DiskCounters:
 
 
 class SimDisk:
-    """A process's data directory in memory."""
+    """A simulated disk is one process's data directory, kept in memory."""
 
     def __init__(
         self,
@@ -117,17 +121,19 @@ class SimDisk:
     # The end of the process.
 
     def crash(self, rng: random.Random) -> SimDisk:
-        """Cut the power; returns what the next process finds. This object is dead."""
+        """Cut the power, and return the disk that the next process finds. This one becomes
+        unusable.
+        """
         image = self.crash_image(rng)
         self._ended = True
         return image
 
     def crash_image(self, rng: random.Random) -> SimDisk:
-        """What a power cut now would leave; this disk goes on."""
+        """Return the disk that a power cut would leave now, without affecting this one."""
         return self._successor(self.volume.after_power_cut(rng))
 
     def process_killed(self) -> SimDisk:
-        """End the process but not the machine: all that was written is still seen."""
+        """End the process, and return a disk on which all of its writes are still visible."""
         self._ended = True
         return self._successor(self.volume)
 
@@ -136,31 +142,31 @@ class SimDisk:
 
     @property
     def ended(self) -> bool:
-        """The process that used it is gone."""
+        """Whether the process that used this disk has ended."""
         return self._ended
 
     # What only tests and nemeses do.
 
     def flip_bits(self, path: str, offset: int, mask: int = 0x01) -> None:
-        """Rot: change one byte in the page cache and on the platter."""
+        """Corrupt one byte, both in the page cache and on the platter."""
         inode = self.volume.file(path)
         for content in (inode.content, inode.durable):
             rotten = bytes(byte ^ mask for byte in content.read(offset, 1))
             content.write(offset, rotten)
 
     def files(self) -> list[str]:
-        """Paths of all files, sorted."""
+        """Return the sorted paths of all files."""
         found: list[str] = []
         _list_files(self.volume.root, "", found)
         return sorted(found)
 
     def content(self, path: str) -> bytes:
-        """What processes see of a file."""
+        """Return a file's bytes as processes see them."""
         content = self.volume.file(path).content
         return content.read(0, len(content))
 
     def put(self, path: str, data: bytes) -> None:
-        """Make or replace a file, durably, with its directories."""
+        """Create or replace a file durably, together with its directories."""
         *parents, name = path.split("/")
         directory = self.volume.root
         for parent in parents:
@@ -178,7 +184,7 @@ class SimDisk:
     async def open(
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
     ) -> SimFile:
-        """See `replication.ports.Disk.open`; `journal` makes no difference here."""
+        """Open or create a file. `journal` makes no difference here."""
         del journal
         self.check(DiskOperation("open", path))
         if create:
@@ -193,7 +199,7 @@ class SimDisk:
         return SimFile(self, path, inode, writable=writable)
 
     async def list_directory(self, path: str) -> Sequence[str]:
-        """Names, sorted."""
+        """Return the sorted names in a directory, or none if it does not exist."""
         self.check(DiskOperation("list", path))
         try:
             names = sorted(self.volume.directory(path).entries)
@@ -203,7 +209,7 @@ class SimDisk:
         return names
 
     async def make_directory(self, path: str) -> None:
-        """With its parents; each is durable when the directory above it is synced."""
+        """Create a directory and its parents. Each is durable once its own parent is synced."""
         self.check(DiskOperation("mkdir", path))
         directory = self.volume.root
         for name in path.split("/"):
@@ -219,7 +225,7 @@ class SimDisk:
         await self.wait(self.latency.directory_ms, path)
 
     async def rename(self, source: str, target: str) -> None:
-        """Replaces a file, or an empty directory by a directory, like the system call."""
+        """Rename like the system call, which may replace a file or an empty directory."""
         self.check(DiskOperation("rename", source))
         node = self.volume.find(source)
         source_directory, source_name = self.volume.parent(source)
@@ -237,7 +243,7 @@ class SimDisk:
         await self.wait(self.latency.directory_ms, source)
 
     async def remove(self, path: str) -> None:
-        """Remove a file; open handles go on."""
+        """Remove a file. Open handles keep working."""
         self.check(DiskOperation("remove", path))
         self.volume.file(path)
         directory, name = self.volume.parent(path)
@@ -245,7 +251,7 @@ class SimDisk:
         await self.wait(self.latency.directory_ms, path)
 
     async def remove_tree(self, path: str) -> None:
-        """Each name is removed on its own: a crash may leave any part of the tree."""
+        """Remove a tree name by name, so that a crash may leave any part of it."""
         self.check(DiskOperation("remove_tree", path))
         try:
             node = self.volume.directory(path)
@@ -258,7 +264,7 @@ class SimDisk:
         await self.wait(self.latency.directory_ms, path)
 
     async def sync_directory(self, path: str) -> None:
-        """Durable is what had been done when the call was made."""
+        """Make durable the directory's changes that preceded this call."""
         self.check(DiskOperation("sync_directory", path))
         directory = self.volume.directory(path)
         changes = tuple(directory.pending)
@@ -266,7 +272,7 @@ class SimDisk:
         directory.make_durable(changes)
 
     async def free_bytes(self) -> int:
-        """Capacity less the sizes of all files."""
+        """Return the capacity minus the sizes of all files."""
         self.check(DiskOperation("free", ""))
         await self.wait(self.latency.directory_ms, "")
         if self.faults.asked_for_space is not None:
@@ -274,7 +280,7 @@ class SimDisk:
         return max(0, self.faults.capacity_bytes - self.volume.used_bytes())
 
     async def lock(self) -> None:
-        """Held until the process ends."""
+        """Lock the directory until the process ends."""
         self.check(DiskOperation("lock", ""))
         if self._locked:
             raise os_error(errno.EAGAIN, "")
@@ -284,7 +290,7 @@ class SimDisk:
     # For SimFile.
 
     def check(self, operation: DiskOperation) -> None:
-        """Count an operation; raise what a fault or the end of the process makes of it."""
+        """Count an operation. Raises OSError if a fault fails it or the process has ended."""
         if self._ended:
             raise os_error(errno.ESTALE, operation.path)
         counts = self.counters.operations
@@ -296,7 +302,7 @@ class SimDisk:
                 raise error
 
     def check_space(self, path: str, growth: int) -> None:
-        """OSError(ENOSPC) when the volume can not grow by so much."""
+        """Raise OSError(ENOSPC) if the volume cannot grow by `growth` bytes."""
         capacity = self.faults.capacity_bytes
         if (
             growth > 0
@@ -306,18 +312,18 @@ class SimDisk:
             raise os_error(errno.ENOSPC, path)
 
     def draw_ms(self, interval: tuple[float, float], *, slow: bool = False) -> float:
-        """A latency."""
+        """Draw a latency from a range, and apply the current faults to it."""
         low, high = interval
         drawn = low if high <= low else low + (high - low) * self._rng.random()
         return drawn * self.faults.slowdown + (self.faults.extra_ms if slow else 0.0)
 
     def cold(self) -> bool:
-        """Whether a read at hand shall be refused."""
+        """Decide whether a `read_nowait` misses the page cache."""
         probability = self.faults.cold_read_probability
         return probability > 0 and self._rng.random() < probability
 
     async def wait(self, interval: tuple[float, float], path: str) -> None:
-        """Let the latency pass."""
+        """Wait for a latency that is drawn from the range."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[None] = loop.create_future()
         loop.call_later(self.draw_ms(interval) / 1000, _wake, future)
@@ -327,7 +333,7 @@ class SimDisk:
 
 
 class SimFile:
-    """An open file: `replication.ports.File`."""
+    """This class implements `replication.ports.File` on a simulated disk."""
 
     def __init__(self, disk: SimDisk, path: str, inode: Inode, *, writable: bool) -> None:
         self._disk = disk
@@ -339,18 +345,18 @@ class SimFile:
 
     @property
     def path(self) -> str:
-        """As it was opened."""
+        """The path under which the file was opened."""
         return self._path
 
     def read_nowait(self, offset: int, length: int) -> bytes | None:
-        """Everything is in the page cache, unless `cold_read_probability` says otherwise."""
+        """Return the bytes at once, or None with the probability `cold_read_probability`."""
         self._check(DiskOperation("read_nowait", self._path, offset, length))
         if self._disk.cold():
             return None
         return self._slice(offset, length)
 
     async def read(self, offset: int, length: int) -> bytes:
-        """Sees every write called before."""
+        """Return the bytes, including those of every write that was called earlier."""
         self._check(DiskOperation("read", self._path, offset, length))
         self._disk.counters.reads += 1
         data = self._slice(offset, length)
@@ -358,13 +364,13 @@ class SimFile:
         return data
 
     async def write(self, offset: int, buffers: Sequence[bytes]) -> None:
-        """Into the page cache."""
+        """Write to the page cache."""
         data = self._take(DiskOperation("write", self._path, offset, _total(buffers)), buffers)
         self._inode.write(offset, data)
         await self._finish(self._disk.latency.write_ms, slow=True)
 
     async def write_durable(self, offset: int, buffers: Sequence[bytes]) -> None:
-        """Into the page cache and, when it completes, on the platter."""
+        """Write to the page cache, and return once the bytes are on the platter."""
         operation = DiskOperation("write_durable", self._path, offset, _total(buffers))
         data = self._take(operation, buffers)
         index = self._inode.write(offset, data)
@@ -375,7 +381,7 @@ class SimFile:
         )
 
     async def sync(self) -> None:
-        """Everything written before the call is on the platter."""
+        """Return once everything that was written before the call is on the platter."""
         try:
             self._check(DiskOperation("sync", self._path))
         except OSError:
@@ -386,7 +392,7 @@ class SimFile:
         await self._finish(self._disk.latency.sync_ms, lambda: inode.make_durable(below), slow=True)
 
     async def truncate(self, size: int) -> None:
-        """Durable only after a sync."""
+        """Set the file's size, which is durable only after a sync."""
         self._check(DiskOperation("truncate", self._path, size))
         self._check_writable()
         self._disk.check_space(self._path, size - len(self._inode.content))
@@ -394,14 +400,14 @@ class SimFile:
         await self._finish(self._disk.latency.write_ms, slow=True)
 
     async def size(self) -> int:
-        """Bytes."""
+        """Return the file's size in bytes."""
         self._check(DiskOperation("size", self._path))
         size = len(self._inode.content)
         await self._finish(self._disk.latency.read_ms)
         return size
 
     async def close(self) -> None:
-        """Nothing happens when it is closed already."""
+        """Close the file, unless it is already closed."""
         if self._closed:
             return
         self._closed = True
@@ -443,7 +449,7 @@ class SimFile:
         *,
         slow: bool = False,
     ) -> None:
-        """Wait for the operation's turn and latency; carry out `effect` even if cancelled."""
+        """Wait for the operation's turn and latency. `effect` runs even if the caller is cancelled."""
         loop = asyncio.get_running_loop()
         now = loop.time()
         latency = self._disk.draw_ms(interval, slow=slow) / 1000

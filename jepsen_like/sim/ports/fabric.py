@@ -1,9 +1,9 @@
-"""The wires between simulated hosts: delays, partitions, pauses, and what TCP makes of them.
+"""The fabric simulates the links between hosts, with delays, network partitions and pauses.
 
-A `Pipe` is one direction of one stream. It is first in, first out and loses nothing by itself:
-what arrives while the way is blocked waits and is sent again some time after it opens (TCP
-retransmission). Order between pipes is not kept. What ends a connection is decided above, in
-`calls`; this module says when a side must conclude that the other one is gone (keepalive).
+A `Pipe` is one direction of one stream. It delivers in order and loses nothing by itself. Data that
+meets a blocked link waits, and arrives some time after the link reopens, as with TCP
+retransmission. Different pipes are not ordered. `calls` decides what ends a connection, and this
+module decides when a side's keepalive expires.
 """
 
 from __future__ import annotations
@@ -19,37 +19,41 @@ from jepsen_like.sim.ports.tls import Certificates
 from replication.ports import Principal, Service, StreamHandler, UnaryHandler
 
 RETRANSMISSION_MS: Final = (0.0, 1_000.0)
-"""Until TCP sends again what was not acknowledged."""
+"""The range of the delay until TCP resends unacknowledged data."""
 LOCAL_DELAY_MS: Final = 0.02
-"""Between processes of one host, and from a process to itself."""
+"""The delay of a message within one host."""
 
 
 @dataclass(slots=True)
 class NetworkConditions:
-    """How good the network is; a nemesis changes it at any time. Ranges are (lowest, highest)."""
+    """These settings define the network's timing. The nemesis may change them at any time.
+
+    Each range is a pair of its lowest and highest value.
+    """
 
     delay_ms: tuple[float, float] = (0.1, 0.8)
-    """Of one message, uniform."""
+    """The range from which a message's delay is drawn uniformly."""
     spike_probability: float = 0.01
-    """How often a message takes a delay from `spike_ms` instead."""
+    """The probability that a message's delay comes from `spike_ms` instead."""
     spike_ms: tuple[float, float] = (2.0, 20.0)
     keepalive_ms: tuple[float, float] = (10_000.0, 15_000.0)
-    """Silence after which a side gives a connection up."""
+    """The range of the silence after which a side closes a connection."""
     connect_timeout_ms: float = 1_000.0
     reconnect_backoff_ms: tuple[float, float] = (100.0, 1_000.0)
-    """After a failure to connect calls fail at once for the first time; it doubles up to the
-    second."""
+    """The first and the longest backoff after a failure to connect, during which calls fail at
+    once.
+    """
     retransmit_ms: tuple[float, float] = (0.0, 300.0)
-    """After a blocked way opens, until what waited arrives."""
+    """The range of the delay until waiting data arrives after a blocked link reopens."""
     window_bytes: int = 256 * 1024
-    """Bytes of one direction of a stream that the receiver has not taken: `send` waits then."""
+    """The number of unread bytes in one direction of a stream at which `send` waits."""
     send_yield_probability: float = 0.25
-    """How often a `send` that need not wait yields to its loop all the same."""
+    """The probability that a `send` yields to its loop although it need not wait."""
 
 
 @dataclass(slots=True)
 class NetworkCounters:
-    """What the network did."""
+    """These counters record the network's traffic and failures."""
 
     messages: int = 0
     bytes: int = 0
@@ -59,13 +63,13 @@ class NetworkCounters:
     handshakes_failed: int = 0
     connections_broken: int = 0
     messages_lost: int = 0
-    """That were under way when their connection broke, or were not read yet and went with it."""
+    """Messages that were dropped in flight or unread when their call or connection ended."""
     messages_overtaken: int = 0
-    """By one that was sent later, on another stream between the same hosts."""
+    """Messages that overtook an earlier one on another stream between the same hosts."""
 
 
 class Process(Protocol):
-    """A process and its part of the network: `network.SimNetwork`."""
+    """This protocol is the fabric's view of a process. `network.SimNetwork` implements it."""
 
     host: str
     loop: SimLoop
@@ -73,12 +77,12 @@ class Process(Protocol):
     principal: Principal
 
     def die(self) -> None:
-        """It runs no more."""
+        """Mark the process as dead."""
         ...
 
 
 class Listening(Protocol):
-    """A port that is bound: `network.SimListener`."""
+    """This protocol is the fabric's view of a bound port. `network.SimListener` implements it."""
 
     name: str
     accepting: bool
@@ -88,12 +92,12 @@ class Listening(Protocol):
 
     @property
     def network(self) -> Process:
-        """Whose it is."""
+        """The process that owns the port."""
         ...
 
 
 class Connected(Protocol):
-    """A connection between two processes: `calls.Connection`."""
+    """This protocol is the fabric's view of a connection. `calls.Connection` implements it."""
 
     client: Process
     server: Process
@@ -103,29 +107,29 @@ class Connected(Protocol):
 
     @property
     def active_calls(self) -> Sequence[Any]:
-        """Calls that are not over at the server."""
+        """The calls that have not ended at the server."""
         ...
 
     @property
     def unanswered(self) -> bool:
-        """A side died in silence, and the other does not know."""
+        """Whether data was sent to a side that died silently."""
         ...
 
     def break_side(self, at_client: bool, reason: str) -> None:
-        """One side gives up."""
+        """Break the connection at one side."""
         ...
 
     def side_gone(self, at_client: bool, *, silent: bool) -> None:
-        """A side's process died."""
+        """Handle the death of one side's process."""
         ...
 
     def answer_for_the_dead(self, *, at_client: bool, within_ms: tuple[float, float]) -> None:
-        """The host of a process that died resets what it left behind."""
+        """Schedule the reset that the dead side's restarted host sends."""
         ...
 
 
 class Pipe:
-    """One direction of a stream: what is transmitted arrives in order at `deliver`."""
+    """A pipe is one direction of a stream. It passes the transmitted items to `deliver` in order."""
 
     def __init__(
         self, fabric: Fabric, source: str, target: str, deliver: Callable[[object], None]
@@ -150,7 +154,7 @@ class Pipe:
         fabric.scheduler.call_at(when, self._arrive)
 
     def close(self) -> None:
-        """Nothing arrives any more."""
+        """Drop the items in flight, and deliver nothing more."""
         self._closed = True
         self._fabric.counters.messages_lost += len(self._queue)
         self._queue.clear()
@@ -166,7 +170,7 @@ class Pipe:
         self._deliver(self._queue.popleft())
 
     def retransmit(self) -> None:
-        """The way may be open again."""
+        """Deliver the stalled items, unless the link is blocked again."""
         if self._closed:
             return
         if self._fabric.blocked(self.source, self.target):
@@ -179,23 +183,23 @@ class Pipe:
 
 
 class Fabric:
-    """All hosts, and the state of the ways between them."""
+    """The fabric holds all hosts and connections, and the state of the links between them."""
 
     def __init__(self, scheduler: Scheduler, conditions: NetworkConditions) -> None:
         self.scheduler = scheduler
         self.conditions = conditions
         self.counters = NetworkCounters()
         self._latest: dict[tuple[str, str], float] = {}
-        """When the last message of those under way, or the last that came, arrives."""
+        """The latest arrival time that was scheduled on each link."""
         self.rng = scheduler.random("network")
         self.listeners: dict[tuple[str, int], Listening] = {}
         self.processes: dict[str, Process] = {}
-        """The process that runs on a host; None is down."""
+        """The process that runs on each host. A host without an entry is down."""
         self.certificates: dict[str, Certificates] = {}
-        """By the hosts of nodes."""
+        """The certificates of each node's host."""
         self.connections: dict[int, Connected] = {}
         self.on_handler_error: Callable[[str, str, BaseException], None] | None = None
-        """Told of exceptions that a handler should not have let out: host, method, exception."""
+        """Called with the host, method and exception when a handler raises unexpectedly."""
         self._blocks: dict[tuple[str, str], int] = {}
         self._epochs: dict[tuple[str, str], int] = {}
         self._paused: dict[str, int] = {}
@@ -204,7 +208,7 @@ class Fabric:
         self._connection_ids = 0
 
     def expect(self, source: str, target: str, when: float) -> None:
-        """A message will arrive then."""
+        """Note when a message will arrive, and count it if it overtakes another."""
         way = source, target
         latest = self._latest.get(way, 0.0)
         if when < latest:
@@ -213,7 +217,7 @@ class Fabric:
             self._latest[way] = when
 
     def delay(self, source: str, target: str) -> float:
-        """Seconds that one message takes."""
+        """Draw the delay of one message, in seconds."""
         if source == target:
             return LOCAL_DELAY_MS / 1000
         conditions, rng = self.conditions, self.rng
@@ -226,18 +230,18 @@ class Fabric:
         return (low + (high - low) * drawn) / 1000
 
     def draw(self, interval: tuple[float, float]) -> float:
-        """Seconds, from a range in milliseconds."""
+        """Draw a time in seconds from a range in milliseconds."""
         low, high = interval
         return (low + (high - low) * self.rng.random()) / 1000
 
     # Blocked ways.
 
     def blocked(self, source: str, target: str) -> bool:
-        """Nothing gets through this way now."""
+        """Return whether the link from `source` to `target` is blocked."""
         return bool(self._blocks) and (source, target) in self._blocks
 
     def unreachable(self, client: str, server: str) -> bool:
-        """A question would get no answer."""
+        """Return whether a block or a pause would leave a request unanswered."""
         return (
             self.blocked(client, server)
             or self.blocked(server, client)
@@ -246,7 +250,7 @@ class Fabric:
         )
 
     def block(self, source: str, target: str) -> None:
-        """Let nothing through one way, until `unblock` was called as often."""
+        """Block a link in one direction, until `unblock` has been called equally often."""
         way = (source, target)
         if source == target:
             return
@@ -261,7 +265,7 @@ class Fabric:
                     self._watch_block(connection, way)
 
     def unblock(self, source: str, target: str) -> None:
-        """Take one `block` back."""
+        """Undo one call of `block`."""
         way = (source, target)
         count = self._blocks.get(way, 0)
         if count > 1:
@@ -273,13 +277,13 @@ class Fabric:
                 self.scheduler.call_later(delay, pipe.retransmit)
 
     def unblock_all(self) -> None:
-        """Heal every way."""
+        """Unblock every link."""
         for source, target in list(self._blocks):
             self._blocks[(source, target)] = 1
             self.unblock(source, target)
 
     def stall(self, pipe: Pipe) -> None:
-        """Something waits for the way to open."""
+        """Register a pipe that waits for its link to reopen."""
         self._stalled.setdefault((pipe.source, pipe.target), []).append(pipe)
 
     def _watch_block(self, connection: Connected, way: tuple[str, str]) -> None:
@@ -291,7 +295,7 @@ class Fabric:
         self._watch(connection, still)
 
     def _watch(self, connection: Connected, still: Callable[[], bool]) -> None:
-        """Each side gives the connection up when the silence lasts longer than its keepalive."""
+        """Break each side of the connection if the silence outlasts its keepalive."""
         for at_client in (True, False):
 
             def check(at_client: bool = at_client) -> None:
@@ -303,7 +307,7 @@ class Fabric:
     # Pauses and crashes of hosts.
 
     def pause(self, host: str) -> None:
-        """The host's process answers nothing."""
+        """Mark a host as unresponsive, and start the keepalive timers of its connections."""
         self._pauses += 1
         self._paused[host] = number = self._pauses
         for connection in list(self.connections.values()):
@@ -311,11 +315,11 @@ class Fabric:
                 self._watch(connection, lambda: self._paused.get(host) == number)
 
     def resume(self, host: str) -> None:
-        """It answers again."""
+        """Mark a host as responsive again."""
         self._paused.pop(host, None)
 
     def process_gone(self, process: Process, *, power_cut: bool) -> None:
-        """A process died. Killed: its kernel resets the connections; a power cut: silence."""
+        """Remove a dead process. After a kill its connections are reset, but not after a power cut."""
         process.die()
         if self.processes.get(process.host) is process:
             del self.processes[process.host]
@@ -327,8 +331,10 @@ class Fabric:
                     connection.side_gone(at_client, silent=power_cut)
 
     def process_began(self, process: Process) -> None:
-        """A new process runs on a host: its kernel resets what the one before it left behind, as
-        soon as the other side's retransmission gets there."""
+        """Register a new process on a host.
+
+        The host resets the previous process's connections when their retransmissions arrive.
+        """
         self.processes[process.host] = process
         for connection in list(self.connections.values()):
             if not connection.unanswered:
@@ -339,6 +345,6 @@ class Fabric:
                 connection.answer_for_the_dead(at_client=False, within_ms=RETRANSMISSION_MS)
 
     def next_connection_id(self) -> int:
-        """Unique in this run."""
+        """Return an id that is unique within this run."""
         self._connection_ids += 1
         return self._connection_ids

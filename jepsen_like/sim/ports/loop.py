@@ -1,9 +1,10 @@
-"""An asyncio event loop without a selector, in virtual time: one for each simulated process.
+"""Each simulated process has an asyncio event loop that runs in virtual time, without a selector.
 
-It runs ordinary coroutines. The `Scheduler` steps it; it never runs by itself. Threads,
-executors, sockets and signals do not exist here: asking for them raises.
+The loop runs ordinary coroutines. It never runs by itself, but is stepped by the `Scheduler`.
+Threads, executors, sockets and signals are unavailable, and using them raises an exception.
 
-Rejected: one loop for all processes. Clocks of different speed, pauses and crashes need one each.
+One loop for all processes would not work, because clock drift, pauses and crashes affect single
+processes.
 """
 
 from __future__ import annotations
@@ -18,24 +19,24 @@ Ts = TypeVarTuple("Ts")
 
 
 class Stepper(Protocol):
-    """What steps loops: the `Scheduler`."""
+    """This protocol is the part of the `Scheduler` that an event loop uses."""
 
     now: float
 
     def push_turn(self, loop: SimLoop) -> None:
-        """The loop has something to run."""
+        """Schedule a turn for a loop that has callbacks ready."""
         ...
 
     def push_timer(self, loop: SimLoop, when: float, handle: asyncio.TimerHandle) -> None:
-        """It has then."""
+        """Schedule a loop's timer at a moment of global time."""
         ...
 
 
 class SimLoop(asyncio.BaseEventLoop):
-    """The loop of one simulated process.
+    """This is the event loop of one simulated process.
 
-    Invariants: while `held` is None and callbacks are ready, a turn is pending in the scheduler
-    or under way. A dead loop (`alive` False) takes callbacks and never runs them.
+    Invariants: while `held` is None and callbacks are ready, a turn is scheduled or running. A dead
+    loop (`alive` is False) accepts callbacks but never runs them.
     """
 
     def __init__(self, scheduler: Stepper, name: str, *, rate: float, offset: float) -> None:
@@ -45,10 +46,10 @@ class SimLoop(asyncio.BaseEventLoop):
         self.offset = offset
         self.alive = True
         self.held: list[tuple[SimLoop, Any]] | None = None
-        """While paused or dead: what would have happened."""
+        """The events that are withheld while the loop is paused or dead. It is None otherwise."""
         self.turn_pending = False
         self.failures: list[dict[str, Any]] = []
-        """What asyncio would have logged: exceptions that nobody took."""
+        """The unhandled exceptions that asyncio would have logged."""
         self._scheduler = scheduler
         self._callbacks: deque[asyncio.Handle] = deque()
 
@@ -56,14 +57,14 @@ class SimLoop(asyncio.BaseEventLoop):
         return f"<SimLoop {self.name}>"
 
     def __del__(self) -> None:
-        """Nothing is open that could be left open."""
+        """Do nothing, because this loop holds no resources."""
 
     def get_debug(self) -> bool:
-        """Debugging would draw on real time."""
+        """Return False, because asyncio's debug mode depends on real time."""
         return False
 
     def time(self) -> float:
-        """Seconds on this process's monotonic clock."""
+        """Return the seconds on this process's monotonic clock."""
         return self.offset + self._scheduler.now * self.rate
 
     def call_soon(
@@ -72,7 +73,7 @@ class SimLoop(asyncio.BaseEventLoop):
         *args: *Ts,
         context: Context | None = None,
     ) -> asyncio.Handle:
-        """In the next turn."""
+        """Schedule a callback for the next turn."""
         handle = asyncio.Handle(callback, args, self, context)
         self._callbacks.append(handle)
         if not self.turn_pending:
@@ -87,7 +88,7 @@ class SimLoop(asyncio.BaseEventLoop):
         *args: *Ts,
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
-        """At a time of this process's clock."""
+        """Schedule a callback for a time on this process's clock."""
         handle = asyncio.TimerHandle(when, callback, args, self, context)
         self._scheduler.push_timer(self, (when - self.offset) / self.rate, handle)
         return handle
@@ -99,18 +100,18 @@ class SimLoop(asyncio.BaseEventLoop):
         *args: *Ts,
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
-        """After a delay on this process's clock."""
+        """Schedule a callback after a delay on this process's clock."""
         when = self.offset + self._scheduler.now * self.rate + delay
         handle = asyncio.TimerHandle(when, callback, args, self, context)
         self._scheduler.push_timer(self, self._scheduler.now + delay / self.rate, handle)
         return handle
 
     def take_timer(self, handle: asyncio.TimerHandle) -> None:
-        """A timer is due; the scheduler runs a turn next."""
+        """Queue a due timer for the turn that the scheduler runs next."""
         self._callbacks.append(handle)
 
     def turn(self) -> int:
-        """Run what is ready now, not what becomes ready meanwhile; returns how many ran."""
+        """Run the callbacks that are ready now, but no later ones. Return how many ran."""
         callbacks = self._callbacks
         self.turn_pending = True  # so that call_soon does not ask for one
         ran = 0
@@ -125,32 +126,32 @@ class SimLoop(asyncio.BaseEventLoop):
         return ran
 
     def die(self) -> None:
-        """Take part no more."""
+        """Stop the loop permanently."""
         self.alive = False
         self.held = []
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Remember it; the end of the run asks for it."""
+        """Keep an unhandled exception in `failures`, to be reported later."""
         if self.alive:
             self.failures.append(context)
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """A cancelled timer stays in the scheduler's heap until it is due."""
+        """Do nothing. A cancelled timer stays in the scheduler's heap until it is due."""
 
     def is_running(self) -> bool:
-        """As asyncio sees it: while it is being stepped."""
+        """Return whether the scheduler is stepping this loop right now."""
         return asyncio._get_running_loop() is self  # noqa: SLF001
 
     def run_forever(self) -> NoReturn:
-        """The scheduler steps it."""
+        """Raise RuntimeError, because only the scheduler may step this loop."""
         raise self._no("run by itself")
 
     def run_in_executor(self, *args: object) -> NoReturn:
-        """No threads."""
+        """Raise RuntimeError, because a simulation has no threads."""
         raise self._no("use an executor")
 
     def call_soon_threadsafe(self, *args: object, context: Context | None = None) -> NoReturn:
-        """No threads."""
+        """Raise RuntimeError, because a simulation has no threads."""
         raise self._no("be called from a thread")
 
     def _no(self, what: str) -> RuntimeError:

@@ -1,8 +1,8 @@
-"""`replication.ports.Network` for one simulated process: addresses, channels, listeners.
+"""This module implements `replication.ports.Network` for one simulated process.
 
 An address is host:port, and each simulated host runs one process at a time. A channel connects
-lazily: refused at once when nothing listens, after the connect timeout when nothing answers; after
-a failure calls fail at once until a backoff has passed, as gRPC's do.
+lazily. The attempt fails at once if nothing listens on the port, and after the connect timeout if
+the host is silent. As in gRPC, calls then fail immediately until a backoff has passed.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ from replication.ports import (
 
 FIRST_EPHEMERAL_PORT: Final = 32_768
 CONNECT_RETRY_MS: Final = (200.0, 300.0)
-"""Pause between the packets that try to open a connection on a silent way."""
+"""The range of the pause between two attempts to connect to a silent host."""
 CLOSE_POLL_MS: Final = 5.0
 
 
 class SimNetwork:
-    """The network as one process sees it; dies with the process."""
+    """This is one process's view of the network, and it dies with the process."""
 
     def __init__(
         self, fabric: Fabric, host: str, loop: SimLoop, node_id: int | None = None
     ) -> None:
-        """Without `node_id` it is a client's, which does not find the services for nodes."""
+        """Register a process. Without `node_id` it is a client, which cannot call peer services."""
         self.principal = (
             ANONYMOUS if node_id is None else Principal(PrincipalKind.NODE, str(node_id))
         )
@@ -54,7 +54,7 @@ class SimNetwork:
     async def listen(
         self, address: str, services: Sequence[Service], name: str = "clients"
     ) -> SimListener:
-        """The host part of the address does not matter: a process listens on its own host."""
+        """Listen on a port of this process's host. The host in `address` is ignored."""
         self._check()
         port = _port_of(address)
         if port == 0:
@@ -69,12 +69,14 @@ class SimNetwork:
         return listener
 
     def connect(self, address: str, node_id: int | None = None) -> SimChannel:
-        """A channel; nothing is sent yet. No simulated node takes the address of another."""
+        """Return a lazy channel. `node_id` is ignored, as no simulated node takes another's
+        address.
+        """
         self._check()
         return SimChannel(self, address)
 
     def die(self) -> None:
-        """The process is gone, and its listeners with it."""
+        """Mark the process as dead, and remove its listeners."""
         self.alive = False
         for place, listener in list(self.fabric.listeners.items()):
             if listener.network is self:
@@ -86,7 +88,7 @@ class SimNetwork:
 
 
 class SimListener:
-    """`replication.ports.Listener`."""
+    """This class implements `replication.ports.Listener` for one simulated port."""
 
     def __init__(
         self, network: SimNetwork, port: int, services: Sequence[Service], name: str
@@ -106,11 +108,11 @@ class SimListener:
 
     @property
     def address(self) -> str:
-        """host:port."""
+        """The listener's address, as host:port."""
         return f"{self.network.host}:{self._port}"
 
     async def close(self, grace_ms: float) -> None:
-        """Take no new calls; cancel those that outlast the grace; reset the connections."""
+        """Refuse new calls, wait up to `grace_ms` for running ones, and reset the connections."""
         if not self.accepting:
             return
         self.accepting = False
@@ -132,9 +134,9 @@ class SimListener:
 
 
 class SimChannel:
-    """`replication.ports.Channel`.
+    """This class implements `replication.ports.Channel` on the simulated network.
 
-    Invariant: callbacks wait in `_waiting` only while an attempt to connect is under way.
+    Invariant: `_waiting` holds callbacks only while an attempt to connect is in progress.
     """
 
     def __init__(self, network: SimNetwork, address: str) -> None:
@@ -153,7 +155,7 @@ class SimChannel:
     async def unary(
         self, method: str, request: bytes, timeout_ms: float, authorization: str = ""
     ) -> bytes:
-        """One call with its deadline."""
+        """Make one call with a deadline, and return its response."""
         call = _ClientCall(self, method, authorization, unary=True, request=request)
         self._begin(call)
         timer = self._network.loop.call_later(
@@ -174,7 +176,7 @@ class SimChannel:
         return response
 
     def stream(self, method: str, authorization: str = "") -> _ClientCall:
-        """Begins the call at once, as gRPC does."""
+        """Begin a streaming call at once, as gRPC does."""
         call = _ClientCall(self, method, authorization, unary=False, request=None)
         self._begin(call)
         return call
@@ -208,7 +210,7 @@ class SimChannel:
             self._attempt(self._fabric.conditions.connect_timeout_ms / 1000)
 
     def forget(self, call: _ClientCall) -> None:
-        """The call is over here."""
+        """Remove a call that has ended at the client."""
         self._calls.pop(id(call), None)
 
     def _attempt(self, patience: float) -> None:
@@ -258,7 +260,7 @@ class SimChannel:
 
 
 class _ClientCall:
-    """`replication.ports.ClientStream`, from before there is a connection."""
+    """This `replication.ports.ClientStream` can be used before its connection exists."""
 
     def __init__(
         self,
@@ -278,7 +280,7 @@ class _ClientCall:
         self._waiters: list[asyncio.Future[None]] = []
 
     def connected(self, outcome: Connection | CallFailed) -> None:
-        """The attempt to connect ended."""
+        """Open the call on the new connection, or fail it if the attempt to connect failed."""
         if self._failure is not None:
             return
         if isinstance(outcome, CallFailed):
@@ -289,7 +291,7 @@ class _ClientCall:
         self._wake()
 
     def fail(self, failure: CallFailed) -> None:
-        """End the call here."""
+        """End the call at the client with this failure."""
         if self._call is not None:
             self._call.cancel(failure)
         elif self._failure is None:
@@ -313,7 +315,6 @@ class _ClientCall:
         return self._call
 
     async def send(self, message: bytes) -> None:
-        """See the port."""
         try:
             call = await self._started()
         except asyncio.CancelledError:
@@ -322,7 +323,7 @@ class _ClientCall:
         await call.client_send(message)
 
     async def receive(self) -> bytes | None:
-        """See the port; a cancelled receive loses nothing."""
+        """Return the next message, or None at the end. A cancelled receive loses nothing."""
         call = await self._started()
         try:
             message = await call.down.receive()
@@ -334,12 +335,10 @@ class _ClientCall:
         return message
 
     async def done_sending(self) -> None:
-        """See the port."""
         call = await self._started()
         call.half_close()
 
     def cancel(self) -> None:
-        """See the port."""
         self.fail(CallFailed(StatusCode.CANCELLED, GIVEN_UP))
 
 

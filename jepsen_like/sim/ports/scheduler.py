@@ -1,14 +1,15 @@
-"""The one owner of virtual time: picks what happens next over all loops.
+"""The scheduler owns virtual time, and decides what happens next across all event loops.
 
-Three kinds of events wait in one heap: a timer of a loop, a turn of a loop that has callbacks
-ready, and a global event (a message that arrives, a nemesis that strikes) that belongs to no
-loop. A turn runs what was ready when it began, as asyncio's own loop does, and takes a little
-virtual time, drawn from the seed: so the turns of different loops interleave differently in each
-seed, and code that never waits can not stop time.
+One heap holds three kinds of events: a loop's timer, a turn of a loop that has callbacks ready, and
+a global event that belongs to no loop, such as a message's arrival or a strike. As in asyncio, a
+turn runs the callbacks that were ready when it began. Each turn takes a little virtual time, which
+is drawn from the seed. Turns therefore interleave differently in each seed, and code that never
+sleeps cannot stop time.
 
-Invariant: virtual time never goes back, and everything random comes from the seed.
+Invariant: virtual time never goes back, and all randomness comes from the seed.
 
-What crashed is kept here until the end of the run, so that no `finally` of a dead process runs.
+The objects of a crashed process are kept until the run ends, so that none of its `finally` blocks
+runs.
 """
 
 from __future__ import annotations
@@ -29,68 +30,69 @@ from jepsen_like.sim.ports.loop import SimLoop
 T = TypeVar("T")
 
 TURN_COST_SECONDS_MAX: Final = 30e-6
-"""A turn begins within this time after its loop has something to do."""
+"""The longest delay between a loop becoming ready and its turn."""
 
 EVENTS_MAX: Final = 3_000_000
-"""In one `run`; beyond it something calls itself for ever."""
+"""The number of events in one `run` beyond which the simulation counts as a livelock."""
 
 COLLECTIONS_MAX: Final = 4
-"""Of garbage, after a run."""
+"""The largest number of garbage collections after a run."""
 
 
 class Livelock(Exception):
-    """Too much happens in too little virtual time."""
+    """One call of `Scheduler.run` exceeded EVENTS_MAX events."""
 
 
 HeapEntry: TypeAlias = tuple[
     float, int, SimLoop | None, asyncio.TimerHandle | Callable[[], None] | None
 ]
-"""When, sequence (unique), loop (None: global event), timer or event (None: turn)."""
+"""The time, a unique sequence number, the loop (None if global), and the action (None for a turn).
+"""
 
 
 class Scheduler:
-    """Virtual time, all loops and global events of one simulation."""
+    """The scheduler runs all event loops and global events of one simulation in virtual time."""
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
         self.now = 0.0
-        """Seconds since the simulation began, as no node's clock shows them."""
+        """The true seconds since the simulation began. The nodes' clocks differ from it."""
         self.events = 0
-        """Callbacks run and global events carried out."""
+        """The number of callbacks and global events that have run."""
         self.after_turn: Callable[[SimLoop], None] | None = None
-        """Called after every turn of a loop: the invariants look here."""
+        """Called after every turn of a loop, to check the invariants."""
         self._heap: list[HeapEntry] = []
         self._sequence = 0
         self._jitter = self.random("scheduler").random
         self._graveyard: list[object] = []
 
     def random(self, name: str) -> random.Random:
-        """A source of randomness for one purpose; the same for the same seed and name."""
+        """Return a source of random numbers that depends only on the seed and the name."""
         return random.Random(f"{self.seed}/{name}")
 
     def new_loop(self, name: str, *, rate: float = 1.0, offset: float = 0.0) -> SimLoop:
-        """A loop whose clock shows `offset` at time 0 and runs `rate` times as fast."""
+        """Return a loop whose clock shows `offset` at time 0, and runs `rate` times as fast."""
         return SimLoop(self, name, rate=rate, offset=offset)
 
     # What loops ask for.
 
     def call_at(self, when: float, event: Callable[[], None]) -> None:
-        """A global event at a moment of global time (now, if that is past)."""
+        """Schedule a global event at a moment of global time, or now if that has passed."""
         self._sequence += 1
         heapq.heappush(self._heap, (max(when, self.now), self._sequence, None, event))
 
     def call_later(self, delay: float, event: Callable[[], None]) -> None:
-        """A global event after a delay in seconds of global time."""
+        """Schedule a global event after a delay in seconds of global time."""
         self._sequence += 1
         heapq.heappush(self._heap, (self.now + max(delay, 0.0), self._sequence, None, event))
 
     def push_timer(self, loop: SimLoop, when: float, handle: asyncio.TimerHandle) -> None:
-        """A timer of a loop, at a moment of global time."""
+        """Schedule a loop's timer at a moment of global time."""
         self._sequence += 1
         heapq.heappush(self._heap, (max(when, self.now), self._sequence, loop, handle))
 
     def push_turn(self, loop: SimLoop) -> None:
-        """The loop has callbacks ready."""
+        """Schedule a turn for a loop that has callbacks ready."""
         self._sequence += 1
         when = self.now + TURN_COST_SECONDS_MAX * self._jitter()
         heapq.heappush(self._heap, (when, self._sequence, loop, None))
@@ -98,9 +100,9 @@ class Scheduler:
     # Running.
 
     def run(self, until: float, stop: Callable[[], bool] | None = None) -> bool:
-        """Carry out events up to a moment; True when `stop` said so before.
+        """Run events until the time `until`, or until `stop` returns True. Return whether it did.
 
-        `stop` is asked after global events and turns.
+        `stop` is called after each global event and each turn.
         """
         heap = self._heap
         pop = heapq.heappop
@@ -145,7 +147,7 @@ class Scheduler:
         return stop is not None and stop()
 
     def complete(self, task: asyncio.Task[T], seconds: float) -> T:
-        """Run until a task has ended; its result or exception. TimeoutError after `seconds`."""
+        """Run until a task ends, and return its result. Raises TimeoutError after `seconds`."""
         if not self.run(self.now + seconds, task.done):
             raise TimeoutError(f"{task.get_coro()!r} took longer than {seconds} s")
         return task.result()
@@ -153,12 +155,12 @@ class Scheduler:
     # Pauses and crashes.
 
     def pause(self, loop: SimLoop) -> None:
-        """Do not step the loop; its clock goes on."""
+        """Stop stepping a loop. Its clock keeps running."""
         if loop.held is None:
             loop.held = []
 
     def resume(self, loop: SimLoop) -> None:
-        """Step it again: everything that came due meanwhile comes now."""
+        """Step a loop again, starting with everything that became due during the pause."""
         held, loop.held = loop.held, None
         if not loop.alive:
             loop.held = []
@@ -168,7 +170,7 @@ class Scheduler:
             heapq.heappush(self._heap, (self.now, self._sequence, loop, action))
 
     def drop(self, loop: SimLoop) -> None:
-        """The process is gone: none of its code runs again, not even a `finally`."""
+        """Kill a loop, so that none of its code runs again, not even a `finally` block."""
         tasks = asyncio.all_tasks(loop)
         for task in tasks:  # asyncio's own list of them would be gone through at every death
             asyncio._unregister_task(task)  # noqa: SLF001
@@ -180,17 +182,17 @@ class Scheduler:
         self._graveyard.extend(things)
 
     def dispose(self, loops: list[SimLoop]) -> None:
-        """End the run: nothing happens any more.
+        """End the run, and collect its garbage.
 
-        Coroutines that never finished run their `finally` blocks when they are collected. By
-        then all loops are dead, so whatever those do has no effect; but they are collected
-        within `silence`, for some complain.
+        Unfinished coroutines run their `finally` blocks when they are collected. That has no
+        effect, because all loops are dead by then. Some of them report errors, which `silence`
+        suppresses.
         """
         with silence():
             self.let_go(loops)
 
     def let_go(self, loops: list[SimLoop]) -> None:
-        """As `dispose`, for a caller that collects later."""
+        """End the run like `dispose`, but leave the garbage collection to the caller."""
         for loop in loops:
             if loop.alive:
                 self.drop(loop)
@@ -201,7 +203,7 @@ class Scheduler:
 
 @contextmanager
 def silence() -> Iterator[None]:
-    """What dead processes still complain about while they are collected is of no interest."""
+    """Collect garbage on exit, and suppress the errors that dead processes report meanwhile."""
     yield
     hook = sys.unraisablehook
     disabled = logging.root.manager.disable
@@ -220,8 +222,11 @@ def silence() -> Iterator[None]:
 
 
 def _collect() -> int:
-    """Within an event loop: the `finally` blocks of what is collected may ask for the running one,
-    and without one asyncio would make a loop that nobody closes."""
+    """Collect garbage with a temporary running loop, and return the number of objects found.
+
+    A collected `finally` block may ask for the event loop. Without one, asyncio would create a loop
+    that is never closed.
+    """
     running = asyncio._get_running_loop()  # noqa: SLF001
     limbo = asyncio.new_event_loop()
     asyncio._set_running_loop(limbo)  # noqa: SLF001
@@ -233,4 +238,4 @@ def _collect() -> int:
 
 
 def _ignore(unraisable: object) -> None:
-    """Not told to anybody."""
+    """Discard an unraisable exception."""

@@ -1,7 +1,7 @@
-"""What TLS decides, without its bytes: whether a new connection comes about.
+"""This model of TLS decides only whether a new connection succeeds.
 
-Everybody verifies the node that it calls; a node verifies the nodes that call it. Connections that are
-open stay. Clients trust every CA of the cluster.
+Every caller verifies the node that it calls, and a node also verifies the nodes that call it.
+Existing connections are unaffected. Clients trust every CA of the cluster.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from typing import Final
 
 FOREIGN_CA: Final = -1
-"""The cluster's own are numbered from 0."""
+"""A CA that nobody trusts. The cluster's own CAs are numbered from 0."""
 
 
 @dataclass(slots=True)
 class Certificates:
-    """What a node presents, and whom it trusts."""
+    """This describes the certificate that a node presents, and the CAs that it trusts."""
 
     issuer: int = 0
     trusted: tuple[int, ...] = (0,)
@@ -24,7 +24,7 @@ class Certificates:
 
 
 def handshake_failure(nodes: Mapping[str, Certificates], client: str, server: str) -> str:
-    """Why two hosts do not connect; empty: they do."""
+    """Return why two hosts cannot connect, or an empty string if they can."""
     for holder, verifier in ((server, client), (client, server)):
         if (shown := nodes.get(holder)) is None:
             continue

@@ -1,20 +1,21 @@
-"""What a simulated disk holds, and what of it a power cut leaves.
+"""This module models what a simulated disk holds, and what survives a power cut.
 
-Every file has two contents: the one that processes see (page cache) and the one on the platter.
-Between them lies an ordered list of pending changes. A directory likewise has two sets of
-entries and a list of pending operations.
+Every file has two contents: the page cache, which processes see, and the platter. An ordered list
+of pending changes leads from the second to the first. A directory likewise has two sets of entries
+and a list of pending operations.
 
-What a power cut leaves of a file:
+A power cut leaves this of a file:
 
-1. Everything that a completed sync or durable write covered.
-2. Of the pending writes any version of each 512-byte sector: the old one, or the one after any of
-   the writes that touched it, chosen sector by sector (torn and reordered writes).
-3. The size after any one of the pending changes; bytes below it that never arrived are zeros.
+1. Everything that a completed sync or durable write covered survives.
+2. Each 512-byte sector with pending writes independently keeps its old content, or the content
+after any of those writes. This models torn and reordered writes.
+3. The size is the old one, or the one after any pending change. Bytes below that size that never
+arrived are zeros.
 
-What it leaves of a directory: each pending create, rename or removal is kept or lost on its own;
-a rename is never half. A kept file is found with the content that rules 1 to 3 give it.
+In a directory, each pending create, rename or removal is kept or lost independently. A rename is
+atomic. A file that is kept has the content that rules 1 to 3 give it.
 
-Source of the model: Pillai et al., "All File Systems Are Not Created Equal" (OSDI 2014).
+The model comes from Pillai et al., "All File Systems Are Not Created Equal" (OSDI 2014).
 """
 
 from __future__ import annotations
@@ -29,46 +30,45 @@ from typing import Final
 from jepsen_like.sim.ports.content import Content
 
 SECTOR_BYTES: Final = 512
-"""What a disk writes whole or not at all."""
+"""The unit that a disk writes atomically."""
 
 
 def os_error(code: int, path: str) -> OSError:
-    """An OSError (of the fitting subclass) as the kernel would raise it."""
+    """Return the OSError, of the matching subclass, that a system call would raise."""
     return OSError(code, os.strerror(code), path)
 
 
 @dataclass(slots=True)
 class PendingChange:
-    """A write (`data` set) or a truncation that may not be on the platter yet."""
+    """A pending change is a write (with `data`) or a truncation that may not be durable yet."""
 
     index: int
     offset: int
     data: bytes | None
     size_after: int
-    """Size of the file once this change was made."""
+    """The file's size after this change."""
 
 
 @dataclass(slots=True, eq=False)
 class Inode:
-    """A file.
+    """An inode holds a file's cached content, durable content and pending changes.
 
-    Invariant: applying all of `pending` in order to `durable` gives `content`, until an fsync
-    fails.
+    Invariant: until an fsync fails, applying `pending` to `durable` in order gives `content`.
     """
 
     content: Content = field(default_factory=Content)
     durable: Content = field(default_factory=Content)
     pending: list[PendingChange] = field(default_factory=list)
     changes: int = 0
-    """Changes ever made; the next one's index."""
+    """The number of changes so far, which is also the next change's index."""
 
     def write(self, offset: int, data: bytes) -> int:
-        """Change what processes see; returns the index of the change."""
+        """Write to the page cache, and return the index of the change."""
         self.content.write(offset, data)
         return self._record(offset, data)
 
     def truncate(self, size: int) -> int:
-        """Cut or extend with zeros; returns the index of the change."""
+        """Truncate the file or extend it with zeros, and return the index of the change."""
         self.content.resize(size)
         return self._record(size, None)
 
@@ -79,7 +79,7 @@ class Inode:
         return index
 
     def make_durable(self, below: int) -> None:
-        """An fsync completed that began when `changes` was `below`."""
+        """Complete an fsync that began when `changes` was `below`."""
         kept = 0
         for change in self.pending:
             if change.index >= below:
@@ -89,9 +89,9 @@ class Inode:
         del self.pending[:kept]
 
     def make_write_durable(self, index: int) -> None:
-        """A durable write completed: its sectors, and the size it needs, are on the platter.
+        """Complete a durable write, by putting its sectors and the size it needs on the platter.
 
-        Earlier writes into the same sectors went with it: a sector is written whole.
+        Earlier writes to the same sectors become durable too, because a sector is written whole.
         """
         position = next((i for i, c in enumerate(self.pending) if c.index == index), None)
         if position is None:
@@ -112,14 +112,15 @@ class Inode:
         self.pending[: position + 1] = remaining
 
     def lose_pending(self) -> None:
-        """An fsync failed: the kernel marks the pages clean, so that processes still see them and
-        no later fsync writes them (Rebello et al., "Can Applications Recover from fsync
-        Failures?", ATC 2020)."""
+        """Drop the pending changes, as a failed fsync does.
+
+        The kernel marks the pages clean, so processes still see them but no later fsync writes them
+        (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020).
+        """
         self.pending.clear()
 
     def cut(self, size: int) -> None:
-        """Damage: what lies from `size` on is gone, also of what was on its way to the platter; no
-        pending change makes the file longer again."""
+        """Damage the file by removing everything from `size` on, also from its pending changes."""
         self.content.resize(min(size, len(self.content)))
         self.durable.resize(min(size, len(self.durable)))
         self.pending = [change for change in self.pending if change.offset < size]
@@ -129,7 +130,7 @@ class Inode:
                 change.data = change.data[: size - change.offset]
 
     def after_power_cut(self, rng: random.Random) -> Inode:
-        """What is found after a power cut now."""
+        """Return a random file that a power cut could leave now."""
         survivor = self.durable.copy()
         if self.pending:
             style = rng.random()
@@ -184,7 +185,7 @@ def _apply(target: Content, change: PendingChange) -> None:
 def _carry_out_within(
     target: Content, change: PendingChange, first: int, last: int
 ) -> list[PendingChange]:
-    """Apply the part of a write inside [first, last); return what stays pending of it."""
+    """Apply the part of a write inside [first, last), and return the parts that stay pending."""
     assert change.data is not None
     end = change.offset + len(change.data)
     low, high = max(change.offset, first), min(end, last)
@@ -203,15 +204,20 @@ def _carry_out_within(
 
 @dataclass(slots=True, eq=False)
 class DirectoryChange:
-    """One pending create, rename or removal; a rename across directories is one change in two
-    directories' lists, and is durable when either is synced."""
+    """A directory change is one pending create, rename or removal.
+
+    A rename across directories is one change in both directories' lists. It becomes durable when
+    either directory is synced.
+    """
 
     links: list[tuple[Directory, str, Inode | Directory]] = field(default_factory=list)
     unlinks: list[tuple[Directory, str]] = field(default_factory=list)
     durable: bool = False
 
     def carry_out(self) -> None:
-        """On the platter; of another directory that it touches, all that came before it too."""
+        """Make the change durable. If it spans directories, their earlier changes become durable
+        too.
+        """
         if self.durable:
             return
         self.durable = True
@@ -230,14 +236,14 @@ class DirectoryChange:
 
 @dataclass(slots=True, eq=False)
 class Directory:
-    """A directory: names as processes see them and as they are on the platter."""
+    """A directory holds its entries as processes see them, and as they are on the platter."""
 
     entries: dict[str, Inode | Directory] = field(default_factory=dict)
     durable: dict[str, Inode | Directory] = field(default_factory=dict)
     pending: list[DirectoryChange] = field(default_factory=list)
 
     def link(self, name: str, node: Inode | Directory) -> None:
-        """Make a name."""
+        """Add a name."""
         self.entries[name] = node
         self.pending.append(DirectoryChange(links=[(self, name, node)]))
 
@@ -247,14 +253,14 @@ class Directory:
         self.pending.append(DirectoryChange(unlinks=[(self, name)]))
 
     def lose(self, name: str) -> None:
-        """Damage: the name is gone, and no pending change brings it back."""
+        """Damage the directory by removing a name, so that no pending change brings it back."""
         del self.entries[name]
         self.durable.pop(name, None)
         for change in self.pending:
             change.links = [link for link in change.links if link[:2] != (self, name)]
 
     def rename(self, name: str, target: Directory, target_name: str) -> None:
-        """Move a name, over a file that is there."""
+        """Move a name, and replace any entry at the target."""
         if self is target and name == target_name:
             return
         node = self.entries.pop(name)
@@ -265,10 +271,10 @@ class Directory:
             target.pending.append(change)
 
     def make_durable(self, changes: Iterable[DirectoryChange]) -> None:
-        """A sync completed that began when these were pending.
+        """Complete a sync that began when these changes were pending.
 
-        Not so many of them: another sync may have taken some meanwhile, and what was issued later
-        is not this one's.
+        A count would not identify them, because another sync may have completed some meanwhile, and
+        later changes are not covered.
         """
         for change in changes:
             change.carry_out()
@@ -276,13 +282,13 @@ class Directory:
 
 
 class Volume:
-    """A tree of directories and files; outlives the processes that use it."""
+    """A volume is a tree of directories and files that outlives the processes that use it."""
 
     def __init__(self) -> None:
         self.root = Directory()
 
     def find(self, path: str) -> Inode | Directory:
-        """The node at a path. OSError(ENOENT), OSError(ENOTDIR)."""
+        """Return the file or directory at a path. Raises OSError with ENOENT or ENOTDIR."""
         node: Inode | Directory = self.root
         for name in split_path(path):
             if not isinstance(node, Directory):
@@ -294,32 +300,32 @@ class Volume:
         return node
 
     def directory(self, path: str) -> Directory:
-        """The directory at a path."""
+        """Return the directory at a path."""
         node = self.find(path)
         if not isinstance(node, Directory):
             raise os_error(errno.ENOTDIR, path)
         return node
 
     def file(self, path: str) -> Inode:
-        """The file at a path."""
+        """Return the file at a path."""
         node = self.find(path)
         if isinstance(node, Directory):
             raise os_error(errno.EISDIR, path)
         return node
 
     def parent(self, path: str) -> tuple[Directory, str]:
-        """The directory that holds (or would hold) the path's last name, and that name."""
+        """Return a path's parent directory and its last name, which need not exist."""
         names = split_path(path)
         if not names:
             raise os_error(errno.EINVAL, path)
         return self.directory("/".join(names[:-1])), names[-1]
 
     def used_bytes(self) -> int:
-        """Sum of the sizes of all files."""
+        """Return the total size of all files."""
         return _used(self.root)
 
     def after_power_cut(self, rng: random.Random) -> Volume:
-        """What is found after a power cut now; this volume stays as it is."""
+        """Return a random volume that a power cut could leave now, without changing this one."""
         entries: dict[int, dict[str, Inode | Directory]] = {}
         _collect(self.root, entries, rng)
         survivor = Volume()
@@ -328,7 +334,7 @@ class Volume:
 
 
 def split_path(path: str) -> list[str]:
-    """Names of a relative path; "" and "." are the root. ".." is refused."""
+    """Split a relative path into names. "" and "." are the root, and ".." is refused."""
     names = [name for name in path.split("/") if name not in {"", "."}]
     if ".." in names or path.startswith("/"):
         raise os_error(errno.EINVAL, path)
@@ -345,7 +351,7 @@ def _used(directory: Directory) -> int:
 def _collect(
     root: Directory, entries: dict[int, dict[str, Inode | Directory]], rng: random.Random
 ) -> None:
-    """Decide every pending directory change once, and gather each directory's entries."""
+    """Decide which pending directory changes survive, and gather each directory's entries."""
     todo = [root]
     changes: list[DirectoryChange] = []
     while todo:

@@ -1,1 +1,1 @@
-"""Many seeds on all cores; a failing one shrunk, and shown."""
+"""These modules run many seeds on all cores, and shrink and print those that fail."""

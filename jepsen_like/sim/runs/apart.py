@@ -1,7 +1,7 @@
-"""Runs a function in a child of this process, which ends with it.
+"""This module runs a function in a forked child process, which then exits.
 
-What a simulated world leaves is a web of a hundred thousand objects, and collecting it took a tenth
-of a seed's time. A process that ends leaves nothing, and no seed sees anything of the one before.
+A simulation leaves about a hundred thousand objects, and collecting them takes a tenth of a seed's
+time. Exiting avoids that work, and also isolates each seed from the previous one.
 """
 
 from __future__ import annotations
@@ -17,12 +17,15 @@ T = TypeVar("T")
 
 
 class ChildDied(Exception):
-    """The child ended before it had told its result."""
+    """The child process ended without returning a result."""
 
 
 def call_apart(function: Callable[[], T]) -> tuple[T, float]:
-    """What `function` returns, which must be possible to pickle, and the CPU seconds that the child
-    used. Only for a process of one thread. Raises what `function` raises, and ChildDied."""
+    """Call `function` in a child process, and return its result and the child's CPU seconds.
+
+    The result must be picklable, and the calling process must have only one thread. Raises what
+    `function` raises, or ChildDied.
+    """
     gc.freeze()
     reader, writer = os.pipe()
     child = os.fork()
@@ -43,7 +46,7 @@ def call_apart(function: Callable[[], T]) -> tuple[T, float]:
 
 
 def _be_the_child(function: Callable[[], T], writer: int) -> None:
-    """Never returns, and runs nothing that the parent wants to run at its own end."""
+    """Run the function, send its result, and exit without running the parent's exit handlers."""
     code = 1
     try:
         try:

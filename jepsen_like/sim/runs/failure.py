@@ -1,6 +1,6 @@
-"""What is shown of a seed that failed: violations, how to replay it, its options, its trace's end.
+"""This module formats a failed seed: its violations, replay command, options and trace.
 
-A failing seed is shrunk before it is shown, so that what is read is as short as it can be.
+A failing seed is shrunk first, so that there is as little as possible to read.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ VIOLATIONS_SHOWN_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A seed that failed, or the smallest case of it; its text is for people."""
+    """A failure describes a failed seed or its smallest case. Its `str` is the printed report."""
 
     seed: int
     violations: list[str]
     trace: list[str]
     narrowing: Narrowing = Narrowing()
-    """What was left out; nothing: it was not shrunk."""
+    """What was left out of the seed. It is empty if the seed was not shrunk."""
     shrunk: str = ""
-    """How it was shrunk."""
+    """A description of how the seed was shrunk."""
 
     def __str__(self) -> str:
         options = self.narrowing.apply(draw_options(self.seed))
@@ -48,7 +48,7 @@ class Failure:
 
 
 def violations_shown(seed: int, violations: list[str]) -> list[str]:
-    """The first few, one a line."""
+    """Return a heading and the first few violations, one per line."""
     more = len(violations) - VIOLATIONS_SHOWN_MAX
     return [
         f"FAILED seed {seed}: {len(violations)} violations",
@@ -58,7 +58,7 @@ def violations_shown(seed: int, violations: list[str]) -> list[str]:
 
 
 def shrink_failure(seed: int, run: Run, within_s: float) -> Failure | None:
-    """The smallest case of a failing seed that is found in time; None when it does not fail."""
+    """Return the smallest failing case that is found in time, or None if the seed passes."""
     shrunk = shrink(seed, run, within_s=within_s)
     if shrunk is None:
         return None

@@ -1,7 +1,7 @@
-"""A seed with less of it: without some faults, with fewer strikes, operations and clients.
+"""A narrowing reduces a seed to fewer kinds of faults, strikes, operations and clients.
 
-A narrowing is applied to what the seed drew, so that all the rest stays as it is. It is written
-as the arguments of `make sim` and of `python -m jepsen_like.sim`, and read from them.
+It is applied to the options that the seed drew, so everything else stays the same. It can be
+written as, and read from, the arguments of `make sim` and `python -m jepsen_like.sim`.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from jepsen_like.sim.options import FAULTS, SimOptions
 
 @dataclass(frozen=True, slots=True)
 class Narrowing:
-    """What is left out; None and empty: nothing."""
+    """A narrowing lists what to leave out of a seed. None or an empty tuple leaves out nothing."""
 
     without: tuple[str, ...] = ()
-    """Kinds of faults."""
+    """The kinds of faults to omit."""
     skip: tuple[int, ...] = ()
-    """Numbers of strikes, from 0."""
+    """The numbers of the strikes to omit, from 0."""
     strikes: int | None = None
-    """At most so many."""
+    """The largest number of strikes."""
     operations: int | None = None
-    """Records a producer sends at most."""
+    """The largest number of records per producer."""
     load_ms: int | None = None
     """How long clients work under faults."""
     producers: int | None = None
@@ -32,7 +32,7 @@ class Narrowing:
     members: int | None = None
 
     def apply(self, options: SimOptions) -> SimOptions:
-        """The seed's options with less."""
+        """Return the options with this narrowing applied."""
 
         def least(drawn: int, wanted: int | None) -> int:
             return drawn if wanted is None else min(drawn, wanted)
@@ -51,7 +51,7 @@ class Narrowing:
         )
 
     def settings(self) -> list[tuple[str, str]]:
-        """Names and values of what is narrowed."""
+        """Return the name and value of each reduction."""
         numbers = (
             ("strikes", self.strikes),
             ("operations", self.operations),
@@ -68,22 +68,22 @@ class Narrowing:
         ]
 
     def make_arguments(self) -> str:
-        """For `make sim`: `WITHOUT=bit-rot STRIKES=3`."""
+        """Return the arguments for `make sim`, such as `WITHOUT=bit-rot STRIKES=3`."""
         settings = ((name.upper().replace("-", "_"), value) for name, value in self.settings())
         return "".join(f" {name}={value}" for name, value in settings)
 
     def arguments(self) -> list[str]:
-        """For `python -m jepsen_like.sim`."""
+        """Return the arguments for `python -m jepsen_like.sim`."""
         return [part for name, value in self.settings() for part in (f"--{name}", value)]
 
 
 def hyphened(fault: str) -> str:
-    """A fault's name without spaces."""
+    """Return a fault's name with hyphens instead of spaces."""
     return fault.replace(" ", "-")
 
 
 def faults_named(text: str) -> tuple[str, ...]:
-    """Faults of a list with commas; ValueError names one that does not exist."""
+    """Parse a comma-separated list of faults. Raises ValueError for an unknown name."""
     by_name = {hyphened(fault): fault for fault in FAULTS}
     names = [name for name in text.split(",") if name]
     unknown = [name for name in names if name not in by_name]
@@ -93,12 +93,12 @@ def faults_named(text: str) -> tuple[str, ...]:
 
 
 def strikes_named(text: str) -> tuple[int, ...]:
-    """Numbers of a list with commas."""
+    """Parse a comma-separated list of strike numbers."""
     return tuple(int(number) for number in text.split(",") if number)
 
 
 def replay_command(seed: int, narrowing: Narrowing | None = None) -> str:
-    """What to type to see it again."""
+    """Return the command that replays a seed with this narrowing."""
     narrowing = narrowing if narrowing is not None else Narrowing()
     arguments: Sequence[str] = ["--seed", str(seed), *narrowing.arguments()]
     return (

@@ -1,6 +1,6 @@
-"""Runs many seeds on all cores, or one seed twice with its trace.
+"""This module runs many seeds on all cores, or one seed twice with its trace.
 
-A run of many that is interrupted (Ctrl-C, SIGTERM) begins no more seeds, and tells of those it did.
+After Ctrl-C or SIGTERM, a run of many seeds starts no more of them, and reports those that ran.
 """
 
 from __future__ import annotations
@@ -34,20 +34,20 @@ from jepsen_like.sim.simulation import NOT_JUDGED, Outcome, simulate
 from jepsen_like.sim.trace import LINES_SHOWN_MAX
 
 COVERAGE_SEEDS: Final = 200
-"""From so many seeds on, a fault that never took effect fails the run."""
+"""The number of seeds from which a run fails if some fault never took effect."""
 PROGRESS_SEEDS: Final = 100
 NOT_DETERMINISTIC: Final = "NOT DETERMINISTIC: the seed passed when it was run again"
 SHRUNK_MAX: Final = 3
-"""Failing seeds of a run that are shrunk; those after them are shown as they are."""
+"""The number of failing seeds that a run shrinks. Later ones are printed as they are."""
 INTERRUPTIONS: Final = (signal.SIGINT, signal.SIGTERM)
 PR_SET_PDEATHSIG: Final = 1
-"""Of Linux: a signal to be sent when the parent ends."""
+"""Linux's prctl option that requests a signal when the parent process ends."""
 RESULTS: Final = RESULTS_DIRECTORY / "seeds.txt"
 
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """What a worker tells of a seed."""
+    """A summary is the result of one seed that a worker process returns."""
 
     seed: int
     violations: list[str]
@@ -57,11 +57,11 @@ class Summary:
     strikes: dict[str, int] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)
     trace: list[str] = field(default_factory=list)
-    """The last lines, of a seed that failed."""
+    """The last lines of the trace, if the seed failed."""
 
 
 def summarize(seed: int) -> Summary:
-    """Run a seed in a process of its own; what else that process cost counts, too."""
+    """Run a seed in its own process. The reported CPU time is that of the whole process."""
     try:
         summary, cpu_s = call_apart(lambda: _summarize(seed))
     except ChildDied as death:
@@ -84,7 +84,7 @@ def _summarize(seed: int) -> Summary:
 
 
 def try_narrowed(options: SimOptions) -> Tried:
-    """A run for the shrinker."""
+    """Run a seed with reduced options, for the shrinker."""
     outcome = simulate(options.seed, options)
     return Tried(
         outcome.violations,
@@ -96,13 +96,13 @@ def try_narrowed(options: SimOptions) -> Tried:
 
 
 def print_shrunk(seed: int, within_s: float) -> None:
-    """Shrink a failing seed and print what is left of it, with the command that replays it."""
+    """Shrink a failing seed, and print its smallest case with the command that replays it."""
     shrunk = shrink_failure(seed, try_narrowed, within_s)
     print(shrunk or f"seed {seed}: {NOT_DETERMINISTIC}", flush=True)
 
 
 def failure_of(summary: Summary, shrink_s: float) -> str:
-    """What to show of a seed that failed, shrunk when `shrink_s` is more than 0."""
+    """Return the report of a failed seed, which is shrunk first if `shrink_s` is above 0."""
     as_it_is = Failure(summary.seed, summary.violations, summary.trace)
     if shrink_s <= 0:
         return str(as_it_is)
@@ -112,7 +112,7 @@ def failure_of(summary: Summary, shrink_s: float) -> str:
 
 @dataclass(slots=True)
 class Totals:
-    """What came of many seeds."""
+    """These totals accumulate the results of many seeds."""
 
     seeds: int = 0
     failed: list[int] = field(default_factory=list)
@@ -124,7 +124,7 @@ class Totals:
     slowest: tuple[float, int] = (0.0, 0)
 
     def add(self, summary: Summary) -> None:
-        """One more seed."""
+        """Add the result of one seed."""
         self.seeds += 1
         self.strikes.update(summary.strikes)
         self.counts.update(summary.counts)
@@ -136,18 +136,17 @@ class Totals:
 
     @property
     def never_struck(self) -> list[str]:
-        """Faults that no seed had, of so many that each should have come."""
+        """The faults that never took effect, if enough seeds ran to expect all of them."""
         if self.seeds < COVERAGE_SEEDS:
             return []
         return never_struck(self.strikes)
 
     @property
     def green(self) -> bool:
-        """No seed failed, and every fault was tried."""
+        """Whether no seed failed and every expected fault took effect."""
         return not self.failed and not self.never_struck
 
     def __str__(self) -> str:
-        """For people."""
         lines = [
             f"faults: {struck_shown(self.strikes)}",
             "counts: " + ", ".join(f"{name} {number:,}" for name, number in self.counts.items()),
@@ -160,8 +159,10 @@ class Totals:
 def run_many(
     start: int, count: int, processes: int, *, shrink_s: float, only: Sequence[str] = ()
 ) -> bool:
-    """Run seeds, print each failure as it comes, the first ones when they are shrunk, each within
-    `shrink_s` seconds, and a summary; True when all are green."""
+    """Run `count` seeds, print the failures and a summary, and return whether all passed.
+
+    The first failures are shrunk, each for at most `shrink_s` seconds.
+    """
     seeds = itertools.islice(_seeds(start, only), count)
     totals = _run_all(seeds, processes, math.inf, shrink_s)
     print(totals)
@@ -172,7 +173,7 @@ def run_many(
 def run_for(
     start: int, minutes: float, processes: int, *, shrink_s: float, only: Sequence[str] = ()
 ) -> bool:
-    """Run seeds like `run_many`, but for `minutes`, and record the run in the results."""
+    """Run seeds like `run_many`, but for `minutes`, and record the run in the results file."""
     commit = current_commit()
     totals = _run_all(_seeds(start, only), processes, 60 * minutes, shrink_s)
     print(totals)
@@ -183,7 +184,7 @@ def run_for(
 
 
 def _seeds(start: int, only: Sequence[str]) -> Iterator[int]:
-    """Those in which all options of these names are on."""
+    """Iterate over the seeds from `start` on that have all the options in `only` switched on."""
     drawn = map(draw_options, itertools.count(start))
     return (options.seed for options in drawn if all(getattr(options, name) for name in only))
 
@@ -209,7 +210,7 @@ def _run_all(seeds: Iterable[int], processes: int, within_s: float, shrink_s: fl
 
 @contextmanager
 def _interruptions() -> Iterator[Callable[[], bool]]:
-    """Whether somebody asked for the end. Only in the main thread."""
+    """Yield a function that returns whether an interrupt arrived. Use it in the main thread only."""
     interrupted: list[int] = []
     before = {
         number: signal.signal(number, lambda signalled, _: interrupted.append(signalled))
@@ -235,7 +236,7 @@ def _result_line(start: int, totals: Totals) -> str:
 
 
 def _reservations(totals: Totals) -> str:
-    """What a run did not show though no seed failed."""
+    """Return notes on what a run left unchecked, even if no seed failed."""
     said = [f"{name} never took effect" for name in totals.never_struck]
     if totals.counts[NOT_JUDGED]:
         said.append(f"{totals.counts[NOT_JUDGED]} histories of appends not judged")
@@ -243,10 +244,10 @@ def _reservations(totals: Totals) -> str:
 
 
 def begin_worker() -> None:
-    """Load what every run uses, once, so that its own process has it already.
+    """Prepare a worker process, and load what every run uses so that forked children inherit it.
 
-    Whoever interrupts a run may signal all of its processes: the seed under way is ended all the
-    same. The worker ends with the process that began it, however that one ends.
+    The worker ignores interrupts, which may reach all of a run's processes, so that its current
+    seed finishes. It is killed when its parent ends, for whatever reason.
     """
     for number in INTERRUPTIONS:
         signal.signal(number, signal.SIG_IGN)
@@ -255,7 +256,7 @@ def begin_worker() -> None:
 
 
 def _summaries(seeds: Iterator[int], processes: int) -> Iterator[Summary]:
-    """As they are done. Seeds are taken one by one, so that a deadline among them counts."""
+    """Yield summaries as seeds finish. Seeds are taken lazily, so `seeds` can enforce a deadline."""
     if processes == 1:
         yield from map(summarize, seeds)
         return
@@ -271,7 +272,7 @@ def _summaries(seeds: Iterator[int], processes: int) -> Iterator[Summary]:
 
 
 def run_twice(seed: int, narrowing: Narrowing, history_file: str) -> bool:
-    """Run a seed here and in a process with other string hashes; print its trace."""
+    """Run a seed here and in a process with different string hashes, and print its trace."""
     options = narrowing.apply(draw_options(seed))
     print(f"seed {seed}:\n{options}")
     outcome = simulate(seed, options)
@@ -292,7 +293,7 @@ def run_twice(seed: int, narrowing: Narrowing, history_file: str) -> bool:
 
 
 def print_result(outcome: Outcome) -> None:
-    """Counts and violations of one seed."""
+    """Print the counts and violations of one seed."""
     faults = {name: number for name, number in outcome.strikes.items() if number}
     print(f"faults: {faults}")
     print(f"counts: {outcome.counts}")
@@ -307,7 +308,7 @@ def print_result(outcome: Outcome) -> None:
 
 
 def digest_elsewhere(seed: int, narrowing: Narrowing | None = None, *, hash_seed: int) -> str:
-    """The digest of a run of the seed in another process."""
+    """Run a seed in another process, and return its digest."""
     environment = {**os.environ, "PYTHONHASHSEED": str(hash_seed)}
     done = subprocess.run(  # this module, with a number
         [

@@ -1,16 +1,16 @@
-"""Shrinks a failing seed: leaves out faults, strikes, operations and clients while it still fails.
+"""The shrinker removes faults, strikes, operations and clients from a seed while it still fails.
 
-Greedy, biggest steps first, until nothing more can be left out or the time is over:
+It is greedy and tries the biggest steps first, until nothing more can be removed or time is up:
 
-1. Nothing that came after the violation: no later strike, no longer load.
-2. Half of the strikes, again and again.
-3. Each kind of fault that struck.
-4. Fewer operations, producers, consumers, groups, members.
-5. Single strikes, when few are left.
+1. Drop the strikes and the load that came after the violation.
+2. Halve the number of strikes, repeatedly.
+3. Drop each kind of fault that struck.
+4. Use fewer operations, producers, consumers, consumer groups and members.
+5. Drop single strikes, if few are left.
 
-Each try is a run, and counts as failing only when its first violation is of the same kind: the
-smallest case shall be one of the defect that was found. Rejected: leaving out single bytes or
-messages; a run has no list of them, it follows from the seed.
+Each attempt is a full run. It counts as failing only if its first violation is of the same kind, so
+that the smallest case shows the original defect. Single bytes or messages cannot be dropped,
+because a run derives them from its seed and has no list of them.
 """
 
 from __future__ import annotations
@@ -24,24 +24,24 @@ from jepsen_like.sim.options import SimOptions, draw_options
 from jepsen_like.sim.runs.narrowing import Narrowing
 
 WITHIN_S: Final = 60.0
-"""Default time, of the wall clock."""
+"""The default time limit, in real seconds."""
 SINGLE_STRIKES_MAX: Final = 16
-"""Strikes are tried one by one when at most so many are left."""
+"""The number of remaining strikes up to which each is tried individually."""
 LOAD_STEP_MS: Final = 500
 
 
 @dataclass(frozen=True, slots=True)
 class Tried:
-    """What a run of a narrowed seed came to."""
+    """This is the result of one run of a narrowed seed."""
 
     violations: list[str]
     strikes: dict[str, int]
     strikes_tried: int
-    """Strikes that came up before the end, those that did nothing included."""
+    """The number of strikes before the end, including those that had no effect."""
     ended_load_ms: float
-    """How much of the load had passed when it ended."""
+    """The time from the start of the load to the end of the run."""
     trace: list[str] = field(default_factory=list)
-    """Its last lines."""
+    """The last lines of the trace."""
 
 
 Run = Callable[[SimOptions], Tried]
@@ -49,32 +49,32 @@ Run = Callable[[SimOptions], Tried]
 
 @dataclass(frozen=True, slots=True)
 class Shrunk:
-    """The smallest case that was found."""
+    """This is the smallest failing case that the shrinker found."""
 
     narrowing: Narrowing
     violations: list[str]
     trace: list[str]
-    """The last lines of its run."""
+    """The last lines of its trace."""
     runs: int
     finished: bool
-    """Nothing more can be left out; else the time was over."""
+    """Whether nothing more can be removed. It is False if time ran out."""
 
 
 def kind_of(violation: str) -> str:
-    """What a violation says first: the name of the checker or of the exception, and one word."""
+    """Return a violation's kind: its checker or exception, and the first word of its message."""
     name, _, message = violation.partition(":")
     return " ".join((name, *message.split(maxsplit=1)[:1]))
 
 
 def shrink(seed: int, run: Run, *, within_s: float = WITHIN_S) -> Shrunk | None:
-    """Find a small failing case of a failing seed; None when the seed does not fail."""
+    """Return a small failing case of a seed, or None if the seed passes."""
     return _Shrinker(seed, run, within_s).shrink()
 
 
 class _Shrinker:
-    """One seed.
+    """This class shrinks one seed.
 
-    Invariant: `best` failed in the run that gave `seen`.
+    Invariant: `seen` is the result of the failing run with `best`.
     """
 
     def __init__(self, seed: int, run: Run, within_s: float) -> None:
@@ -97,7 +97,7 @@ class _Shrinker:
         return Shrunk(self.best, seen.violations, seen.trace, self._runs, finished)
 
     def _passes(self) -> bool:
-        """Whether everything was tried in time."""
+        """Try reductions until none succeeds, and return False if time runs out first."""
         while True:
             before = self.best
             for candidate in self._candidates():
@@ -114,7 +114,7 @@ class _Shrinker:
             self.best, self.seen = candidate, found
 
     def _candidates(self) -> Iterator[Narrowing]:
-        """Each is narrower than `best` is at that moment."""
+        """Yield reductions, each narrower than `best` is at that moment."""
         if self.best.strikes is None and self._options.faults:
             yield replace(self.best, strikes=self.seen.strikes_tried)
         load_ms = LOAD_STEP_MS * (1 + int(self.seen.ended_load_ms) // LOAD_STEP_MS)
@@ -142,8 +142,7 @@ class _Shrinker:
                 yield replace(self.best, skip=tuple(sorted((*self.best.skip, number))))
 
     def _fewer_strikes(self) -> Iterator[Narrowing]:
-        """Halves what may be left out, between the most that was enough not and the least that
-        was."""
+        """Yield candidates that bisect the number of strikes that the failure needs."""
         low = -1
         while (high := self.best.strikes or 0) - low > 1:
             middle = (low + high) // 2
@@ -153,5 +152,5 @@ class _Shrinker:
 
     @property
     def _now(self) -> SimOptions:
-        """The options with `best`."""
+        """The seed's options with `best` applied."""
         return self.best.apply(self._options)

@@ -1,7 +1,7 @@
-"""How often faults took effect, over many seeds that are run in several processes.
+"""This module sums how often each fault took effect, over seeds that run in several processes.
 
-A simulator that never does what it says proves nothing, and says nothing of it: so these counts are
-judged like the seeds themselves.
+If a fault silently never happened, passing seeds would prove nothing about it. These counts are
+therefore checked like the seeds themselves.
 """
 
 from __future__ import annotations
@@ -15,22 +15,22 @@ from jepsen_like.sim.options import COUNTED
 
 
 def never_struck(struck: Mapping[str, int]) -> list[str]:
-    """Faults that never took effect."""
+    """Return the faults that never took effect."""
     return [name for name in COUNTED if not struck.get(name)]
 
 
 def struck_shown(struck: Mapping[str, int]) -> str:
-    """For people."""
+    """Return the counts as one line of text."""
     return ", ".join(f"{name} {struck.get(name, 0)}" for name in COUNTED)
 
 
 def add_struck(
     folder: Path, part: int, struck: Mapping[str, int], parts: Sequence[int]
 ) -> Counter[str] | None:
-    """Leave the counts of one part in a folder that all share; the sum when all `parts` are there.
+    """Write one part's counts to a shared folder, and return the sum once all `parts` are there.
 
-    Who comes last gets it, or the last ones when they come together. A part that is run again
-    takes the place of its counts.
+    The last caller gets the sum, or several callers if they finish together. The others get None. A
+    part that runs again replaces its earlier counts.
     """
     unfinished = folder / f"{part}.unfinished"
     unfinished.write_text(json.dumps(struck), encoding="utf-8")

@@ -1,1 +1,1 @@
-"""Tries to break the platform: a deterministic simulator, nemeses and checkers of histories."""
+"""These tools try to break streamlog with a deterministic simulator, faults and history checkers."""

@@ -1,4 +1,7 @@
-"""A client's side of Kafka's protocol on the simulated network. Records are aiokafka's work."""
+"""These helpers implement a client's side of Kafka's protocol on the simulated network.
+
+aiokafka encodes and decodes the record batches.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +26,13 @@ NO_PRODUCER: Final = (-1, -1, -1)
 
 
 def login_requests(token: str) -> list[Message]:
-    """With an API key."""
+    """Return the SASL requests that log in with an API key."""
     bearer = f"n,,\x01auth=Bearer {token}\x01\x01".encode()
     return [SaslHandshakeRequest("OAUTHBEARER"), SaslAuthenticateRequest(bearer)]
 
 
 def response_of(request: Message, version: int, frame: bytes) -> Any:
-    """Raises Malformed."""
+    """Decode the response to a request. Raises Malformed."""
     name = type(request).__name__.replace("Request", "Response")
     kind = getattr(sys.modules[request.__module__], name)
     version = version if version in kind.VERSIONS else 0
@@ -40,7 +43,7 @@ def response_of(request: Message, version: int, frame: bytes) -> Any:
 def batch_of(
     values: Sequence[bytes], compression: str, timestamp_ms: int, producer: tuple[int, int, int]
 ) -> bytes:
-    """`producer`: id, epoch and sequence."""
+    """Encode a record batch. `producer` holds the producer's id, epoch and sequence number."""
     builder = DefaultRecordBatchBuilder(2, COMPRESSIONS.index(compression), 0, *producer, 1 << 30)
     for number, value in enumerate(values):
         builder.append(number, timestamp_ms, None, value, [])
@@ -51,12 +54,12 @@ def batch_of(
 
 
 def with_crc(batch: bytes) -> bytes:
-    """A changed batch whose checksum fits again."""
+    """Return a modified batch with its checksum recomputed."""
     return batch[:17] + int(google_crc32c.value(batch[21:])).to_bytes(4) + batch[21:]
 
 
 def values_of(batches: bytes) -> Iterator[tuple[int, bytes | None]]:
-    """With their offsets."""
+    """Yield the offset and value of each record in the batches."""
     reader = MemoryRecords(batches)
     while batch := reader.next_batch():
         if not batch.validate_crc():

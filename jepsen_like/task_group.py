@@ -1,4 +1,7 @@
-"""A TaskGroup for runs that must replay: asyncio's cancels its tasks in the order of their addresses."""
+"""This module provides a TaskGroup for runs that must be deterministic.
+
+asyncio's own TaskGroup cancels its tasks in an order that depends on their memory addresses.
+"""
 
 import asyncio
 
@@ -12,7 +15,7 @@ class _OrderedSet(dict[object, None]):
 
 
 class OrderedTaskGroup(asyncio.TaskGroup):
-    """Cancels the oldest first."""
+    """This task group cancels its tasks in the order of their creation."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,1 +1,1 @@
-"""Rights that change while clients use them; the same load in the simulator and on real nodes."""
+"""This workload changes permissions while clients use them, in the simulator and on real nodes."""

@@ -1,7 +1,11 @@
-"""An administrator who changes the policy, guests who try it, and an owner whose rights stay.
+"""This module runs the clients of the access workload.
 
-A change whose answer was lost may take effect at any later time. So each one also removes a role of the
-owner that is named after the change before, and adds its own: changes are made once each, in order.
+An administrator changes the policy, guests try it out, and an owner with fixed permissions writes
+and reads throughout.
+
+A change whose response was lost could take effect at any later time. Each change therefore also
+removes a role of the owner that is named after the previous change, and adds one of its own. That
+makes each change take effect exactly once, and in order.
 """
 
 from __future__ import annotations
@@ -33,12 +37,14 @@ PAUSE_S: Final = 0.1
 
 
 def is_defect(error: ClientError) -> bool:
-    """No fault explains that a client whose rights stay is told this."""
+    """Return whether no fault can explain this error for a client whose permissions are fixed."""
     return error.reason in (Reason.INTERNAL_ERROR.name, *REFUSALS)
 
 
 class AccessLoad:
-    """All of these clients, on one loop; `checkers.check` judges their history."""
+    """This class runs all the workload's clients on one loop. `checkers.check` checks their
+    history.
+    """
 
     def __init__(
         self,
@@ -50,23 +56,25 @@ class AccessLoad:
     ) -> None:
         self.recording = recording
         self.working = True
-        """False: `work` ends."""
+        """Set this to False to end `work`."""
         self.changes: Counter[str] = Counter()
-        """That were made, by kind."""
+        """The number of changes that were made, by kind."""
         self.round_trips = 0
-        """Records that the owner wrote and read back."""
+        """The number of records that the owner wrote and read back."""
         self.defects: list[str] = []
         self._addresses, self._bootstrap = addresses, ",".join(addresses.values())
         self._admin, self._owner = log_in(admin), log_in(with_password(OWNER)[1])
         self._log_in, self._rng = log_in, rng
         self._changes_rng = random.Random(rng.random())
-        """Apart: on real nodes, too, a seed decides the changes."""
+        """A separate source, so that the seed determines the changes even on real nodes."""
         self._policy, self._partition = Policy(), Partition()
         self._number = 0
         self._visits = itertools.count()
 
     async def prepare(self, others: Sequence[AccessEntry] = ()) -> None:
-        """Make the topic and the owner, and put `others`; returns when every node has them."""
+        """Create the topic, the owner and the entries in `others`, and wait until all nodes have
+        them.
+        """
         acls = [
             Acl(f"User:{OWNER}", each, ResourceType.TOPIC, TOPIC)
             for each in (Operation.READ, Operation.WRITE)
@@ -88,12 +96,12 @@ class AccessLoad:
             self._partition.topic_id = (await admin.describe_topic(TOPIC)).topic_id
 
     async def work(self) -> None:
-        """As long as `working`."""
+        """Run all clients while `working` is True."""
         guests = [self._visit() for _ in range(GUESTS_AT_ONCE)]
         await asyncio.gather(self._administer(), self._produce(), self._consume(), *guests)
 
     async def drain(self) -> None:
-        """Read all that is there."""
+        """Read the whole topic into the history."""
         invoked = self.recording.invoke("drain", "drain", 0)
         records: list[tuple[int, str]] = []
         async with Consumer(self._bootstrap, environment=self._owner) as consumer:
@@ -110,7 +118,7 @@ class AccessLoad:
                 await asyncio.sleep(CHANGE_PAUSE_S_MAX * self._rng.random())
 
     async def _change(self, admin: Admin) -> list[int]:
-        """Make the next one; the nodes that confirmed it."""
+        """Make the next change, and return the nodes that confirmed it."""
         change = self._policy.draw(self._changes_rng)
         self._number = number = self._number + 1
         self.recording.happened(
@@ -133,7 +141,10 @@ class AccessLoad:
         return confirmed
 
     async def _insist(self, ask: Callable[[], Awaitable[T]], done: Reason) -> T | None:
-        """Until it is done; None: by an earlier attempt, as the refusal `done` tells."""
+        """Retry a request until it succeeds, and return its result.
+
+        Return None if it is refused with `done`, which shows that an earlier attempt succeeded.
+        """
         while True:
             try:
                 return await ask()

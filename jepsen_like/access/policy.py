@@ -1,7 +1,8 @@
-"""Random changes of what guests may do with one topic, and the rights that follow from them.
+"""This module draws random changes to the guests' access to one topic, and computes the result.
 
-The rights are worked out here, without the node's authorizer: this is the oracle. A credential that was
-revoked never becomes valid again. Secrets are numbered, not drawn, so that keys are derived once.
+It is the oracle, so it derives the permissions without the node's authorizer. A revoked credential
+never becomes valid again. Secrets are numbered instead of random, so that each password's keys are
+derived only once.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ TOPIC: Final = "guarded"
 GUESTS: Final = ("ada", "bob")
 ROLE: Final = "guests"
 ACLS_MAX: Final = 4
-"""Few, so that most changes decide something."""
+"""The limit on ACLs is low, so that most changes affect some permission."""
 CHANGES: Final = (
     "add ACL",
     "remove ACL",
@@ -45,12 +46,12 @@ CHANGES: Final = (
 _WEIGHTS: Final = (5, 4, 2, 2, 1, 1, 1, 0)
 _FITTING: Final = ((ResourceType.TOPIC, TOPIC, False), (ResourceType.TOPIC, TOPIC[:3], True))
 _OTHERS: Final = ((ResourceType.TOPIC, TOPIC[:3], False), (ResourceType.GROUP, TOPIC, False))
-"""Type, name and `prefixed` of ACLs that look as if they were about the topic."""
+"""The type, name and `prefixed` flag of ACLs that resemble the topic's but do not match it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """A password, an API key, or neither."""
+    """A credential is a guest's or user's password or API key, or the absence of both."""
 
     name: str
     user: str
@@ -62,7 +63,7 @@ ANONYMOUS: Final = Credential("anonymous", "", Security())
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One call of AlterAccess."""
+    """A change holds the entries of one call of AlterAccess."""
 
     kind: str
     put: tuple[AccessEntry, ...] = ()
@@ -71,7 +72,7 @@ class Change:
 
 @cache
 def with_password(user: str, number: int = 0) -> tuple[User, Credential]:
-    """What the cluster keeps, and what the client has."""
+    """Return the user entry that the cluster stores, and the client's matching password."""
     name = f"{user}-password-{number}"
     salt = hashlib.sha256(name.encode()).digest()
     derived = scram.derive(scram.SHA_256, name, salt, scram.ITERATIONS_MIN)
@@ -79,27 +80,28 @@ def with_password(user: str, number: int = 0) -> tuple[User, Credential]:
 
 
 def with_key(user: str, number: int = 0) -> tuple[ApiKey, Credential]:
-    """What the cluster keeps, and what the client has."""
+    """Return the API key entry that the cluster stores, and the client's matching token."""
     name = f"{user}-key-{number}"
     key, token = new_api_key(user, hashlib.shake_128(name.encode()).digest(API_KEY_RANDOM_BYTES))
     return key, Credential(name, user, Security(token=token))
 
 
 class Policy:
-    """As it is once all changes that were drawn are made."""
+    """The policy models the cluster's access rules after all changes that were drawn so far."""
 
     def __init__(self) -> None:
         self.valid: list[Credential] = []
         self.invalid = [ANONYMOUS, with_key(GUESTS[0])[1]]
-        """Never valid, then revoked ones in their order."""
+        """Credentials that were never valid, followed by revoked ones in the order of revocation.
+        """
         self._keys: dict[str, ApiKey] = {}
-        """Of each guest that exists."""
+        """The API key of each guest that exists."""
         self._acls: list[Acl] = []
         self._members: set[str] = set()
         self._secrets = 0
 
     def rights(self) -> list[str]:
-        """Such as "ada-key-2:WRITE"."""
+        """Return all current permissions, as strings such as "ada-key-2:WRITE"."""
         return [f"{each.name}:{what}" for each in self.valid for what in self._allowed(each.user)]
 
     def _allowed(self, user: str) -> list[str]:
@@ -118,7 +120,7 @@ class Policy:
         ]
 
     def draw(self, rng: random.Random) -> Change:
-        """The next change."""
+        """Draw the next change, apply it to this model, and return it."""
         user = rng.choice(GUESTS)
         kind = rng.choices(CHANGES, _WEIGHTS)[0] if user in self._keys else "create user"
         put: tuple[AccessEntry, ...] = ()

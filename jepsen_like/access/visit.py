@@ -1,7 +1,7 @@
-"""A guest at one node with one credential: it writes and reads on open streams, and asks questions.
+"""In a visit, a guest uses one credential at one node to write, read and make unary calls.
 
-Calls are made with generated messages and never repeated, so the history says which node answered what.
-The login is the client library's. A guest goes on after a refusal.
+The calls use generated messages and are never retried, so the history shows which node gave each
+response. Only the login comes from the client library. A guest continues after a refusal.
 """
 
 from __future__ import annotations
@@ -45,22 +45,22 @@ QUESTIONS: Final = {
     ),
     "CLUSTER": ("AccessService/DescribeAccess", b""),
 }
-"""By the right that they need; no guest ever has the last."""
+"""Unary calls by the permission that they need. No guest ever has the last one."""
 
 
 @dataclass(slots=True)
 class Partition:
-    """What is known of the topic's only one, also to those who may not ask."""
+    """This holds facts about the topic's only partition, for guests who may not be allowed to ask."""
 
     topic_id: int = 0
     leader: int = 1
     offset: int = 0
-    """Of a recent record."""
+    """The offset of a recent record."""
 
 
 @dataclass(slots=True)
 class Visit:
-    """Lasts until it is cancelled; what is under way then stays open in the history."""
+    """A visit runs until it is cancelled. Calls in flight then have no completion in the history."""
 
     name: str
     node: int
@@ -71,7 +71,7 @@ class Visit:
     rng: random.Random
 
     async def run(self) -> None:
-        """At the leader by Produce and Fetch, or at any node by its gateway."""
+        """Use Produce and Fetch at the leader, or PublishStream and Subscribe at any node."""
         if not await self._ask("LOGIN") and self.credential.security.password:
             return  # without a session the library makes no call
         direct = self.node == self.partition.leader and self.rng.random() < 0.8
@@ -150,7 +150,11 @@ class Visit:
     async def _read(
         self, method: str, request: bytes, offsets_of: Callable[[bytes], list[int]]
     ) -> None:
-        """The first answer is one use of the right; the stream, which may be ended later, another."""
+        """Read from a stream, and record its deliveries.
+
+        The first response is one use of the permission. The whole stream is another, because the
+        node may end it later.
+        """
         right = f"{self.credential.name}:READ"
         with self._stream(method) as stream, self._use("READ"):
             with self._use("READ"):
@@ -174,7 +178,7 @@ class Visit:
 
     @contextmanager
     def _use(self, right: str) -> Iterator[None]:
-        """Record whether the node let it pass. Raises ClientError, of a TransportError, too."""
+        """Record whether the node admits a call. Raises ClientError, also for a TransportError."""
         use = self.recording.invoke(
             self.name, "use", 0, node=self.node, value=f"{self.credential.name}:{right}"
         )

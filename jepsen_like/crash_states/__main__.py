@@ -34,7 +34,7 @@ def _outcomes(tasks: Sequence[Task], processes: int) -> Iterator[Outcome]:
 
 
 def run_many(names: Sequence[str], states: int, seed: int, processes: int) -> bool:
-    """Judge states of the workloads, shared out between them; True when all are sound."""
+    """Check `states` states, divided among the workloads, and return whether all passed."""
     began = time.perf_counter()
     chosen = [workload_named(name) for name in names]
     alone = len(chosen) == 1
@@ -94,7 +94,7 @@ def _print_table(outcomes: Sequence[Outcome]) -> None:
 
 
 def run_one(name: str, state_name: str) -> bool:
-    """Make one state again and judge it; True when it is sound."""
+    """Recreate and check one state, and return whether it passed."""
     try:
         state, reason = replay(workload_named(name), state_name)
     except ValueError as error:
@@ -115,7 +115,7 @@ def run_one(name: str, state_name: str) -> bool:
 
 
 def main() -> int:
-    """Parse arguments and dispatch; 0 when all states are sound."""
+    """Run the command, and return 0 if all states passed."""
     names = [workload.name for workload in WORKLOADS]
     parser = argparse.ArgumentParser(prog="python -m jepsen_like.crash_states", description=__doc__)
     parser.add_argument("--workload", choices=names, help="only this one (default: all)")

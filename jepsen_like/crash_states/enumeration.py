@@ -1,8 +1,8 @@
-"""The states that a power cut may leave at the points of a record, each once.
+"""This module lists the distinct states that a power cut could leave at the points of a record.
 
-A disk is often the same at many points; it is judged by what must be there at the last of them
-and by what may be there at the first. What does not fit into the number asked for is left out by
-a seeded sample.
+The same disk state often occurs at many points. It must contain what was promised at the last of
+them, and may contain only what was possible at the first. If there are more states than were
+requested, a seeded sample is taken.
 """
 
 from __future__ import annotations
@@ -19,29 +19,29 @@ from jepsen_like.crash_states.record import Event
 from jepsen_like.sim.ports.volume import Volume
 
 OTHERS_MAX: Final = 6
-"""Pending operations that are dropped or kept one by one at one point."""
+"""The number of pending operations that are individually dropped or kept at one point."""
 
 
 @dataclass(slots=True)
 class Place:
-    """Where in the record a state was found."""
+    """A place says at which points of the record, and by which rule, a state was found."""
 
     point: int
-    """The power is cut after this event, counted from 0."""
+    """The index of the event after which the power is cut."""
     rule: str
     first: int
     last: int
-    """First and last point at which it was found."""
+    """The last point at which the state was found. `first` is the first."""
 
     @property
     def name(self) -> str:
-        """For the command line: POINT/RULE."""
+        """The name on the command line, POINT/RULE."""
         return f"{self.point}/{self.rule}"
 
 
 @dataclass(frozen=True, slots=True)
 class CrashState:
-    """A disk after a power cut."""
+    """A crash state is a disk after a power cut, with the promise that it must fulfil."""
 
     name: str
     point: int
@@ -49,14 +49,16 @@ class CrashState:
     volume: Volume
     promise: Promise
     lost: Sequence[str]
-    """Operations of which something was lost."""
+    """The operations that were lost in whole or in part."""
 
 
 def find_states(
     base: Callable[[], Volume], events: Sequence[Event], seed: int, after: int = -1
 ) -> tuple[dict[str, Place], int]:
-    """Every state that the rules reach at points behind `after`, by digest, and how many tries led
-    to them."""
+    """Find every state that the rules reach at points later than `after`.
+
+    Return their places by digest, and the number of rules that were tried.
+    """
     rng = random.Random(seed)
     playback = Playback(base())
     found: dict[str, Place] = {}
@@ -83,7 +85,7 @@ def find_states(
 
 
 def sample(found: dict[str, Place], count: int, seed: int) -> list[tuple[str, Place]]:
-    """At most so many of the states, in the order of the record."""
+    """Return at most `count` of the states, in the order of the record."""
     places = list(found.items())
     if len(places) > count:
         places = random.Random(seed).sample(places, count)
@@ -95,7 +97,7 @@ def states_at(
     events: Sequence[Event],
     places: Sequence[tuple[str, Place]],
 ) -> Iterator[CrashState]:
-    """The states, made one by one; `places` in the order of the record."""
+    """Build and yield the states one at a time. `places` must be in the order of the record."""
     playback = Playback(base())
     operations = {event.operation.number: str(event.operation) for event in events}
     played = 0

@@ -1,12 +1,14 @@
-"""Opens a disk that a power cut left, and judges what recovery makes of it.
+"""This module recovers a disk that a power cut left, and checks the result.
 
-1. The store starts: a refusal is a failure, because every state is a legal one.
-2. What was promised is there, byte for byte, and nothing else: entries, hard state, creations and
-   deletions, the log's start, terms, memberships, producers, snapshots. Nothing is called rotten.
-3. Everything goes on: new entries (small, large), votes and a new group are taken.
-4. The power is cut again; the next recovery finds the same and the new.
+1. The store must start, because every enumerated state is a legal one.
+2. It must contain exactly what was promised, byte for byte, and report no corruption. That covers
+entries, hard state, creations, deletions, the log's start, terms, memberships, producers and
+snapshots.
+3. It must accept new small and large entries, votes, and a new Raft group.
+4. After another power cut, recovery must find both the old and the new data.
 
-Of some states (by their digest) the power is cut right after recovery, which must change nothing.
+For some states, chosen by their digest, the power is also cut right after the first recovery. That
+must change nothing.
 """
 
 from __future__ import annotations
@@ -38,22 +40,22 @@ from streamlog.storage.segments.log_state import LogState, restore_log_state
 from streamlog.storage.store import NodeStore
 
 LATER_S: Final = 1_000.0
-"""When the next life begins: its clock goes on."""
+"""The clock's value when a recovery begins, which is later than the recorded workload's."""
 NEW_GROUP: Final = 99
-"""Id of the first group that is made after a recovery."""
+"""The id of the first Raft group that is created after a recovery."""
 _TWICE_ONE_IN: Final = 4
-"""So many states see a second crash at once after their recovery."""
+"""One in this many states gets a second power cut right after its recovery."""
 
 Producers = tuple[tuple[int, ProducerBatches], ...]
 
 
 class Violation(Exception):
-    """A promise is broken."""
+    """Recovery failed, or broke a promise."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupView:
-    """What a recovered group shows."""
+    """A view holds everything that is compared about one recovered Raft group."""
 
     creation: GroupCreation
     entries: tuple[Entry, ...]
@@ -73,7 +75,7 @@ Views = dict[GroupId, GroupView]
 
 
 def judge(volume: Volume, promise: Promise, settings: NodeSettings, digest: str) -> None:
-    """Raise Violation when a promise is broken on this disk. The volume is used up."""
+    """Raise Violation if recovery from this disk breaks a promise. The volume is modified."""
     rng = random.Random(digest)
     if int(digest, 16) % _TWICE_ONE_IN == 0:
         life = _Life(volume, settings)
@@ -91,10 +93,10 @@ def _brief(view: GroupView) -> str:
 
 
 def record_recovery(volume: Volume, promise: Promise, settings: NodeSettings, seed: int) -> Record:
-    """Recover on a disk that records, then write; for crashes during recovery. The volume is used
-    up. What recovery finds is promised from the moment at which the store has started.
+    """Recover and then write on a recording disk, and return the record for further power cuts.
 
-    Raises Violation when it fails.
+    Once the store has started, whatever recovery found counts as promised. The volume is modified.
+    Raises Violation if the recovery or a write fails.
     """
     record = Record()
     record.promised(promise)
@@ -103,10 +105,10 @@ def record_recovery(volume: Volume, promise: Promise, settings: NodeSettings, se
 
 
 def record_after_kill(record: Record, point: int, settings: NodeSettings, seed: int) -> Record:
-    """The process is killed after an event, and the machine lives: the next process sees what was
-    not synced too. The record goes on with its recovery, then writes.
+    """Return the record up to `point`, followed by a kill, a recovery and some writes.
 
-    Raises Violation when that fails.
+    The page cache survives a kill, so the next process also sees unsynced data. Raises Violation if
+    the recovery or a write fails.
     """
     playback = Playback(Volume())
     for event in record.events[: point + 1]:
@@ -117,7 +119,7 @@ def record_after_kill(record: Record, point: int, settings: NodeSettings, seed: 
 
 
 def _recover_recorded(record: Record, volume: Volume, settings: NodeSettings, seed: int) -> None:
-    """The groups' histories are copied: this life adds to its own."""
+    """Record a recovery and some writes, which extend copies of the Raft groups' histories."""
     rng = random.Random(seed)
     promise = record.promise
     histories: dict[GroupId, GroupHistory] = {}
@@ -144,7 +146,7 @@ def _recover_recorded(record: Record, volume: Volume, settings: NodeSettings, se
 
 
 class _Life:
-    """One process on the disk."""
+    """A life is one process that runs a store on the disk."""
 
     def __init__(self, volume: Volume, settings: NodeSettings) -> None:
         self._disk = InstantDisk(volume=volume)
@@ -152,7 +154,7 @@ class _Life:
         self._loop = VirtualLoop(LATER_S)
 
     def run(self, work: Coroutine[Any, Any, Promise]) -> Promise:
-        """Run, then end without a stop."""
+        """Run a coroutine, and then end the process without a graceful stop."""
         try:
             return self._loop.run_until_complete(work)
         except Violation:
@@ -163,16 +165,18 @@ class _Life:
             self._loop.abandon()
 
     def power_cut(self, rng: random.Random) -> Volume:
-        """What the next process finds."""
+        """Cut the power, and return the volume that the next process finds."""
         return self._disk.crash(rng).volume
 
     async def recover(self, promise: Promise) -> Promise:
-        """Start, and hold what is there against the promise; exactly that is promised then."""
+        """Start the store, check it against the promise, and return its contents as the new
+        promise.
+        """
         node = StoredNode(self._disk, Record(), {}, random.Random(0), self._settings)
         return await self._recover(node, promise)
 
     async def recover_and_go_on(self, promise: Promise, rng: random.Random) -> Promise:
-        """As `recover`, then write, until all of it is durable; that is promised then."""
+        """Recover like `recover`, write more until it is durable, and return the new promise."""
         record = Record()
         histories: dict[GroupId, GroupHistory] = {}
         node = StoredNode(self._disk, record, histories, rng, self._settings)
@@ -215,7 +219,7 @@ class _Life:
 
 
 async def _look(store: NodeStore) -> Views:
-    """What the store shows of its groups."""
+    """Return a view of each of the store's Raft groups."""
     views: Views = {}
     for group_id, log in sorted(store.logs.items()):
         assert isinstance(log, GroupLog)
@@ -256,7 +260,7 @@ def _producers(state: LogState) -> Producers:
 def _check_group(
     group_id: GroupId, promise: GroupPromise | None, view: GroupView | None
 ) -> GroupPromise | None:
-    """Raise Violation unless the group is as promised; gives back what it promises from now on."""
+    """Raise Violation unless the Raft group is as promised, and return its new promise."""
     if view is None:
         if promise is not None and promise.created and not promise.delete_asked:
             raise Violation(f"group {group_id} is gone")
@@ -315,7 +319,7 @@ def _view_of(held: Held, creation: GroupCreation, start: int, snapshot: Snapshot
 
 
 def _match(group_id: GroupId, promise: GroupPromise, view: GroupView) -> Held:
-    """The state that was found. Raises Violation when it is none of those possible."""
+    """Return the possible state that matches the view. Raises Violation if none does."""
     possible = promise.history.possible(promise.floor, promise.ceiling)
     for held in possible:
         if held.hard_state == view.hard_state and held.entries_from(view.start) == view.entries:
@@ -328,7 +332,7 @@ def _match(group_id: GroupId, promise: GroupPromise, view: GroupView) -> Held:
 
 
 async def _write_more(node: StoredNode, numbers: Sequence[int]) -> None:
-    """A little of everything, until it is durable."""
+    """Make a few writes of every kind, and wait until they are durable."""
     for number in numbers:
         before = node.now(number)
         node.hard_state(number, before.hard_state.term + 1, 1)

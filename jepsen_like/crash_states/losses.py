@@ -1,23 +1,24 @@
-"""What a power cut may lose: the atoms that are pending, and rules that say which ones survive.
+"""This module splits pending changes into atoms, and defines rules for which atoms survive.
 
-An atom is what a disk does or does not: one 4 KiB page's part of a write, the growth of a file
-without the data (its new bytes are zeros then), a truncation, one operation of a directory. A
-rule keeps some atoms of those pending and loses the others; of the page that a write was torn in,
-some of the 512-byte sectors.
+An *atom* is a unit that a power cut keeps or loses. It is a write's part of one 4 KiB page, a
+file's growth without its data (the new bytes are zeros), a truncation, or one directory operation.
+A rule keeps some of the pending atoms and loses the others. In the page where a write is torn, it
+keeps only some of the 512-byte sectors.
 
-Rules, as they are written in the name of a state (OP is an operation's number in the record, PIECE
-a page of it from 0 on, SECTOR a sector of that page):
+The table shows the rules as they appear in a state's name. OP is an operation's number in the
+record, PIECE is one of its pages (from 0), and SECTOR is a sector of that page.
 
 | rule | what survives |
 |---|---|
-| `all`, `none` | everything, nothing |
-| `names`, `data` | operations of directories and growths only, or everything else only |
-| `through:OP` | what began no later than OP |
-| `drop:OP`, `drop:OP.PIECE` | all but that |
-| `only:OP`, `only:OP.PIECE` | that alone |
-| `torn:OP.PIECE.SECTOR` | what began before OP, and of OP what lies before that sector |
-| `tail:OP.PIECE.SECTOR` | what began before OP, and of OP what lies from that sector on |
-| `random:SEED` | each atom, and each sector, as a coin falls |
+| `all`, `none` | everything, or nothing |
+| `names` | only directory operations and growths |
+| `data` | everything except directory operations |
+| `through:OP` | the operations that began no later than OP |
+| `drop:OP`, `drop:OP.PIECE` | everything except that operation or page |
+| `only:OP`, `only:OP.PIECE` | only that operation or page |
+| `torn:OP.PIECE.SECTOR` | the operations before OP, and OP's data before that sector |
+| `tail:OP.PIECE.SECTOR` | the operations before OP, and OP's data from that sector on |
+| `random:SEED` | a random subset of atoms and sectors |
 """
 
 from __future__ import annotations
@@ -32,15 +33,15 @@ from jepsen_like.sim.ports.content import Content
 from jepsen_like.sim.ports.volume import SECTOR_BYTES, DirectoryChange, Inode, PendingChange
 
 PIECE_BYTES: Final = 4096
-"""What the page cache writes back at a time."""
+"""The unit in which the page cache writes data back."""
 SECTORS_PER_PIECE: Final = PIECE_BYTES // SECTOR_BYTES
 RANDOM_RULES: Final = 2
-"""Random losses that are tried at one point."""
+"""The number of random rules that are tried at one point."""
 _ALL_SECTORS: Final = (1 << SECTORS_PER_PIECE) - 1
 
 
 class AtomKind(Enum):
-    """What may happen or not."""
+    """An atom is a file's growth, a page of a write, a truncation or a directory operation."""
 
     GROWTH = "growth"
     PIECE = "piece"
@@ -50,21 +51,21 @@ class AtomKind(Enum):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Atom:
-    """The smallest thing that a crash keeps or loses."""
+    """An atom is a part of a pending operation that a crash keeps or loses independently."""
 
     operation: int
     piece: int
-    """Which page of the operation, from 0; growths, cuts and names count as the first."""
+    """The page's number within the operation, from 0. It is 0 for the other kinds of atoms."""
     kind: AtomKind
     inode: Inode | None = None
     change: PendingChange | None = None
     name: DirectoryChange | None = None
     start: int = 0
     end: int = 0
-    """Range of a piece in the file."""
+    """The end of a piece's byte range in the file, which begins at `start`."""
 
     def apply(self, content: Content, sectors: int) -> None:
-        """Carry it out on a file's content; `sectors` is a mask of a piece's sectors."""
+        """Apply the atom to a file's content. `sectors` is the mask of a piece's surviving sectors."""
         change = self.change
         assert change is not None
         match self.kind:
@@ -94,11 +95,11 @@ class Atom:
 
 
 Kept = Mapping[Atom, int]
-"""The atoms that survive, with the mask of a piece's sectors."""
+"""The atoms that survive, each with the mask of its surviving sectors."""
 
 
 def atoms_of_change(operation: int, inode: Inode, change: PendingChange) -> list[Atom]:
-    """What a pending change of a file consists of."""
+    """Split a file's pending change into atoms."""
     if change.data is None:
         return [Atom(operation, 0, AtomKind.CUT, inode, change)]
     atoms: list[Atom] = []
@@ -124,7 +125,7 @@ def atoms_of_change(operation: int, inode: Inode, change: PendingChange) -> list
 
 
 def survivors(atoms: Sequence[Atom], rule: str) -> Kept:
-    """What a rule keeps. ValueError when there is no such rule."""
+    """Return the atoms that a rule keeps. Raises ValueError for an unknown rule."""
     name, _, argument = rule.partition(":")
     numbers = tuple(int(part) for part in argument.split(".")) if argument else ()
     match name, numbers:
@@ -186,8 +187,10 @@ def _random(atoms: Sequence[Atom], rng: random.Random) -> dict[Atom, int]:
 def rules_at_begin(
     atoms: Sequence[Atom], newest: int, rng: random.Random, others_max: int
 ) -> list[str]:
-    """Rules to try when operation `newest` has just begun: with it whole, torn and alone; what
-    is found without it was found before."""
+    """Return the rules to try when the operation `newest` has just begun.
+
+    They keep that operation whole, torn or alone. States without it were found at earlier points.
+    """
     of_newest = [atom for atom in atoms if atom.operation == newest]
     if not of_newest:
         return []
@@ -215,7 +218,7 @@ def rules_at_begin(
 
 
 def rules_at_end(atoms: Sequence[Atom], rng: random.Random, others_max: int) -> list[str]:
-    """Rules to try when something has just become durable: more must be kept from now on."""
+    """Return the rules to try when something has just become durable, or more was promised."""
     rules = ["none"]
     if not atoms:
         return rules

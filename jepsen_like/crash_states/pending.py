@@ -1,7 +1,7 @@
-"""A record played back: what is durable and what is pending after each event.
+"""This module replays a record, to determine what is durable and what is pending after each event.
 
-Invariant: after event n the volume is as the recorded one was, except that a sync counts from the
-moment at which its caller knew of it.
+Invariant: after each event, the volume equals the recorded one, except that a sync takes effect
+only at the moment when its caller saw it complete.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ Names = dict[str, "Inode | Directory"]
 
 
 class Playback:
-    """The disk of a record, event by event."""
+    """A playback rebuilds a recorded disk, one event at a time."""
 
     def __init__(self, base: Volume) -> None:
-        """`base` is what the disk held before the first event, all of it durable."""
+        """Start from `base`, the fully durable content of the disk before the first event."""
         self._volume = base
         self._handles: dict[int, Inode] = {}
         self._at_end: dict[int, Callable[[], None]] = {}
         self._inodes: dict[int, Inode] = {}
-        """Those with pending changes, by identity."""
+        """The inodes that have pending changes, by object identity."""
         self._directories: dict[int, Directory] = {}
         self._operation_of: dict[tuple[int, int], int] = {}
-        """By inode and index of the change."""
+        """The number of the operation behind each change, by inode and index of the change."""
         self._operation_of_name: dict[int, int] = {}
         self._digests: dict[int, tuple[Inode, bytes]] = {}
-        """Of durable contents, by identity (which the inode in the value keeps)."""
+        """Digests of durable contents by inode identity. Each value keeps its inode alive."""
         self._kept_alive: list[object] = []
 
     def play(self, event: Event) -> bool:
-        """Take the next event; True when something became durable."""
+        """Apply the next event, and return whether it made something durable."""
         operation = event.operation
         if not event.ended:
             self._begin(operation)
@@ -52,11 +52,11 @@ class Playback:
 
     @property
     def live(self) -> Volume:
-        """As processes see it: what is pending included."""
+        """The volume as processes see it, including pending changes."""
         return self._volume
 
     def atoms(self) -> list[Atom]:
-        """All that is pending, in the order of the operations."""
+        """Return all pending atoms, in the order of their operations."""
         atoms: list[Atom] = []
         for key, inode in list(self._inodes.items()):
             if not inode.pending:
@@ -76,14 +76,14 @@ class Playback:
         return atoms
 
     def digest(self, kept: Kept) -> str:
-        """Names the disk that is left: equal for equal contents under equal names."""
+        """Return a digest of the names and contents on the disk that these atoms leave."""
         names, contents = self._left(kept)
         whole = hashlib.blake2b(digest_size=_DIGEST_BYTES)
         self._digest(self._volume.root, names, contents, whole.update)
         return whole.hexdigest()
 
     def volume(self, kept: Kept) -> Volume:
-        """The disk that is left, all of it durable."""
+        """Return the fully durable disk that these atoms leave."""
         names, contents = self._left(kept)
         left = Volume()
         left.root = _copy(self._volume.root, names, contents)
@@ -226,7 +226,7 @@ class Playback:
 
 
 def copied(volume: Volume) -> Volume:
-    """The same disk once more; only what is durable counts."""
+    """Return a copy of the durable part of a volume."""
     copy = Volume()
     copy.root = _copy(volume.root, {}, {})
     return copy

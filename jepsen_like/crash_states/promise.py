@@ -1,11 +1,11 @@
-"""What a store has promised by some moment: what must be found after a crash, and what may be.
+"""A promise states what recovery must find after a crash at some moment, and what it may find.
 
-Each group has a history: what it held after each of its writes. Of every bound there are two
-values, `floor` (reported complete: must be there) and `ceiling` (asked for: may be there). The
-writes of a group become durable in their order, so what is found is the state after one of the
-writes between the two; of an append that was not reported complete, any number of whole entries.
+Each Raft group has a history of its states after each write. A promise bounds that history with two
+values. The `floor` was reported as complete, and must be there. The `ceiling` was requested, and
+may be there. A Raft group's writes become durable in order, so recovery must find the state after
+one of the writes between the two. An incomplete append may leave any number of its whole entries.
 
-A promise is a value: the record keeps one beside each event.
+A promise is immutable, and the record keeps one with each event.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from replication.types import GroupCreation, GroupId, HardState, LogPosition, Me
 from streamlog.model.batch import BatchHeader, read_header
 
 PRODUCER_BATCHES_MAX: Final = 5
-"""As docs/internals/formats.md has it; on purpose not the store's own constant."""
+"""The value in docs/internals/formats.md. It is deliberately not imported from the store."""
 
 Snapshot = tuple[LogPosition, bytes] | None
 
 
 class Entry(NamedTuple):
-    """One entry of a log."""
+    """An entry is one frame of a log, with its offsets and term."""
 
     base: int
     end: int
@@ -35,17 +35,20 @@ class Entry(NamedTuple):
 
 
 class ProducerBatches(NamedTuple):
-    """What a log says of a producer: its epoch, and its last batches as (first sequence, last
-    sequence, first offset, last offset)."""
+    """This holds a producer's epoch and its last batches, as a log records them.
+
+    Each batch is a tuple of the first and last sequence number and the first and last offset.
+    """
 
     epoch: int
     batches: tuple[tuple[int, int, int, int], ...]
 
 
 class Held:
-    """What a group holds after a write: all entries from offset 0 on, also those let go since.
+    """This is a Raft group's state after a write, with all entries from offset 0, even trimmed
+    ones.
 
-    What follows from the entries is computed once, the simplest way there is.
+    The methods derive everything else from the entries, in the simplest possible way.
     """
 
     def __init__(self, entries: tuple[Entry, ...], hard_state: HardState) -> None:
@@ -57,23 +60,23 @@ class Held:
 
     @property
     def end(self) -> int:
-        """Exclusive end of the log."""
+        """The exclusive end of the log."""
         return self.entries[-1].end if self.entries else 0
 
     def entries_from(self, start: int) -> tuple[Entry, ...]:
-        """Entries that begin at or above an offset."""
+        """Return the entries that begin at or above an offset."""
         return tuple(entry for entry in self.entries if entry.base >= start)
 
     def term_before(self, offset: int) -> int:
-        """Term of the entry that ends at an offset; 0 at the beginning."""
+        """Return the term of the entry that ends at an offset, or 0 at the beginning."""
         return next((e.term for e in reversed(self.entries) if e.end <= offset), 0)
 
     def is_boundary(self, offset: int) -> bool:
-        """Some entry begins or ends there."""
+        """Return whether some entry begins or ends at this offset."""
         return offset == 0 or any(entry.end == offset for entry in self.entries)
 
     def terms_from(self, start: int) -> list[tuple[int, int]]:
-        """Each term's first offset, from the term of the entry below `start` on."""
+        """Return each term with its first offset, starting at the term of the entry below `start`."""
         found: list[tuple[int, int]] = []
         for entry in self.entries:
             if not found or found[-1][0] != entry.term:
@@ -82,7 +85,7 @@ class Held:
         return found[last_below[0] if last_below else 0 :]
 
     def memberships_from(self, first: Membership, start: int) -> tuple[tuple[int, Membership], ...]:
-        """The membership in force at `start`, then the later ones."""
+        """Return the membership in force at `start`, followed by the later ones."""
         in_force = first
         later: list[tuple[int, Membership]] = []
         for entry in self.entries:
@@ -103,7 +106,7 @@ class Held:
         return {}
 
     def folded(self, end: int) -> tuple[int, dict[int, ProducerBatches]]:
-        """Offset after the last data record below `end`, and the producers of that prefix."""
+        """Return the offset after the last data record below `end`, and the producers up to there."""
         if end not in self._folded:
             self._folded[end] = self._fold(end)
         return self._folded[end]
@@ -133,7 +136,10 @@ class Held:
 
 @dataclass(slots=True, eq=False)
 class GroupHistory:
-    """One group over all lives of a record. Invariant: `states` and `snapshots` only grow."""
+    """This history lists one Raft group's states and snapshots, across all lives of a record.
+
+    Invariant: `states` and `snapshots` only grow.
+    """
 
     creation: GroupCreation
     states: list[Held] = field(default_factory=list)
@@ -141,7 +147,9 @@ class GroupHistory:
     _between: dict[int, list[Held]] = field(default_factory=dict)
 
     def possible(self, floor: int, ceiling: int) -> list[Held]:
-        """The states from `floor` to `ceiling`, both inclusive, and those between two of them."""
+        """Return the states from `floor` to `ceiling` inclusive, and the partial appends between
+        them.
+        """
         found: list[Held] = []
         for index in range(floor, ceiling + 1):
             if index > floor:
@@ -150,7 +158,7 @@ class GroupHistory:
         return found
 
     def _parts(self, index: int) -> list[Held]:
-        """What a part of the append number `index` leaves."""
+        """Return the states that a partial append could leave just before the state `index`."""
         if index not in self._between:
             before, after = self.states[index - 1], self.states[index]
             known = len(before.entries)
@@ -166,42 +174,46 @@ class GroupHistory:
 
 @dataclass(frozen=True, slots=True)
 class GroupPromise:
-    """Of one group."""
+    """This promise bounds what recovery may find of one Raft group."""
 
     history: GroupHistory
     created: bool = False
-    """Its creation was reported durable; it was asked for as soon as there is a promise."""
+    """Whether the creation was reported as durable. It was requested as soon as a promise exists.
+    """
     delete_asked: bool = False
     deleted: bool = False
     floor: int = 0
     ceiling: int = 0
-    """Indexes in `history.states`."""
+    """The index in `history.states` of the last requested write. `floor` is the last complete one.
+    """
     start_floor: int = 0
-    """The log began here for its readers."""
+    """The log start that readers have seen."""
     start_ceiling: int = 0
-    """The largest start that was asked for."""
+    """The highest log start that was requested."""
     snapshot_floor: int = 0
     snapshot_ceiling: int = 0
-    """Indexes in `history.snapshots`."""
+    """Like `ceiling`, but an index in `history.snapshots`, as is `snapshot_floor`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """Of the whole node."""
+    """This promise covers a whole node: its Raft groups, its identity and its running state."""
 
     groups: Mapping[GroupId, GroupPromise]
     directory_id: int | None = None
-    """Of the formatted directory, once that was reported durable."""
+    """The id of the formatted directory, once that was reported as durable."""
     running: bool = False
-    """The store was started and not asked to stop: the next start finds that out."""
+    """Whether the store was started and not asked to stop. The next start must detect that."""
 
 
 NOTHING_PROMISED: Final = Promise({})
 
 
 def between(early: Promise, late: Promise) -> Promise:
-    """What holds of one disk state that a crash may leave at both moments: what must be there by
-    the later one, what may be there by the earlier."""
+    """Return the promise for a disk state that a crash could leave at both moments.
+
+    The later moment determines what must be there, and the earlier one what may be there.
+    """
     groups: dict[GroupId, GroupPromise] = {}
     for group_id in sorted({*early.groups, *late.groups}):
         first, last = early.groups.get(group_id), late.groups.get(group_id)

@@ -1,11 +1,10 @@
-"""What was asked of a disk, in order, and what had been promised meanwhile.
+"""A record lists the operations on a disk in order, with the promises that held at each.
 
-An operation has two events: it began (from here on a crash may leave its effect, or a part of
-it), and it ended (from here on, if it was a sync, what it covered is durable). Operations of
-different files overlap.
+An operation has two events. After it began, a crash may leave all or part of its effect. After a
+sync ended, everything that it covered is durable. Operations on different files overlap.
 
-Beside each event stand two promises: the one at the event, and the last before the next event.
-A crash right after the event finds a disk on which at least the second must be kept.
+Each event has two promises: the one at the event, and the last one before the next event. A disk
+that a crash leaves right after the event must fulfil the second.
 """
 
 from __future__ import annotations
@@ -18,21 +17,22 @@ from jepsen_like.crash_states.promise import NOTHING_PROMISED, Promise
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One call of the Disk port that changes something, or makes something durable."""
+    """An operation is one call of the Disk port that opens, changes or syncs something."""
 
     number: int
-    """From 0, in the order in which they began."""
+    """The operation's number, from 0, in the order in which operations began."""
     kind: str
-    """open, create, mkdir, rename, remove, remove_tree, sync_directory, write, write_durable,
-    sync, truncate."""
+    """One of open, create, mkdir, rename, remove, remove_tree, sync_directory, write,
+    write_durable, sync and truncate.
+    """
     path: str
     handle: int = 0
-    """Of the open file, for operations of files."""
+    """The number of the open file, for an operation on a file."""
     offset: int = 0
-    """Of a write; the new size in a truncation."""
+    """The offset of a write, or the new size in a truncation."""
     data: bytes = b""
     target: str = ""
-    """Of a rename."""
+    """The new path in a rename."""
 
     def __str__(self) -> str:
         match self.kind:
@@ -49,18 +49,18 @@ class Operation:
 
 @dataclass(slots=True)
 class Event:
-    """An operation began or ended."""
+    """An event is the beginning or the end of an operation."""
 
     operation: Operation
     ended: bool
     promised: Promise
-    """At the event."""
+    """The promise at the event."""
     kept: Promise
-    """Just before the next event."""
+    """The promise just before the next event."""
 
 
 class Record:
-    """Everything that happened to a disk."""
+    """A record collects the operations and events of one disk."""
 
     def __init__(self) -> None:
         self.operations: list[Operation] = []
@@ -69,7 +69,7 @@ class Record:
         self._handles = 0
 
     def until(self, point: int) -> Record:
-        """A record of its own that begins with the events up to and including `point`."""
+        """Return a new record with the events up to and including `point`."""
         begun = Record()
         begun.events = [replace(event) for event in self.events[: point + 1]]
         begun.operations = [e.operation for e in begun.events if not e.ended]
@@ -78,13 +78,13 @@ class Record:
         return begun
 
     def promised(self, promise: Promise) -> None:
-        """From now on so much is promised."""
+        """Set the promise that holds from now on."""
         self.promise = promise
         if self.events:
             self.events[-1].kept = promise
 
     def new_handle(self) -> int:
-        """A number for an open file."""
+        """Return a new number for an open file."""
         self._handles += 1
         return self._handles
 
@@ -98,7 +98,7 @@ class Record:
         buffers: Sequence[bytes] = (),
         target: str = "",
     ) -> Operation:
-        """An operation begins."""
+        """Record the beginning of an operation, and return the operation."""
         operation = Operation(
             len(self.operations), kind, path, handle, offset, b"".join(buffers), target
         )
@@ -107,11 +107,11 @@ class Record:
         return operation
 
     def ended(self, operation: Operation) -> None:
-        """It returned."""
+        """Record the end of an operation."""
         self.events.append(Event(operation, ended=True, promised=self.promise, kept=self.promise))
 
     def refused(self, operation: Operation) -> None:
-        """It failed at once and changed nothing: the newest operation is taken back."""
+        """Remove the newest operation, which failed at once and changed nothing."""
         assert self.operations[-1] is operation
         assert self.events[-1].operation is operation
         self.operations.pop()

@@ -1,6 +1,6 @@
-"""Disks that a store runs on here: one that records, and one that takes no time.
+"""This module has a disk that records its operations, and one that completes them instantly.
 
-Both are the simulator's disk (`jepsen_like.sim.ports.disk`), which knows how the port behaves.
+Both extend the simulator's disk (`jepsen_like.sim.ports.disk`), which models the port's behaviour.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from jepsen_like.sim.ports.disk import DiskLatency, SimDisk, SimFile
 from jepsen_like.sim.ports.volume import Inode, Volume
 
 LATENCY: Final = DiskLatency((0.0, 0.3), (0.0, 0.3), (0.2, 2.0), (0.0, 0.3))
-"""Of recorded operations: syncs take long enough for others to begin meanwhile."""
+"""The latencies during recording. Syncs take long enough for other operations to overlap them."""
 
 
 class RecordingDisk(SimDisk):
-    """A process's data directory; every operation goes to the record.
+    """This simulated disk adds its operations to a record.
 
-    Latencies make operations of different files overlap. A process that is killed (`next_process`)
-    leaves the page cache to the next, and the record goes on.
+    Latencies make operations on different files overlap. A killed process (`next_process`) leaves
+    its page cache to the next one, which continues the same record.
     """
 
     def __init__(
@@ -32,7 +32,7 @@ class RecordingDisk(SimDisk):
         self._rng_of_latency = rng
 
     def next_process(self) -> RecordingDisk:
-        """End this process but not the machine."""
+        """Kill this process, and return the disk for the next one."""
         self.process_killed()
         return RecordingDisk(self._record, self._rng_of_latency, self.latency, self.volume)
 
@@ -88,7 +88,7 @@ class RecordingDisk(SimDisk):
 
     @property
     def record(self) -> Record:
-        """What was asked so far."""
+        """The record of the operations so far."""
         return self._record
 
     def _refused(self, operation: Operation) -> None:
@@ -97,7 +97,7 @@ class RecordingDisk(SimDisk):
 
 
 class _RecordingFile(SimFile):
-    """A file whose changes go to the record."""
+    """This simulated file adds its writes, truncations and syncs to the record."""
 
     def __init__(
         self, disk: RecordingDisk, path: str, inode: Inode, handle: int, *, writable: bool
@@ -133,7 +133,7 @@ class _RecordingFile(SimFile):
 
 
 class InstantDisk(SimDisk):
-    """A disk whose operations complete within the call: thousands of recoveries are judged."""
+    """This disk completes each operation within its call, to make thousands of recoveries fast."""
 
     async def open(
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
@@ -142,7 +142,7 @@ class InstantDisk(SimDisk):
         return _InstantFile(self, path, self.volume.file(path), writable=writable)
 
     async def wait(self, interval: tuple[float, float], path: str) -> None:
-        """No time passes."""
+        """Return immediately."""
 
 
 class _InstantFile(SimFile):

@@ -1,11 +1,14 @@
-"""Runs workloads, judges the states that a crash may leave of them, and tells what failed.
+"""This module records workloads, checks their crash states, and reports the failures.
 
-A workload is recorded with one seed after another until it gave its share of distinct states. Of
-some of the states the recovery is recorded in its turn, and the power cut again during it.
+A workload is recorded with successive seeds until it has produced its share of distinct states. For
+some states the recovery is recorded too, and the power is cut again during it.
 
-A state has a name from which it can be made again: SEED:POINT/RULE, and for a crash during the
-recovery of such a state +POINT/RULE after it (see `losses` for the rules). SEED:POINT/killed+POINT/RULE
-is a power cut while the process recovers that follows one which was killed, with its page cache.
+Each state can be recreated from its name. `losses` explains the rules.
+
+- SEED:POINT/RULE is a power cut during the workload.
+- SEED:POINT/RULE+POINT/RULE is a second power cut, during the recovery from the first.
+- SEED:POINT/killed+POINT/RULE is a power cut during the recovery from a kill, which left the page
+  cache intact.
 """
 
 from __future__ import annotations
@@ -29,15 +32,15 @@ from jepsen_like.crash_states.workloads import WORKLOADS, Workload, record_workl
 from jepsen_like.sim.ports.volume import Volume
 
 RECORDS_MAX: Final = 24
-"""Seeds that one workload is recorded with."""
+"""The largest number of seeds with which one workload is recorded."""
 STATES_OF_RECORD_MAX: Final = 400
-"""States judged of one record: more records show more interleavings."""
+"""The number of states that are checked per record. More records cover more interleavings."""
 RECOVERIES_ONE_IN: Final = 16
-"""States whose recovery is crashed into."""
+"""One in this many states has its recovery interrupted by further power cuts."""
 CRASHES_OF_RECOVERY: Final = 4
-"""States judged of each of those."""
+"""The number of states that are checked for each such recovery."""
 CRASHES_AFTER_KILL: Final = 8
-"""States judged of the recovery of each process that was killed."""
+"""The number of states that are checked for each recovery from a kill."""
 _KILLED_DURING: Final = ("write_durable", "rename", "sync", "truncate")
 KILLED: Final = "killed"
 FAILURES_SHOWN_MAX: Final = 5
@@ -45,7 +48,7 @@ FAILURES_SHOWN_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A state that recovery does not cope with."""
+    """A failure describes a crash state from which recovery went wrong."""
 
     workload: str
     state: str
@@ -54,30 +57,30 @@ class Failure:
 
     @property
     def command(self) -> str:
-        """What to type to see it again."""
+        """The command that replays this state."""
         return f"python -m jepsen_like.crash_states --workload {self.workload} --state {self.state}"
 
 
 @dataclass(slots=True)
 class Outcome:
-    """Of one workload."""
+    """An outcome holds the counts and failures of one workload."""
 
     workload: str
     records: int = 0
     operations: int = 0
     tries: int = 0
-    """Rules that were applied; many lead to the same state."""
+    """The number of rules that were applied. Many lead to the same state."""
     states: int = 0
-    """Distinct states judged, those of crashes during recovery included."""
+    """The number of distinct states that were checked, including crashes during recovery."""
     during_recovery: int = 0
     cpu_s: float = 0.0
     failed: int = 0
     failures: list[Failure] = field(default_factory=list)
-    """The first few."""
+    """The first few failures."""
 
 
 def workload_named(name: str) -> Workload:
-    """ValueError when there is none."""
+    """Return the workload with this name. Raises ValueError if there is none."""
     for workload in WORKLOADS:
         if workload.name == name:
             return workload
@@ -85,7 +88,7 @@ def workload_named(name: str) -> Workload:
 
 
 def share_of(workload: Workload, states: int) -> int:
-    """How many of the states of all workloads are this one's, rounded up."""
+    """Return this workload's share of the states of all workloads, rounded up."""
     return -(-states * workload.share // sum(other.share for other in WORKLOADS))
 
 
@@ -96,8 +99,7 @@ def examine(
     *,
     failures_max: int | None = None,
 ) -> Outcome:
-    """Judge so many states of a workload; fewer when its records have no more, or when so many
-    failed."""
+    """Check `states` states of a workload, or stop when they run out or `failures_max` have failed."""
     began = time.process_time()
     outcome = Outcome(workload.name)
     seen: dict[str, None] = {}
@@ -113,11 +115,11 @@ def examine(
 
 
 Task = tuple[str, int, int]
-"""Name of a workload, how many states of it, seed."""
+"""A workload's name, the number of its states to check, and the seed."""
 
 
 def examine_task(task: Task) -> Outcome:
-    """As `examine`; in a worker process."""
+    """Run `examine` for one task, in a worker process."""
     name, states, seed = task
     return examine(workload_named(name), states, seed)
 
@@ -129,7 +131,7 @@ def _enough(outcome: Outcome, failures_max: int | None) -> bool:
 def _judge_record(
     workload: Workload, seed: int, states: int, outcome: Outcome, seen: dict[str, None]
 ) -> Iterator[None]:
-    """Judge states of one record, as many as are still asked for."""
+    """Check as many states of one record as are still needed, and yield after each."""
     record = record_workload(workload, seed)
     outcome.operations += len(record.operations)
     found, tries = find_states(Volume, record.events, seed)
@@ -170,8 +172,10 @@ def _judge_record(
 
 
 def _kills(record: Record, seed: int) -> list[int]:
-    """Points at which a kill leaves something that only the page cache holds, in any order; half
-    of them in the middle of a flush of the journal."""
+    """Return shuffled points at which a kill leaves data only in the page cache.
+
+    Half of them lie in the middle of a journal flush.
+    """
     rng = random.Random(seed)
     of_journal: list[int] = []
     others: list[int] = []
@@ -188,8 +192,11 @@ def _kills(record: Record, seed: int) -> list[int]:
 def crashes_of_recovery(
     workload: Workload, state: CrashState, volume: Volume, count: int | None
 ) -> Iterator[CrashState]:
-    """States that a second power cut leaves, during and right after the recovery of one: so many,
-    or all. `volume` is the state's, which was judged and is used up."""
+    """Return the states that a second power cut could leave during or just after a recovery.
+
+    `count` limits their number, unless it is None. `volume` is the disk of `state` before it was
+    checked, because checking modifies a disk.
+    """
     seed = int(state.digest[:8], 16)
     record = record_recovery(copied(volume), state.promise, workload.settings, seed)
     found, _ = find_states(lambda: copied(volume), record.events, seed)
@@ -200,8 +207,11 @@ def crashes_of_recovery(
 def crashes_after_kill(
     workload: Workload, record: Record, point: int, count: int | None
 ) -> Iterator[CrashState]:
-    """States that a power cut leaves during and right after the recovery of a process that was
-    killed after an event, and left its page cache: so many, or all."""
+    """Return the states that a power cut could leave during or just after recovery from a kill.
+
+    The kill follows the event `point`, and leaves the page cache intact. `count` limits the number
+    of states, unless it is None.
+    """
     killed = record_after_kill(record, point, workload.settings, point)
     found, _ = find_states(Volume, killed.events, point, after=point)
     places = sample(found, len(found) if count is None else count, point)
@@ -209,10 +219,10 @@ def crashes_after_kill(
 
 
 def replay(workload: Workload, name: str) -> tuple[CrashState | None, str | None]:
-    """Make one state again by its name and judge it: what is wrong with it, or None. There is no
-    state when a recovery that no power cut disturbed failed.
+    """Recreate a state from its name and check it. Return the state and its violation, if any.
 
-    ValueError when the name names no state.
+    The state is None if a recovery failed without any power cut. Raises ValueError if no state has
+    this name.
     """
     try:
         state = _state_named(workload, name)
@@ -240,7 +250,7 @@ def _state_named(workload: Workload, name: str) -> CrashState:
 
 
 def states_of_record(workload: Workload, seed: int) -> Iterator[CrashState]:
-    """All states that the rules reach from one record."""
+    """Return all states that the rules reach from one record."""
     record = record_workload(workload, seed)
     found, _ = find_states(Volume, record.events, seed)
     return states_at(Volume, record.events, sample(found, len(found), seed))

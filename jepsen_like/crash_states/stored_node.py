@@ -1,7 +1,8 @@
-"""A node's store in one life on a recorded disk, and what it promises as it goes.
+"""This module runs a node's store for one life on a recorded disk, and tracks its promises.
 
-The store is put together as the node does it (`streamlog.node.node`): lock, identity, store.
-What is asked of it comes from a workload; what it reports is noted as a promise at that moment.
+It builds the store as the node does (`streamlog.node.node`): first the lock, then the identity,
+then the store. A workload makes the requests. Whatever the store reports as durable becomes a
+promise at that moment.
 """
 
 from __future__ import annotations
@@ -66,15 +67,16 @@ SMALL_STORE: Final = StoreSettings(
     journal_reserve_bytes=4 << 10,
     disk_reserve_bytes=0,
 )
-"""Everything happens within a few kilobytes; checkpoints are taken when a workload says so."""
+"""Settings under which everything happens within kilobytes, and workloads trigger the checkpoints.
+"""
 PRODUCERS: Final = (41, 42)
-"""Ids of the idempotent producers of all workloads."""
+"""The ids of the idempotent producers in all workloads."""
 SMALL_SEGMENTS: Final = SegmentSettings(segment_bytes=6 << 10, index_interval_bytes=1 << 10)
 
 
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
-    """Sizes of a workload's store."""
+    """These settings give the sizes of a workload's store and segments."""
 
     store: StoreSettings = SMALL_STORE
     segments: SegmentSettings = SMALL_SEGMENTS
@@ -83,7 +85,7 @@ class NodeSettings:
 def creation_of(
     number: int, replica_id: int = 1, *, freed_by_snapshots: bool = False
 ) -> GroupCreation:
-    """The creation record of a workload's group, or of a later replica of it on this node."""
+    """Return the creation record of a workload's Raft group, or of a later replica on this node."""
     voters = tuple(Replica(ReplicaId(n), NodeId(n), DirectoryId(0xD0 + n)) for n in (1, 2, 3))
     return GroupCreation(
         GroupId(number),
@@ -97,7 +99,7 @@ def creation_of(
 
 
 async def open_store(disk: SimDisk, settings: NodeSettings) -> NodeStore:
-    """A store as the node composes it; not started."""
+    """Lock and, if needed, format the directory as the node does. Return an unstarted store."""
     await disk.lock()
     identity = await load_identity(disk)
     if identity is None:
@@ -109,7 +111,7 @@ async def open_store(disk: SimDisk, settings: NodeSettings) -> NodeStore:
 
 
 def new_store(disk: SimDisk, identity: NodeIdentity, settings: NodeSettings) -> NodeStore:
-    """A store on a formatted directory; not started."""
+    """Return an unstarted store on a formatted directory."""
     return NodeStore(
         disk,
         LoopClock(),
@@ -122,7 +124,7 @@ def new_store(disk: SimDisk, identity: NodeIdentity, settings: NodeSettings) -> 
 
 @dataclass(frozen=True, slots=True)
 class Producer:
-    """Of an idempotent producer's batch."""
+    """These are the producer fields of an idempotent batch."""
 
     producer_id: int
     epoch: int
@@ -130,7 +132,10 @@ class Producer:
 
 
 class StoredNode:
-    """One life. Implements replication.log.LogListener."""
+    """A stored node drives a store for one life, and records a promise for each request and report.
+
+    It implements `replication.log.LogListener`.
+    """
 
     def __init__(
         self,
@@ -140,7 +145,7 @@ class StoredNode:
         rng: random.Random,
         settings: NodeSettings,
     ) -> None:
-        """`histories` outlive the node: the next life goes on with them."""
+        """Prepare one life. `histories` outlives it, and the next life continues them."""
         self.disk = disk
         self.rng = rng
         self.failure: Exception | None = None
@@ -150,49 +155,50 @@ class StoredNode:
         self._codec = BatchEntryCodec()
         self._store: NodeStore | None = None
         self._indexes: dict[GroupId, list[int]] = {}
-        """For each group the history's index of each write of this life, by its sequence."""
+        """For each Raft group, the history index of each of this life's writes, by write sequence.
+        """
         self._sequences: dict[tuple[int, int], int] = {}
 
     @property
     def store(self) -> NodeStore:
-        """Once it is composed."""
+        """The store, which exists once `recover` has built it."""
         assert self._store is not None
         return self._store
 
     def log(self, number: int) -> GroupLog:
-        """A group's log."""
+        """Return a Raft group's log."""
         log = self.store.logs[GroupId(number)]
         assert isinstance(log, GroupLog)
         return log
 
     def committed_start(self, number: int) -> int:
-        """Below lies what can not be truncated: its entries were committed."""
+        """Return the offset below which entries are committed and must not be truncated."""
         return self._record.promise.groups[GroupId(number)].start_ceiling
 
     def now(self, number: int) -> Held:
-        """What a group holds, durable or not."""
+        """Return a Raft group's newest state, whether or not it is durable."""
         return self._histories[GroupId(number)].states[-1]
 
     # replication.log.LogListener.
 
     def writes_completed(self, completed: Sequence[tuple[GroupId, WriteSequence]]) -> None:
-        """So much is durable, says the store."""
+        """Promise the writes that the store reports as durable."""
         for group_id, sequence in completed:
             self._promise(group_id, floor=self._indexes[group_id][sequence - 1])
 
     def storage_failed(self, error: Exception) -> None:
-        """It should not."""
+        """Remember a failure of the store, which no workload should cause."""
         self.failure = error
 
     # What a workload asks for.
 
     async def start(self) -> None:
-        """Recover, and go on from what is found."""
+        """Recover the store, and continue from what it contains."""
         await self.recover()
         await self.go_on()
 
     async def recover(self) -> NodeStore:
-        """Compose the store as the node does, and start it."""
+        """Build the store as the node does, and start it."""
         store = self._store = await open_store(self.disk, self._settings)
         identity = await load_identity(self.disk)
         assert identity is not None
@@ -203,7 +209,7 @@ class StoredNode:
         return store
 
     async def go_on(self) -> None:
-        """What was found is what is promised from now on."""
+        """Make the recovered contents the promise from now on."""
         promise = self._record.promise
         found = {g: promise.groups[g] for g in self.store.logs}
         self._record.promised(replace(promise, groups=found, running=True))
@@ -218,8 +224,10 @@ class StoredNode:
     async def create(
         self, number: int, replica_id: int = 1, *, freed_by_snapshots: bool = False
     ) -> None:
-        """Create a group, maybe anew once the replica before is deleted, for good if not yet with
-        all of its files. From now on nothing of that one may be found."""
+        """Create a Raft group, or recreate it after its previous replica was deleted.
+
+        That replica's files may still exist, but from now on recovery must find nothing of it.
+        """
         group_id = GroupId(number)
         creation = creation_of(number, replica_id, freed_by_snapshots=freed_by_snapshots)
         history = GroupHistory(creation, [Held((), HardState(Term(0), None))])
@@ -241,7 +249,7 @@ class StoredNode:
         membership: Membership | None = None,
         moves_start_to: int | None = None,
     ) -> None:
-        """Append an entry for each of the payload sizes, with one call."""
+        """Append one entry per payload size, in a single call."""
         before = self.now(number)
         term = max(before.hard_state.term, before.term_before(before.end), 1)
         creation = self._histories[GroupId(number)].creation
@@ -280,13 +288,13 @@ class StoredNode:
         self.append(number, [size], producer=Producer(producer_id, 0, base), records=records)
 
     def hard_state(self, number: int, term: int, vote: int | None = None) -> None:
-        """Save term and vote."""
+        """Save a term and a vote."""
         state = HardState(Term(term), None if vote is None else ReplicaId(vote))
         before = self.now(number)
         self.log(number).save_hard_state(self._next(number, Held(before.entries, state)), state)
 
     def truncate(self, number: int, entries: int) -> None:
-        """Remove the last entries, as a follower that accepts a new leader: then a new term."""
+        """Remove the last entries and start a new term, like a follower that accepts a new leader."""
         before = self.now(number)
         kept = before.entries[: len(before.entries) - entries]
         end = kept[-1].end if kept else 0
@@ -298,12 +306,12 @@ class StoredNode:
         self.hard_state(number, max(before.hard_state.term, last) + 1)
 
     def move_start(self, number: int, offset: int) -> None:
-        """A committed control entry moved the log's start."""
+        """Move the log's start, as a committed control entry does."""
         self._promise(GroupId(number), start_ceiling=offset)
         self.log(number).log_start_committed(Offset(offset))
 
     async def snapshot(self, number: int, through: int, data: bytes) -> None:
-        """Save a state machine's snapshot of what lies below an offset; trims the log."""
+        """Save a state machine's snapshot of the entries below an offset, which trims the log."""
         group_id = GroupId(number)
         position = LogPosition(Term(self.now(number).term_before(through)), Offset(through))
         history = self._histories[group_id]
@@ -318,7 +326,7 @@ class StoredNode:
     async def begin_install(
         self, number: int, added: Sequence[int], snapshot: bytes | None = None
     ) -> tuple[LogInstaller, Held, bytes | None]:
-        """Begin to replace a log by a longer copy, as its leader would send it."""
+        """Begin to replace a log with a longer copy, as its leader would send it."""
         log, before = self.log(number), self.now(number)
         await log.settled()
         start = log.start
@@ -339,7 +347,7 @@ class StoredNode:
     async def finish_install(
         self, number: int, install: tuple[LogInstaller, Held, bytes | None]
     ) -> None:
-        """The copy takes the log's place."""
+        """Finish an install, so that the copy replaces the log."""
         installer, copy, snapshot = install
         group_id = GroupId(number)
         history = self._histories[group_id]
@@ -354,7 +362,7 @@ class StoredNode:
         self._promise(group_id, floor=state, snapshot_floor=held)
 
     async def delete(self, number: int) -> None:
-        """Delete a group."""
+        """Delete a Raft group."""
         group_id = GroupId(number)
         history = self._histories[group_id]
         self._promise(group_id, delete_asked=True)
@@ -363,7 +371,7 @@ class StoredNode:
             self._promise(group_id, deleted=True)
 
     async def replace(self, number: int, replica_id: int, *, early: bool) -> None:
-        """Delete a group and make it anew; `early`: while the files of the one before go."""
+        """Delete and recreate a Raft group. With `early`, do not wait until the old files are gone."""
         deletion = asyncio.ensure_future(self.delete(number))
         while GroupId(number) in self.store.logs or not (early or deletion.done()):
             await asyncio.sleep(0.000_01)
@@ -371,7 +379,7 @@ class StoredNode:
         await deletion
 
     async def settled(self, *numbers: int) -> None:
-        """Return when all writes of the groups were reported complete."""
+        """Wait until all writes of these Raft groups are reported as complete."""
         for number in numbers:
             await self.log(number).settled()
             while self._floor(number) < self._record.promise.groups[GroupId(number)].ceiling:
@@ -383,19 +391,19 @@ class StoredNode:
         self.note_starts()
 
     async def checkpoint(self) -> None:
-        """Take one."""
+        """Take a checkpoint."""
         await self.store.checkpoint_now()
         self.note_starts()
 
     async def stop(self) -> None:
-        """Stop cleanly."""
+        """Stop the store gracefully."""
         self._record.promised(replace(self._record.promise, running=False))
         await self.store.stop()
         if self.failure is not None:
             raise self.failure
 
     def note_starts(self) -> None:
-        """What readers see as the log's start stays the start."""
+        """Promise that no log's start moves back below what readers now see."""
         for group_id, log in self.store.logs.items():
             promise = self._record.promise.groups[group_id]
             if not promise.delete_asked and log.start.end != promise.start_floor:
@@ -464,7 +472,7 @@ class StoredNode:
 
 
 async def entries_of(log: GroupLog) -> tuple[Entry, ...]:
-    """All entries of a log, read through its public face."""
+    """Return all entries of a log, read through its public interface."""
     codec = BatchEntryCodec()
     found: list[Entry] = []
     at = log.start.end
@@ -480,8 +488,10 @@ async def entries_of(log: GroupLog) -> tuple[Entry, ...]:
 
 
 async def held_by(log: GroupLog, before: Held) -> Held:
-    """What a log holds, with what was let go below its start: that was committed, so `before`, the
-    newest state of the life before, has it."""
+    """Return a log's state, including the trimmed entries below its start.
+
+    Those were committed, so they are taken from `before`, the previous life's newest state.
+    """
     entries = await entries_of(log)
     below = tuple(entry for entry in before.entries if entry.end <= log.start.end)
     return Held((*below, *entries), log.hard_state)

@@ -1,7 +1,7 @@
-"""An asyncio loop for one process of a record: as fast as it can, in virtual time.
+"""This module provides an asyncio loop that runs a single process in virtual time.
 
-The simulator's loop is stepped by a scheduler that owns the time of many processes; here there is
-one process, and thousands of short lives: the loop itself jumps to the next timer.
+The simulator's loop needs a scheduler that owns the time of many processes. Here there is one
+process with thousands of short lives, so the loop itself jumps to the next timer.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _EPOCH_MS: Final = 1_700_000_000_000
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
-    """Runs at once, whatever the delays; the time is what was waited for."""
+    """This event loop never sleeps, but advances its clock by the time that it would have waited."""
 
     def __init__(self, start_s: float = 0.0) -> None:
         super().__init__()
@@ -26,21 +26,21 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self.set_exception_handler(lambda _loop, _context: None)
 
     def time(self) -> float:
-        """Virtual seconds."""
+        """Return the virtual time in seconds."""
         return self._now
 
     def select(self, timeout: float | None) -> list[object]:
-        """Let the time until the next timer pass."""
+        """Advance the clock to the next timer."""
         if timeout is None:
             raise RuntimeError("every task waits, and nothing is going to happen")
         self._now += timeout
         return []
 
     def _process_events(self, events: object) -> None:
-        """There are none."""
+        """Do nothing, because there are no I/O events."""
 
     def turn(self) -> None:
-        """Run what is ready."""
+        """Run the callbacks that are ready."""
         asyncio.events._set_running_loop(self)  # noqa: SLF001
         try:
             self._run_once()  # type: ignore[attr-defined]
@@ -48,7 +48,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             asyncio.events._set_running_loop(None)  # noqa: SLF001
 
     def abandon(self) -> None:
-        """End as a crash ends a process: what was under way does not go on."""
+        """Cancel all tasks and close the loop, so that no work continues, as after a crash."""
         for _ in range(_CANCEL_ROUNDS_MAX):
             tasks = sorted(asyncio.all_tasks(self), key=lambda task: task.get_name())
             if not tasks:
@@ -61,19 +61,19 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
 
 class LoopClock:
-    """The running loop's time: `replication.ports.Clock`."""
+    """This `replication.ports.Clock` shows the running loop's time."""
 
     def monotonic_ms(self) -> float:
-        """Milliseconds of the loop."""
+        """Return the loop's time in milliseconds."""
         return asyncio.get_running_loop().time() * 1000
 
     def wall_ms(self) -> int:
-        """The same, from some day on."""
+        """Return the loop's time, added to a fixed Unix time."""
         return _EPOCH_MS + int(self.monotonic_ms())
 
 
 def run(work: Coroutine[Any, Any, Result], start_s: float = 0.0) -> Result:
-    """Run to the end in virtual time; what it leaves under way is abandoned."""
+    """Run a coroutine to its end in virtual time, and abandon the tasks that it leaves."""
     loop = VirtualLoop(start_s)
     try:
         return loop.run_until_complete(work)

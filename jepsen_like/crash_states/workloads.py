@@ -1,8 +1,8 @@
-"""What the store is asked to do while its disk is recorded: each workload shows one way of the
-storage engine, and ends in a moment at which nothing was put in order.
+"""These workloads drive the store while its disk is recorded.
 
-A workload is one or more lives of a node. A life that does not stop is killed: its page cache
-is what the next life finds, and what was not fsynced may still be lost in a later power cut.
+Each exercises one path of the storage engine, and ends abruptly, without cleaning up. A workload
+consists of one or more lives of a node. A life that does not stop is killed. The next life then
+sees its page cache, and a later power cut can still lose what was not fsynced.
 """
 
 from __future__ import annotations
@@ -32,18 +32,18 @@ Script = Callable[[StoredNode], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """Scripts of lives that follow each other on one disk."""
+    """A workload is a sequence of scripts that run on one disk, one per life of the node."""
 
     name: str
     shows: str
     lives: Sequence[Script]
     settings: NodeSettings = NodeSettings()
     share: int = 1
-    """Of the states that are judged, beside the other workloads."""
+    """The workload's weight when the states are divided among all workloads."""
 
 
 def record_workload(workload: Workload, seed: int) -> Record:
-    """Run it once. Raises whatever fails: without a crash nothing may."""
+    """Run a workload once, and return its record. Any failure is raised, as none is expected."""
     rng = random.Random(f"{workload.name} {seed}")
     record = Record()
     histories: dict[GroupId, GroupHistory] = {}
@@ -320,7 +320,7 @@ async def _deletion(node: StoredNode) -> None:
 
 
 async def _replacement(node: StoredNode) -> None:
-    """Each replica of group 1 holds other entries at the same offsets, and other votes."""
+    """Replace Raft group 1 repeatedly, with different votes and entries at the same offsets."""
     for number in (1, 2):
         if GroupId(number) not in node.store.logs:
             await node.create(number)
@@ -411,7 +411,7 @@ async def _go_on_a_little(node: StoredNode) -> None:
 
 
 async def _mixed(node: StoredNode) -> None:
-    """Group 1 holds records, group 2 is a state machine's."""
+    """Run random operations on Raft group 1, with records, and 2, with a state machine."""
     rng = node.rng
     for number in (1, 2):
         if GroupId(number) not in node.store.logs:

@@ -1,1 +1,1 @@
-"""Seeded fuzzing of the decoders: a module for each target. README.md has the manual."""
+"""This package fuzzes the decoders from seeds, with one module per target. See README.md."""

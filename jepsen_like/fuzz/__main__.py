@@ -37,7 +37,7 @@ SEEDS_END: Final = 2**62
 
 
 def main() -> int:
-    """The exit code: 1 after a failure."""
+    """Run the command, and return 1 if any input failed."""
     parser = argparse.ArgumentParser(prog="python -m jepsen_like.fuzz", description=__doc__)
     parser.add_argument("--target", choices=[each.name for each in TARGETS], help="default: all")
     parser.add_argument("--seed", type=int, default=0, help="of the first input; default: 0")

@@ -1,7 +1,7 @@
-"""Batches on their way from a producer through the log to readers, and the details of a status.
+"""This target fuzzes batches on their way from a producer to readers, and a status's details.
 
-What the leader accepts, every reader must be able to read. Checksums and sizes are made to fit what
-was changed, or nothing would get past them.
+Every reader must be able to read whatever the leader accepts. Checksums and sizes are usually
+recomputed after a mutation, because otherwise no input would get past them.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ _VALIDATOR, _ENTRIES = BatchValidator(), BatchEntryCodec()
 
 
 def prepare() -> Check:
-    """A decompression bomb costs as much as a thousand other inputs, so it is rare."""
+    """Return the check. Decompression bombs are rare, as each costs as much as a thousand inputs."""
     checks: list[Check] = [partial(_produced, asyncio.new_event_loop()), _stored, _status, _bomb]
     return lambda rng: rng.choices(checks, (3_000, 1_500, 500, 1))[0](rng)
 
 
 def mutated_batch(rng: Random) -> RecordBatch:
-    """With a change of its records, its compressed bytes or its header."""
+    """Return a batch whose records, compressed bytes or header are mutated."""
     records = RecordSet()
     for delta in range(rng.choice((1, 2, 3, 9, 28))):
         records.records.add(
@@ -118,7 +118,7 @@ async def _joined(runs: RecordRuns) -> bytes:
 
 
 def _with_both_codecs(decode: Callable[[], T]) -> T | None:
-    """What the compiled codec and Python agree on; None: both refuse."""
+    """Decode with the compiled and the Python codec, which must agree. Return None if both refuse."""
     results: list[T | None] = []
     for codec in (compiled.codec, None):
         with patch.object(compiled, "codec", codec):
@@ -131,7 +131,7 @@ def _with_both_codecs(decode: Callable[[], T]) -> T | None:
 
 
 def _bomb(rng: Random) -> str:
-    """Up to 64 MiB of one short field, among the records or within them."""
+    """Validate a batch with up to 64 MiB of one short field, between or within its records."""
     field = bytes([rng.choice(b"\x0a\x1a\x12\x20\x7a"), 0])
     count = rng.choice((1, 64, layout.RECORDS_PER_BATCH_MAX))
     part = field * ((layout.PAYLOAD_BYTES_MAX >> rng.randrange(8)) // count // 2 - 3)
@@ -142,7 +142,7 @@ def _bomb(rng: Random) -> str:
 
 
 def _stored(rng: Random) -> str:
-    """A run of two frames, as a follower gets it."""
+    """Decode two mutated frames, as a follower receives them."""
     members = membership_pb2.Membership(voters=[membership_pb2.Replica(replica_id=1, node_id=1)])
     control = ControlRecord(type=CONTROL_TYPE_MEMBERSHIP, body=mutate_message(rng, members))
     first = layout.draft_of_payload(

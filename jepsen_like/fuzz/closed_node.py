@@ -1,4 +1,4 @@
-"""A node that requires a login, on the simulated ports, and a client's calls of it."""
+"""This module runs a secured node on the simulated ports, and calls it as a client would."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ METHODS: Final = {
     for service in (*PUBLIC_SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAMES[1])
     for method in descriptor_pool.Default().FindServiceByName(service).methods
 }
-"""Descriptors of all that clients can call."""
+"""The descriptors of all methods that clients can call, by name."""
 _KAFKA_ADDRESS: Final = "node:9094"
 _CONFIG: Final = NodeConfig(
     bind="node:9092",
@@ -50,21 +50,23 @@ _PASSWORD: Final = (scram.SHA_256, "pencil", bytes(scram.SALT_BYTES), scram.ITER
 CREDENTIAL: Final = scram.derive(*_PASSWORD)
 _SALTED: Final = scram.salted_password(*_PASSWORD)
 _SILENCE_S: Final = 0.05
-"""Of a stream, until the client sends its next message or hangs up."""
+"""How long a stream may be silent before the client sends its next message or hangs up."""
 _HELD_S: Final = 4
-"""A Kafka request without an answer by then is taken to wait rightly, as a long poll does."""
+"""The time after which an unanswered Kafka request is assumed to be waiting, like a long poll."""
 _PATIENCE_S: Final = 60
 
 
 class Answer(NamedTuple):
-    """Of a call. `code` is OK for a stream that the client gave up, too."""
+    """An answer holds a call's status and messages. A stream that the client cancelled counts as
+    OK.
+    """
 
     code: StatusCode
     messages: list[bytes]
 
 
 class _Defects(logging.Handler):
-    """Keeps the exceptions that nodes log and go on after."""
+    """This handler collects the exceptions that nodes log and survive."""
 
     def __init__(self) -> None:
         super().__init__(logging.ERROR)
@@ -80,15 +82,18 @@ _defects = cache(_Defects)
 
 
 def request_of(method: str, fields: dict[str, Any]) -> Any:
-    """Inner messages are dicts, too."""
+    """Build a method's request from its fields. Nested messages are given as dicts too."""
     return message_factory.GetMessageClass(METHODS[method].input_type)(**fields)
 
 
 class ClosedNode:
-    """With the users admin and alice. Each method raises what went wrong within the node."""
+    """This is a simulated, secured node with the users admin and alice.
+
+    Each method raises any exception that occurred inside the node.
+    """
 
     def __init__(self, verify_jwt: Any = None) -> None:
-        """`verify_jwt`: as in `AccessPorts`."""
+        """Start the node and create alice. `verify_jwt` is passed to `AccessPorts`."""
         self._scheduler = scheduler = Scheduler(0)
         self._loop, self._errors = scheduler.new_loop("node"), _defects().errors
         self._fabric = fabric = Fabric(scheduler, NetworkConditions(spike_probability=0))
@@ -103,27 +108,27 @@ class ClosedNode:
         self.alice = self.new_key("alice")
 
     def new_key(self, user: str) -> str:
-        """The authorization of an API key."""
+        """Create an API key for a user, and return its authorization header."""
         key, credential = with_key(user)
         self.ask("AlterAccess", put=[{"api_key": asdict(key)}])
         return f"Bearer {credential.security.token}"
 
     def start(self) -> None:
-        """With what is on the disk."""
+        """Start the node on its current disk."""
         self._node = build_node(_CONFIG, self._ports, self._access)
         self._run(self._node.start())
 
     def stop(self) -> None:
-        """As on SIGTERM."""
+        """Stop the node gracefully, as on SIGTERM."""
         self._run(self._node.stop())
         self._ports = replace(self._ports, disk=cast("SimDisk", self._ports.disk).process_killed())
 
     def log_in(self) -> str:
-        """The authorization of a new session of admin."""
+        """Log in as admin, and return the session's authorization header."""
         return self._run(self._log_in())
 
     def ask(self, method: str, **fields: Any) -> Any:
-        """The response to a call of admin, which must succeed in the end."""
+        """Make a call as admin, retry until it succeeds, and return the response."""
         request = request_of(method, fields).SerializeToString()
         for _ in range(100):
             if (answer := self.call(method, [request], self.admin)).messages:
@@ -132,7 +137,7 @@ class ClosedNode:
         raise AssertionError(f"{method}: {answer}")
 
     def call(self, method: str, requests: Sequence[bytes], authorization: str) -> Answer:
-        """Fails for an internal error, of the call or of an entry in it."""
+        """Make a call, and assert that neither it nor one of its entries had an internal error."""
         try:
             answer = self._run(self._call(method, requests, authorization))
             # The scheduler keeps cancelled timers until they are due, so time must pass.
@@ -145,12 +150,17 @@ class ClosedNode:
         return answer
 
     def connect_kafka(self) -> ClientStream:
-        """From a new host, since the log does not repeat itself for one."""
+        """Connect to the Kafka listener from a new host, as the log omits repeats for the same
+        host.
+        """
         network = SimNetwork(self._fabric, f"client{len(self._fabric.processes)}", self._loop)
         return network.connect(_KAFKA_ADDRESS).stream(STREAM)
 
     def exchange(self, stream: ClientStream, frame: bytes) -> bytes | None:
-        """The answer to a Kafka request; empty if none came, None if the connection was closed."""
+        """Send a Kafka request and return its response.
+
+        The result is empty if no response came, and None if the connection was closed.
+        """
 
         async def exchanged() -> bytes | None:
             await stream.send(frame)
@@ -165,7 +175,7 @@ class ClosedNode:
             raise
 
     def wait(self, seconds: float) -> None:
-        """Of virtual time."""
+        """Let `seconds` of virtual time pass."""
         self._run(asyncio.sleep(seconds))
 
     def _run(self, work: Coroutine[Any, Any, T]) -> T:

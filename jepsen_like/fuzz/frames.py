@@ -1,4 +1,4 @@
-"""What nodes say to each other: both ends of a connection, the messages on it, and the Hello."""
+"""This target fuzzes the peer protocol: both ends of a connection, its messages, and the Hello."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _HERE, _PEER = (NodeIdentity(NodeId(n), DirectoryId(n), cluster_id=9, boot_id=n)
 
 
 def prepare() -> Check:
-    """One listener takes all connections, so one that it does not forget shows."""
+    """Return the check. One listener takes all connections, so a leaked connection is noticed."""
 
     async def within_loop() -> Check:
         return partial(_connection, asyncio.get_running_loop(), _Ends())
@@ -44,7 +44,7 @@ def prepare() -> Check:
 
 
 class _Transport(asyncio.Transport):
-    """Leads nowhere."""
+    """This transport discards everything that is written to it."""
 
     closing = False
 
@@ -66,7 +66,7 @@ class _Transport(asyncio.Transport):
 
 
 class _Ends:
-    """Makes connections, and reads them as their users do."""
+    """This class creates peer connections, and reads them as their users do."""
 
     def __init__(self) -> None:
         trust = PeerTrust(Certificates(NodeConfig()), required=False)
@@ -81,7 +81,7 @@ class _Ends:
                 self._received.append(message)
 
     async def feed(self, end: str, chunks: Sequence[bytes]) -> list[bytes]:
-        """The messages that the chunks make at the "server" or the "client"."""
+        """Feed the chunks to a "server" or "client" connection, and return the decoded messages."""
         self._received = []
         transport = _Transport({"socket": self._socket, "peername": ("127.0.0.1", 1)})
         connection = (
@@ -100,7 +100,7 @@ class _Ends:
 
 
 def _connection(loop: asyncio.AbstractEventLoop, ends: _Ends, rng: Random) -> str:
-    """However the bytes are cut, the same messages arrive."""
+    """Check that the same messages arrive however the bytes are split into chunks."""
     end = rng.choice(("server", "client"))
     sent = [rng.randbytes(rng.choice((0, 1, 20, 20, _MESSAGE_BYTES_MAX))) for _ in range(3)]
     parts = [part for each in sent for part in (frame_header(FrameType.MESSAGE, len(each)), each)]
@@ -165,7 +165,7 @@ _RECODERS: Final[Sequence[tuple[Any, Callable[[bytes], tuple[object, bytes]]]]] 
     (pb.BulkRequest, lambda data: (it := wire.read_bulk_request(data), wire.bulk_request(it))),
     (pb.BulkResponse, lambda data: (it := wire.read_bulk_response(data), wire.bulk_response(it))),
 )
-"""Each gives what the bytes say, and that as bytes again."""
+"""Each message type, with a function that returns its decoded meaning and its re-encoded bytes."""
 
 
 def _message(rng: Random) -> str:

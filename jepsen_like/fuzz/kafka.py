@@ -1,5 +1,8 @@
-"""Kafka's messages in all their versions: each comes back as it was written, and changed bytes are
-refused as malformed or are a message that does."""
+"""This target fuzzes the codec of Kafka's messages, in all their versions.
+
+Each message must survive a round trip. Mutated bytes must either be refused as malformed, or decode
+to a message that survives a round trip too.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,10 @@ from streamlog.protocols.kafka.frames import Frame, request_frame
 
 
 def prepare() -> Check:
-    """Of what nodes decode. The codec of each version is made now: it stays, and is no leak."""
+    """Return the check of the messages that nodes decode.
+
+    Each version's codec is built now, because it is cached and would otherwise look like a leak.
+    """
     kinds = [each for each in message_classes() if not each.__name__.endswith("Response")]
     forms = [(kind, version) for kind in kinds for version in kind.VERSIONS]
     for kind, version in forms:
@@ -25,7 +31,7 @@ def prepare() -> Check:
 
 
 def sample(rng: Random, kind: Any, version: int) -> Any:
-    """A random value of a kind of field, or of a message."""
+    """Return a random value for a field type or a message class."""
     if isinstance(kind, type):
         value = kind()
         for each in fields(kind):

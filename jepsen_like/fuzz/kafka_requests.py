@@ -1,7 +1,8 @@
-"""Requests of every API that a closed node offers, through its Kafka listener.
+"""This target sends requests for every API to the Kafka listener of a secured node.
 
-One input is a new node, which gets each API from alice and from admin, and must start again from what
-they left. Most fields have values that fit, by their names; the others have any of their type.
+Each input starts a new node, which gets every API from alice and from admin, and must then restart
+on what they left. Most fields get plausible values, chosen by their names. The others get any value
+of their type.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ _FITTING: Final[dict[str, Sequence[object]]] = {
     "timestamp": (-3, -2, -1, 0),
     "SaslHandshakeRequest.mechanism": ("SCRAM-SHA-256", "OAUTHBEARER"),
 }
-"""By names of fields; the others keep their defaults."""
+"""Plausible values by field name. Other fields keep their defaults."""
 _EMBEDDED: Final = {
     "metadata": ConsumerProtocolSubscription,
     "assignment": ConsumerProtocolAssignment,
@@ -73,11 +74,11 @@ _MEMBERS: Final = (
     (*["ConsumerGroupHeartbeat"] * 3, "OffsetCommit", "ConsumerGroupDescribe"),
     ("ShareGroupHeartbeat", "ShareFetch", "Produce", *["ShareFetch", "ShareAcknowledge"] * 2),
 )
-"""What only gets far in this order."""
+"""Sequences of requests that reach deep code only in this order."""
 
 
 def prepare() -> Check:
-    """The codec of each version is made now: it stays, and is no leak."""
+    """Return the check. Codecs are built now, because their cache would otherwise look like a leak."""
     for kind in message_classes():
         for version in kind.VERSIONS:
             encode(kind(), version)
@@ -140,7 +141,10 @@ class _Requests:
         self._fitting["topic_id"] = [each.topic_id for each in topics]
 
     def draw(self, kind: type[Message]) -> tuple[bytes, Frame | None]:
-        """One in six is changed as bytes, behind its key; None: it is malformed."""
+        """Return a random request's bytes and its decoded frame, which is None if it is malformed.
+
+        In one of six requests, the bytes after the API key are mutated.
+        """
         rng = self._rng
         while True:
             self._version, self._odd_share = rng.choice(kind.VERSIONS), rng.choice((0, 0.1, 0.3))
@@ -157,7 +161,7 @@ class _Requests:
                 return data, frame
 
     def learn(self, response: object) -> None:
-        """What makes the next requests those of a member."""
+        """Take the member id and epoch from a response, so that later requests come from a member."""
         if member_id := getattr(response, "member_id", None):
             self._fitting["member_id"] = [member_id] * 5 + [""]
         for name in ("generation_id", "member_epoch"):

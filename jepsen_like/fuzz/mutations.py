@@ -1,4 +1,4 @@
-"""Small changes of valid samples: of bytes, of text, and of protobuf messages field by field."""
+"""These functions make small random changes to valid bytes, text and protobuf messages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _WORDS: Final = (
     *(b"-1", b"1e999", b"NaN", b"0x", b"\\ud800", b"\xed\xa0\x80", b"\xff\xff\xff\xff"),
 )
 _REPEATS: Final = (2, 2, 3, 3, 16, 64, 256, 1_100, 5_000)
-"""Beyond the lengths of names, Python's depth of recursion, and the digits that `int` takes."""
+"""Repeat counts that exceed name lengths, Python's recursion limit, and `int`'s limit on digits."""
 _RANGES: Final = {
     FieldDescriptor.CPPTYPE_INT32: (-(2**31), 2**31),
     FieldDescriptor.CPPTYPE_INT64: (-(2**63), 2**63),
@@ -31,7 +31,7 @@ def _few(rng: Random) -> range:
 
 
 def mutate_bytes(rng: Random, data: bytes) -> bytes:
-    """Bits flipped; parts dropped, repeated, moved or replaced; the end cut off."""
+    """Return the data with bits flipped, parts dropped, repeated or replaced, or the end cut off."""
     for _ in _few(rng):
         start = rng.randint(0, len(data))
         end = start + rng.choice((0, 1, 1, 1, 2, 4, 8))
@@ -58,12 +58,12 @@ def mutate_bytes(rng: Random, data: bytes) -> bytes:
 
 
 def mutate_text(rng: Random, text: str, errors: str = "ignore") -> str:
-    """`errors` is "surrogateescape" for text that may hold any bytes, as a program's arguments do."""
+    """Return mutated text. Use "surrogateescape" for text that may hold any bytes, like arguments."""
     return mutate_bytes(rng, text.encode(errors=errors)).decode(errors=errors)
 
 
 def mutate_number(rng: Random, number: int, start: int, end: int) -> int:
-    """Within [start, end): near itself, zero, an end, or a power of two."""
+    """Return a number in [start, end) that is near `number`, zero, a bound or a power of two."""
     near = rng.choice((number, 0, end, 1 << rng.randrange(end.bit_length())))
     return (near + rng.randint(-2, 2) - start) % (end - start) + start
 
@@ -76,7 +76,7 @@ def mutate_fields(rng: Random, message: Message) -> None:
 
 
 def mutate_message(rng: Random, sample: Message) -> bytes:
-    """A changed copy, serialized; one in five is changed as bytes."""
+    """Return a mutated, serialized copy of a message. One in five is mutated as bytes."""
     if rng.random() < 0.2:
         return mutate_bytes(rng, sample.SerializeToString(deterministic=True))
     message = type(sample)()

@@ -1,7 +1,8 @@
-"""Changed requests of every public method, through the gate of a closed node.
+"""This target sends mutated requests for every public method to a secured node.
 
-One input is CALLS calls. Those of users change the node, so each input has a new one, which must start
-again from what they left. Strangers change nothing: one node takes all of theirs, and must not grow.
+One input consists of CALLS calls. Users' calls change the node, so each input starts a new node,
+which must restart on what they left. Unauthenticated calls change nothing, so a single node
+receives all of them, and its memory must not grow.
 """
 
 from __future__ import annotations
@@ -27,11 +28,12 @@ CALLS: Final = 120
 _FOR_ANYBODY: Final = ("Login", "Check")
 _FREQUENT: Final = ("Produce", "ListOffsets", "Subscribe", "Membership", "AlterAccess")
 PARTITIONS_MAX: Final = 16
-"""More are only validated: thousands take their time rightly."""
+"""Requests for more partitions are only validated, because creating thousands is legitimately slow.
+"""
 
 
 def prepare() -> Check:
-    """Starts the node for strangers."""
+    """Start the node for unauthenticated calls, and return the check."""
     return partial(_check, ClosedNode())
 
 
@@ -57,14 +59,17 @@ def _check(lasting: ClosedNode, rng: Random) -> Iterator[str]:
 
 
 def fill(node: ClosedNode) -> dict[str, int]:
-    """Ids of the topics "shared", on which and whose group alice has all rights, and "private"."""
+    """Create the topics and consumer groups "shared" and "private", and return the topics' ids.
+
+    Alice gets all permissions on the topic and the consumer group "shared".
+    """
     topic_ids = {name: _fill(node, name) for name in ("shared", "private")}
     node.ask("AlterAccess", put=[{"acl": _acl(kind, "shared")} for kind in ("TOPIC", "GROUP")])
     return topic_ids
 
 
 def _fill(node: ClosedNode, name: str) -> int:
-    """A topic with records, and a group with an offset in it; returns the topic's id."""
+    """Create a topic with records and a consumer group with an offset. Return the topic's id."""
     node.ask("CreateTopic", name=name, partition_count=2)
     topic_id: int = node.ask("GetMetadata", topics=[name]).topics[0].topic_id
     records = [{"partition": 0, "value": f"record of {name}".encode()}] * 2
@@ -84,7 +89,7 @@ def _acl(kind: str, name: str) -> dict[str, Any]:
 
 
 def _requests(rng: Random, method: str, name: str, topic_id: int) -> list[bytes]:
-    """Of one call; mostly one of them is changed."""
+    """Return the serialized requests of one call, of which one is usually mutated."""
     samples = [request_of(method, each) for each in _samples(rng, method, name, topic_id)]
     requests = [each.SerializeToString(deterministic=True) for each in samples]
     if rng.random() < 0.9:
@@ -99,7 +104,7 @@ def _requests(rng: Random, method: str, name: str, topic_id: int) -> list[bytes]
 
 
 def _samples(rng: Random, method: str, name: str, topic_id: int) -> list[Any]:
-    """Fields of valid requests about the topic and the group of that name."""
+    """Return the fields of valid requests about the topic and consumer group with this name."""
     place, offset = {"topic_id": topic_id}, rng.randrange(8)
     offsets = [{**place, "offset": offset}]
     config = {"retention.ms": "1h", "compression.type": rng.choice(("none", "zstd"))}

@@ -1,7 +1,8 @@
-"""Runs a target's inputs in a child process, and holds each to its bounds of time and memory.
+"""The runner feeds a target's inputs to a child process, and limits their time and memory.
 
-An input is made of its seed alone. The child writes the seed into shared memory first, so the parent
-can name it after a crash in C, too. No bound is one of the wall clock: a busy machine fails nothing.
+An input depends only on its seed. The child first writes the seed to shared memory, so the parent
+can report it even after a crash in C. No limit uses the wall clock, so a busy machine causes no
+failures.
 """
 
 from __future__ import annotations
@@ -25,34 +26,36 @@ from typing import Final
 from replication.types import shared_replica
 
 FAILURES_MAX: Final = 5
-"""A run ends after so many."""
+"""The number of failures after which a run ends."""
 GROWTH_BLOCKS_MAX: Final = 50_000
-"""Of Python's allocator, about one for each object; small caches fill within it."""
+"""The allowed growth in Python's allocated blocks, about one per object. Small caches fit into it.
+"""
 GROWTH_MIB_MAX: Final = 64
 _ADDRESS_SPACE_BYTES: Final = 4 << 30
 _LOOK_S: Final = 0.2
 _ASLEEP_LOOKS_MAX: Final = 10
 
 Check = Callable[[Random], str | Iterable[str]]
-"""Makes one input, feeds it, and names the outcome, or several. Any exception is a failure."""
+"""A function that builds and feeds one input, and names its outcomes. Any exception is a failure.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What is fuzzed, and what one input may cost."""
+    """A target names what is fuzzed, and limits what one input may cost."""
 
     name: str
     prepare: Callable[[], Check]
     quick_inputs: int
-    """Of a run in CI. A longer one measures growth after every so many."""
+    """The number of inputs in CI. A longer run measures memory growth at this interval."""
     cpu_s_max: float = 2.0
     memory_mib_max: int = 128
-    """Above what the process had when it was prepared."""
+    """The allowed peak memory above what the process used after `prepare`."""
 
 
 @dataclass(slots=True)
 class Result:
-    """Of a run. Each failure ends with the command that replays it."""
+    """This is the result of one run. Each failure ends with the command that replays it."""
 
     inputs: int = 0
     cpu_s: float = 0.0
@@ -65,7 +68,7 @@ class _Progress(ctypes.Structure):
 
 
 def run(target: Target, seeds: range, seconds: float) -> Result:
-    """Until the seeds or the time run out; after a failure a new child goes on."""
+    """Fuzz a target until the seeds or the time run out. After a failure, a new child continues."""
     result, until = Result(), time.monotonic() + seconds
     context = multiprocessing.get_context("fork")
     cpu_before_s = _children_cpu_s()
@@ -94,7 +97,11 @@ def _children_cpu_s() -> float:
 
 
 def _watch(child: multiprocessing.process.BaseProcess, progress: _Progress) -> str | None:
-    """Wait for the child's end; why it failed. One that only lacks a core is not asleep."""
+    """Wait for the child to end, and return why it failed, or None.
+
+    A child that keeps sleeping on one input counts as hung. One that only waits for a core does
+    not.
+    """
     seed, asleep = progress.seed, 0
     while child.exitcode is None:
         assert child.pid is not None
@@ -111,7 +118,7 @@ def _watch(child: multiprocessing.process.BaseProcess, progress: _Progress) -> s
 
 
 def _feed(target: Target, seeds: range, until: float, progress: _Progress) -> None:
-    """The child's life. The signal of the CPU timer prints the stack and kills, also within C."""
+    """Run the inputs in the child. The CPU timer's signal prints the stack and kills, even in C."""
     parent = os.getppid()
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     faulthandler.enable()
@@ -143,7 +150,7 @@ def _feed(target: Target, seeds: range, until: float, progress: _Progress) -> No
 
 
 def _retained() -> tuple[int, int]:
-    """Allocated blocks and resident MiB, without garbage and what glibc keeps for reuse."""
+    """Return the allocated blocks and resident MiB, without garbage and glibc's free memory."""
     shared_replica.cache_clear()  # It has a bound, but one above what counts as a leak.
     gc.collect()
     if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):

@@ -1,4 +1,7 @@
-"""A SCRAM exchange in which one of the four messages is changed: nobody is logged in by it."""
+"""This target mutates one of the four messages of a SCRAM exchange.
+
+The login must fail unless the mutated message still means the same.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ _SALT: Final = bytes(range(scram.SALT_BYTES))
 
 
 def prepare() -> Check:
-    """The slow step is done once for each mechanism."""
+    """Derive the keys once per mechanism, because that is slow, and return the check."""
     arguments = [(mechanism, "pencil", _SALT, scram.ITERATIONS) for mechanism in scram.MECHANISMS]
     known = [(scram.derive(*each), scram.salted_password(*each)) for each in arguments]
     return partial(_exchange, known)
@@ -63,7 +66,10 @@ def _mutate(rng: Random, message: bytes) -> bytes:
 
 
 def _means_the_same(step: str, sent: bytes, arrived: bytes) -> bool:
-    """Not signed are the spare bits of the proof's base64, and extensions of the last message."""
+    """Return whether two messages differ only in parts that SCRAM does not sign.
+
+    Those are the spare bits of the proof's base64, and extensions of the last message.
+    """
     if step == "client-final":
         (signed, proof), (other, its_proof) = sent.rsplit(b",p=", 1), arrived.rsplit(b",p=", 1)
         return signed == other and b64decode(proof) == b64decode(its_proof)

@@ -1,4 +1,7 @@
-"""Settings of nodes and topics, as text and in the TOML file. What is accepted reads back the same."""
+"""This target fuzzes the settings of nodes and topics, as text and in the TOML file.
+
+Accepted settings must be unchanged after they are formatted and parsed again.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +33,15 @@ _SAMPLES: Final = {
     "oidc.issuer": "https://[::1]:8443/realms/a",
 }
 _FILE_BYTES_MAX: Final = 6_000
-"""The memory of tomllib grows with the square of a key's dots. Only operators write the file."""
+"""The file is small because tomllib's memory grows with the square of the dots in a key.
+
+That is harmless in production, because only operators write the file.
+"""
 _TOML_VALUES: Final = ("0x10", "1_000", "1.5", "true", "2026-01-01", '["a"]', "[[1]]", "{a={b=1}}")
 
 
 def prepare() -> Check:
-    """The file is one in memory."""
+    """Return the check, which uses a file in memory."""
     return partial(_check, Path(f"/proc/self/fd/{os.memfd_create('settings')}"))
 
 
@@ -61,7 +67,7 @@ def _check(path: Path, rng: Random) -> str:
 
 
 def _texts(rng: Random, settings: Mapping[str, Setting[Any]]) -> dict[str, str]:
-    """A few neighbours, which are checked against each other."""
+    """Return values for a few neighbouring settings, as those are validated against each other."""
     keys = list(settings)
     near = keys[rng.randrange(len(keys)) :][:8] + [key for key in _SAMPLES if key in settings]
     texts = {}

@@ -1,7 +1,7 @@
-"""The authorization header at a closed node; JWTs, key sets and page tokens at their decoders.
+"""This target fuzzes a secured node's authorization header, JWTs, key sets and page tokens.
 
-A changed token is refused, or is the same one in another spelling. JWTs are also changed before they
-are signed, as by a provider that signs anything.
+A mutated credential must be refused, unless it is another spelling of the same one. JWTs are also
+mutated before they are signed, as if a provider signed anything.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _VALUES: Final[tuple[object, ...]] = (
 
 
 class _Provider:
-    """Its keys are the same in every run, and are named as their algorithms."""
+    """This identity provider has the same keys in every run, each named after its algorithm."""
 
     def __init__(self) -> None:
         p, q, e = 2**1279 - 1, 2**2203 - 1, 65_537  # Mersenne primes.
@@ -81,7 +81,7 @@ class _Provider:
 
 
 def prepare() -> Check:
-    """One node takes all headers, so what it keeps of refused ones shows."""
+    """Return the check. One node gets all headers, so a leak from refused ones is noticed."""
     provider = _Provider()
     checks: list[Check] = [
         partial(_header, ClosedNode(provider.verify), provider),
@@ -113,7 +113,7 @@ def _header(node: ClosedNode, provider: _Provider, rng: Random) -> str:
 
 
 def _meaning(header: str) -> object:
-    """The case of the scheme means nothing, nor do the spare bits of a signature's base64."""
+    """Normalise a header by ignoring the scheme's case and the spare bits of a signature's base64."""
     scheme, _, token = header.partition(" ")
     signed, dot, signature = token.rpartition(".")
     return scheme.lower(), (signed, base64url_decode(signature)) if dot else token

@@ -1,6 +1,7 @@
-"""Are the operations on one key linearizable, each at one moment between its call and its end?
+"""This package checks whether the operations on each key are linearizable.
 
-The search is porcupine's (github.com/anishathalye/porcupine), in the small Go program `search/`.
-`operations` says what it is given, `search` runs it, `python -m jepsen_like.linearizability` does
-so for a file. `clients` records operations on a real cluster.
+They are if each can be placed at one moment between its call and its return. The search uses
+porcupine (github.com/anishathalye/porcupine), in the small Go program `search/`. `operations`
+defines its input, `search` runs it, and `python -m jepsen_like.linearizability` checks a file.
+`clients` records operations on a real cluster.
 """

@@ -1,4 +1,4 @@
-"""The command: `python -m jepsen_like.linearizability HISTORY.jsonl`."""
+"""The command `python -m jepsen_like.linearizability HISTORY.jsonl` checks a history file."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ exit code: 0 linearizable, 1 not, 2 not a history or no Go, 3 unknown
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Judge one file; returns the exit code."""
+    """Check one file, and return the exit code."""
     parser = argparse.ArgumentParser(
         prog="python -m jepsen_like.linearizability",
         description=DESCRIPTION,

@@ -1,8 +1,7 @@
-"""Clients of a real cluster that contend for one partition's end and for one topic's name.
+"""These clients of a real cluster compete for one partition's end and for one topic's name.
 
-They work until they are told to end, and record what they asked for and what they were told: an
-error that says nothing of the outcome leaves an operation open. Whoever drives them makes the
-faults.
+They run until they are asked to stop, and record their requests and responses. An error that does
+not reveal the outcome leaves an operation's result unknown. The caller injects the faults.
 """
 
 from __future__ import annotations
@@ -26,25 +25,26 @@ SETTING: Final = "retention.ms"
 CALL_MS: Final = 4_000
 PAUSE_S_MAX: Final = 0.03
 DELIVERY_MS: Final = (100, 5_000)
-"""Below the time of an election, so that outcomes stay unknown, and above it, so that the same batch
-is sent again."""
+"""The delivery timeouts. One is shorter than an election, so that outcomes stay unknown. The other
+is longer, so that the same batch is sent again.
+"""
 _TELLING: Final = {
     Reason.TOPIC_EXISTS.name: ("create",),
     Reason.UNKNOWN_TOPIC.name: ("alter", "delete", "inspect"),
 }
-"""Refusals that tell whether there is a topic, and of what."""
+"""The refusals that reveal whether the topic exists, each with the operations that can get it."""
 
 
 class Ending:
-    """Tells clients to end, and others how far they are."""
+    """This shared object signals the clients to stop, and counts their progress."""
 
     def __init__(self) -> None:
         self.ended = False
         self.succeeded = 0
-        """Operations that ended well."""
+        """The number of operations that have succeeded."""
 
     async def until(self, more: int) -> None:
-        """Wait for so many more successes."""
+        """Wait until `more` further operations have succeeded."""
         wanted = self.succeeded + more
         while self.succeeded < wanted:
             await asyncio.sleep(0.02)
@@ -58,9 +58,9 @@ async def append_conditionally(
     ending: Ending,
     rng: random.Random,
 ) -> None:
-    """Append single records to partition 0, each where the log is thought to end.
+    """Append single records to partition 0, each on the condition that the log ends as expected.
 
-    A refusal tells where it does; now and then a record goes without a condition.
+    A refusal reveals the actual end. One record in ten is sent without a condition.
     """
     end, number = 0, 0
     async with Producer(
@@ -108,7 +108,7 @@ async def watch_end(
     ending: Ending,
     rng: random.Random,
 ) -> None:
-    """Ask for the end of partition 0."""
+    """Ask repeatedly for the end of partition 0, and record the responses."""
     async with Admin(bootstrap) as admin:
         while not ending.ended:
             asked = recording.invoke(name, "end", 0)
@@ -125,7 +125,7 @@ async def watch_end(
 
 @dataclass(slots=True)
 class TopicRecording:
-    """Operations on one topic's name; calls and returns are counted, not timed.
+    """This class records the operations on one topic name, with a counter instead of a clock.
 
     Invariant: every moment is used once.
     """
@@ -135,12 +135,12 @@ class TopicRecording:
     moments: int = 0
 
     def moment(self) -> int:
-        """The next one."""
+        """Return the next moment."""
         self.moments += 1
         return self.moments
 
     def ended(self, process: str, what: str, call: int, outcome: Outcome, value: str) -> None:
-        """What became of an operation that was called at `call`."""
+        """Record the outcome of an operation that was called at the moment `call`."""
         self.operations.append(
             Timed(
                 line=len(self.operations) + 1,
@@ -156,11 +156,12 @@ class TopicRecording:
 
 
 class TopicClient:
-    """Creates, alters, deletes and inspects one topic.
+    """This client creates, alters, deletes and inspects one topic.
 
-    Each operation is one call of one node, so that what nobody answers is at once known to be open.
-    To inspect is to ask what no change at all would leave, which the leader of the
-    metadata answers; DescribeTopic tells what the answering node knows, which may be older.
+    Each operation is a single call to one node, so an unanswered call is immediately known to have
+    an unknown outcome. To inspect the topic, the client validates an empty change, which the
+    metadata's leader answers. DescribeTopic would return the answering node's view, which may be
+    stale.
     """
 
     def __init__(
@@ -173,7 +174,7 @@ class TopicClient:
         self._values = 0
 
     async def work(self, addresses: list[str]) -> None:
-        """Until the end, on one node after the other."""
+        """Send random operations to random nodes until the client is asked to stop."""
         connections = Connections(real_environment())
         try:
             while not self._ending.ended:
@@ -204,7 +205,7 @@ class TopicClient:
             self._ending.succeeded += 1
 
     async def _call(self, node: Connection, what: str, value: str) -> str:
-        """The value that the topic had or got. Raises ClientError."""
+        """Make one call, and return the value that it read or wrote. Raises ClientError."""
         name = self._recording.name
         if what == "inspect":
             asked = pb.AlterTopicRequest(name=name, validate_only=True)

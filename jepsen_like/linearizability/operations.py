@@ -1,31 +1,31 @@
-"""Operations with their calls and returns, as the search takes them: one JSON object a line.
+"""This module defines the search's input, which has one operation per line as a JSON object.
 
-| field | what |
+| field | meaning |
 |---|---|
-| `key` | what the operation is on; keys are judged one by one |
-| `process` | whose it was, for readers |
-| `call`, `return` | whole numbers that grow with time; two operations may share a moment only if they may have overlapped |
-| `outcome` | `ok`; `refused`: no effect, and why tells the state; `open`: nobody was told, maybe it takes effect later |
-| `what` | an operation of the model, with the fields below |
+| `key` | The object that the operation acts on. Each key is checked separately. |
+| `process` | The client that made the call. It is only for human readers. |
+| `call`, `return` | Integers that grow with time. Two operations may share a value only if they may have overlapped. |
+| `outcome` | `ok` means success. `refused` means no effect, for a reason that reveals the state. `open` means that the outcome is unknown, and the operation may take effect later. |
+| `what` | An operation of the model, with the fields below. |
 
-Model `append`, a partition's log; `end`s are exclusive:
-
-| what | ok | refused |
-|---|---|---|
-| `append`: `expected` (the data's end that it asks for; left out: any), `count` of records (default 1) | `offset` of the first; left out: not told | `end` that the condition met |
-| `end` | `end` of the committed log, which may lie behind that of the data | – |
-
-Model `topic`, a topic of one name with one setting:
+The model `append` is a partition's log. Every `end` is exclusive.
 
 | what | ok | refused |
 |---|---|---|
-| `create`: `value` | it is there now | it was there |
-| `alter`: `value` | the setting is `value` now | there is no topic |
-| `delete` | it is gone | there is no topic |
-| `inspect` | the setting's `value` | there is no topic |
+| `append`, with `expected` (the required end of the data, if any) and `count` (of records, by default 1) | `offset` is that of the first record, and is omitted if unknown. | `end` is the end that made the condition fail. |
+| `end` | `end` is the end of the committed log, which may lie beyond the end of the data. | – |
 
-An open `append` with an `offset` is one that took effect, as was found out later; nobody knows when.
-What was refused for another reason happened never and says nothing: leave it out.
+The model `topic` is a topic with one name and one setting.
+
+| what | ok | refused |
+|---|---|---|
+| `create`, with `value` | The topic now exists. | It already existed. |
+| `alter`, with `value` | The setting is now `value`. | The topic does not exist. |
+| `delete` | The topic is gone. | The topic does not exist. |
+| `inspect` | `value` is the setting's value. | The topic does not exist. |
+
+An `open` append with an `offset` was later found to have taken effect, at an unknown time. Leave
+out operations that were refused for other reasons, because they had no effect and reveal nothing.
 """
 
 from __future__ import annotations
@@ -43,15 +43,15 @@ Outcome = Literal["ok", "refused", "open"]
 
 @dataclass(frozen=True, slots=True)
 class Timed:
-    """One operation; fields that do not apply have their defaults."""
+    """This is one operation with its call and return. Fields that do not apply have their defaults."""
 
     line: int
-    """Where to find it: its invocation's line in the history, from 1."""
+    """The line of the operation's invocation in the history, from 1."""
     key: str
     process: str
     call: int
     returned: int
-    """Of no meaning when it is open."""
+    """The moment of the return, which is meaningless if the outcome is `open`."""
     what: str
     outcome: Outcome
     value: str = ""
@@ -62,7 +62,7 @@ class Timed:
 
 
 def to_json_lines(operations: Iterable[Timed]) -> str:
-    """For the search."""
+    """Return the operations in the search's input format."""
     lines = []
     for one in operations:
         entries = {
@@ -84,14 +84,14 @@ def to_json_lines(operations: Iterable[Timed]) -> str:
 
 
 def appends(history: Sequence[Operation]) -> list[Timed]:
-    """The sends of a history, and what clients were told of ends; keys are partitions.
+    """Convert a history's sends and `end` queries to operations, with the partitions as keys.
 
-    Moments are the places in the history. A send that failed for another reason than its condition
-    is left out; so is one of unknown outcome that a drain of the whole log shows to be missing. The
-    drain tells the place of one that is there.
+    The moments are positions in the history. A send is left out if it failed for a reason other
+    than its condition, or if its outcome is unknown and a drain of the whole log lacks it. If the
+    drain contains such a send, it supplies the offset.
 
-    Where there are conditions, let producers be idempotent: a second copy that a retry stored moves
-    the end, and is no operation of the history.
+    Producers must be idempotent in a history with conditions. A duplicate from a retry would move
+    the end without being an operation of the history.
     """
     evidence = Evidence(history)
     operations = []

@@ -1,8 +1,9 @@
-"""Runs the search: builds the Go program once, feeds it, reads its verdicts.
+"""This module builds the Go program that searches for a linearization, runs it, and reads its
+verdicts.
 
-The modules it needs come through Go's own cache and proxy, pinned by `search/go.sum`. A search may
-take for ever, so its time is bounded; when the time is up the verdict is `unknown`, never
-`linearizable`.
+Go fetches the program's modules through its own cache and proxy, pinned by `search/go.sum`. A
+search can take practically forever, so it has a time limit. When time runs out, the verdict is
+`unknown`, never `linearizable`.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ from typing import Final, Literal
 
 SOURCE: Final = Path(__file__).parent / "search"
 PROGRAM: Final = Path(__file__).parents[2] / "var" / "linearizability" / "search"
-"""Ignored by git."""
+"""The path of the built program, which git ignores."""
 BUILD_SECONDS_MAX: Final = 300.0
-"""The first time Go builds its own library, too."""
+"""The time limit of a build. The first build also compiles Go's standard library."""
 GRACE_SECONDS: Final = 10.0
-"""For reading and answering, on top of the search's own limit."""
+"""The time for input and output, in addition to the search's own limit."""
 HOW_TO_GET_GO: Final = (
     "Go 1.22 or newer is missing: install it from https://go.dev/dl or with apt-get install"
     " golang-go, and see that `go` is on PATH"
@@ -32,25 +33,25 @@ Result = Literal["linearizable", "violated", "unknown"]
 
 
 class GoMissing(Exception):
-    """The search can not be built here; says why, and what to do."""
+    """The search cannot be built here. The message says why, and what to do."""
 
 
 class SearchFailed(Exception):
-    """The program refused its input, or broke."""
+    """The search program rejected its input, crashed or hung."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What is known of one key."""
+    """A verdict is the search's result for one key."""
 
     key: str
     operations: int
     result: Result
-    """`unknown`: the time was up."""
+    """The result, which is `unknown` if time ran out."""
     explained: int
-    """Operations in the longest order found that explains what was seen."""
+    """The number of operations in the longest valid order that was found."""
     left: tuple[int, ...]
-    """Lines of the first to end among those that this order leaves out."""
+    """The lines of the earliest-ending operations that this order leaves out."""
     seconds: float
 
     def __str__(self) -> str:
@@ -64,7 +65,7 @@ class Verdict:
 
 
 def find_go() -> str:
-    """The Go command. Raises GoMissing."""
+    """Return the path of the `go` command. Raises GoMissing."""
     found = shutil.which("go") or shutil.which("go", path="/usr/local/go/bin:/usr/lib/go/bin")
     if found is None:
         raise GoMissing(HOW_TO_GET_GO)
@@ -72,7 +73,7 @@ def find_go() -> str:
 
 
 def build(program: Path = PROGRAM) -> Path:
-    """Build the search, which is quick when it was built before. Raises GoMissing."""
+    """Build the search program and return its path. A rebuild is quick. Raises GoMissing."""
     program.parent.mkdir(parents=True, exist_ok=True)
     own = program.with_name(f"{program.name}.{os.getpid()}")
     try:
@@ -96,7 +97,7 @@ def build(program: Path = PROGRAM) -> Path:
 
 
 def ready(program: Path = PROGRAM) -> Path:
-    """The search, built when it is not there or older than its source. Raises GoMissing."""
+    """Return the search program, and build it if it is missing or outdated. Raises GoMissing."""
     newest = max(path.stat().st_mtime for path in SOURCE.iterdir())
     if program.exists() and program.stat().st_mtime >= newest:
         return program
@@ -104,15 +105,16 @@ def ready(program: Path = PROGRAM) -> Path:
 
 
 def search(program: Path, model: Model, operations: str, timeout_s: float) -> list[Verdict]:
-    """Judge operations (`operations.to_json_lines`), each key by itself.
+    """Check the operations on each key separately, and return one verdict per key.
 
     Args:
-        program: From `build`.
-        model: Which specification.
-        operations: JSON lines.
-        timeout_s: For all keys together, above 0.
+        program: The path that `build` returned.
+        model: The specification to check against.
+        operations: The JSON lines from `operations.to_json_lines`.
+        timeout_s: The time limit for all keys together. It must be above 0.
 
-    Raises SearchFailed.
+    Raises:
+        SearchFailed: The program rejected its input, crashed or hung.
     """
     try:
         done = subprocess.run(

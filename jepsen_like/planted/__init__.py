@@ -1,14 +1,14 @@
-"""Planted bugs: a tester is worth what it catches.
+"""Planted bugs prove that the tests notice a broken rule.
 
-Each bug breaks one rule that real systems have broken. It is a patch of the node's source beside
-these modules, `NAME.patch`, which is applied as the changed module is imported (`patch`,
-`planter`). The head of a patch says which rule it breaks and how it is looked for (`bugs`): by
-simulated seeds, in the states that a crash may leave of the storage engine's disk, or by one test
-(`search`). `python -m jepsen_like.planted NAME` does so until it knows; a test does it for each.
+Each bug breaks one rule that real systems have broken. It is a patch of the source, `NAME.patch`,
+which is applied when the changed module is imported (`patch`, `planter`). The patch's header names
+the rule and says how to find the bug (`bugs`). `search` then looks for it with simulated seeds, in
+crash states of the storage engine, or with one test. `python -m jepsen_like.planted NAME` runs that
+search, and a test runs it for every bug.
 
-Rules whose breach shows only in rare interleavings (votes before they are durable, earlier terms
-committed by counting, completions by offset) are planted in the random lives of the core instead
-(`tests/properties/raft`), which take a thousand times as many steps a second. What breaks only in
-a power cut at a bad moment is looked for in crash states, and what few seeds meet by a test of its
-own.
+Some bugs show only in rare interleavings, such as votes that are sent before they are durable,
+earlier terms that are committed by counting, and completions that are matched by offset. These are
+planted in the randomised tests of the Raft core instead (`tests/properties/raft`), which take a
+thousand times as many steps per second. Crash states find the bugs that need a power cut at a bad
+moment. A bug that few seeds reach has a test of its own.
 """

@@ -15,7 +15,7 @@ WAYS = {"seeds": BySeeds, "crash-states": ByCrashStates, "tests": ByTest}
 
 
 def main() -> int:
-    """Parse arguments and dispatch; 0 when each bug that was looked for was caught."""
+    """Run the command, and return 0 if every bug that it looked for was caught."""
     parser = argparse.ArgumentParser(prog="python -m jepsen_like.planted", description=__doc__)
     one = parser.add_mutually_exclusive_group(required=True)
     one.add_argument("name", nargs="?", choices=[bug.name for bug in BUGS], metavar="NAME")

@@ -1,4 +1,4 @@
-"""Looks for bugs each in a process of its own, as a process can have one bug only."""
+"""This module looks for each bug in its own process, because a process can have only one bug."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from typing import Final
 from jepsen_like.planted.bugs import PlantedBug
 
 _ROOT: Final = Path(__file__).parents[2]
-"""What tests are named from."""
+"""The repository's root, to which the paths of tests are relative."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What came of looking for one bug."""
+    """A verdict is the result of looking for one bug."""
 
     caught_by: str | None
-    """In words, such as "seed 7, the 2nd of at most 200 from 6"; None: it was not caught."""
+    """What caught the bug, such as "seed 7, the 2nd of at most 200 from 6", or None."""
     output: str
-    """All that the process printed."""
+    """Everything that the process printed."""
 
 
 def look_for_apart(bug: PlantedBug, *options: str) -> Verdict:
-    """As `python -m jepsen_like.planted NAME` with these options."""
+    """Run `python -m jepsen_like.planted NAME` with these options, and return the verdict."""
     done = subprocess.run(
         [sys.executable, "-m", "jepsen_like.planted", bug.name, *options],
         cwd=_ROOT,

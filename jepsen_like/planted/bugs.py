@@ -1,4 +1,4 @@
-"""The planted bugs: what each patch file says.
+"""This module reads the planted bugs from their patch files, which look like this example.
 
     Breaks: the rule, in words
     Seeds-from: 6
@@ -8,9 +8,12 @@
     +++ b/streamlog/storage/group/group_files.py
     ...
 
-Above the diff are lines `Key: value`. Besides `Breaks` there are the keys of one way to look for
-the bug: `Seeds-from` and `Seeds-at-most`, or `Crash-states-of` (a workload) and `States`, or
-`Test` (path::name).
+The header above the diff has lines of the form `Key: value`. Besides `Breaks`, it has the keys of
+exactly one way to find the bug:
+
+- `Seeds-from` and `Seeds-at-most`
+- `Crash-states-of` (a workload) and `States`
+- `Test` (path::name)
 """
 
 from __future__ import annotations
@@ -33,58 +36,57 @@ PATCHES: Final = Path(__file__).parent
 
 @dataclass(frozen=True, slots=True)
 class BySeeds:
-    """It is simulated with one seed after the other until one fails."""
+    """The bug is found by simulating successive seeds until one fails."""
 
     first: int
-    """The first seed: just below one that shows it, to be fast."""
+    """The first seed. To save time, it lies at or just below a seed that shows the bug."""
     at_most: int
-    """It must be caught within so many seeds."""
+    """The number of seeds within which the bug must be caught."""
 
     @property
     def seeds(self) -> range:
-        """Those that may be tried."""
+        """The seeds that may be tried."""
         return range(self.first, self.first + self.at_most)
 
 
 @dataclass(frozen=True, slots=True)
 class ByCrashStates:
-    """States that a crash may leave of the disk are judged."""
+    """The bug is found by checking the disk states that a crash could leave."""
 
     workload: str
-    """What the storage engine does before."""
+    """The name of the workload that runs before the crash."""
     states: int
-    """How many are judged."""
+    """The number of states to check."""
 
 
 @dataclass(frozen=True, slots=True)
 class ByTest:
-    """It is convicted by the failure of a test: what the simulator meets in few seeds only, or
-    never, is shown where it is sure to be met."""
+    """The bug is found by one failing test, because few seeds or none would reach it."""
 
     test: str
-    """path::name"""
+    """The test's id, as path::name."""
 
 
 @dataclass(frozen=True, slots=True)
 class PlantedBug:
-    """One change of the source."""
+    """A planted bug is a patch that breaks one rule, together with the way to find it."""
 
     name: str
     breaks: str
-    """The rule, in words."""
+    """A description of the rule that the bug breaks."""
     patch: Patch
     way: BySeeds | ByCrashStates | ByTest
-    """How it is looked for."""
+    """The way to find the bug."""
 
     @property
     def module(self) -> str:
-        """The module that it changes."""
+        """The name of the module that the patch changes."""
         return self.patch.path.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
     def planted(self, source: str) -> str:
-        """The module's source with the bug.
+        """Return the module's source with the bug applied.
 
-        Raises PatchDoesNotFit: the code went on without its bug.
+        Raises PatchDoesNotFit if the source has changed since the patch was written.
         """
         try:
             return apply_patch(self.patch, source)
@@ -97,10 +99,10 @@ class PlantedBug:
 
 
 def parse_bug(name: str, text: str) -> PlantedBug:
-    """A bug from its patch file.
+    """Parse a bug from the text of its patch file.
 
-    Raises UnreadablePatch: the diff is none of one file, or the head has not the keys that it
-    needs, and those alone.
+    Raises UnreadablePatch if the diff is not of exactly one file, or if the header has missing or
+    extra keys.
     """
     head, patch = parse_patch(text)
     keys = dict(_keys(head))
@@ -123,7 +125,7 @@ def _way(keys: Mapping[str, str]) -> BySeeds | ByCrashStates | ByTest:
 
 
 def _keys(head: str) -> Iterator[tuple[str, str]]:
-    """Lines that git writes above a diff (`diff --git`, `index`) are passed over."""
+    """Yield the header's keys and values, and skip git's own lines (`diff --git`, `index`)."""
     for line in head.split("\n"):
         key, colon, value = line.partition(": ")
         if colon:
@@ -138,4 +140,4 @@ def _read_bug(path: Path) -> PlantedBug:
 
 
 BUGS: Final = tuple(_read_bug(path) for path in sorted(PATCHES.glob("*.patch")))
-"""All of them, by name."""
+"""All planted bugs, sorted by name."""

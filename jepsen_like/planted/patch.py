@@ -1,7 +1,7 @@
-"""Unified diffs of one file, read and applied to its text.
+"""This module parses the unified diff of one file, and applies it to the file's text.
 
-Stricter than `git apply` and `patch`, which take what fits best: a hunk fits where its head says,
-or else at the one other place that has its lines. No fuzz, no guessing between two places.
+It is stricter than `git apply` and `patch`, which take the best match. A hunk must match exactly,
+either at the line that its header names or at exactly one other position.
 """
 
 from __future__ import annotations
@@ -17,38 +17,41 @@ _FILE_AFTER: Final = "+++ b/"
 
 
 class UnreadablePatch(ValueError):
-    """This is no unified diff of one file."""
+    """The text is not a valid patch of exactly one file."""
 
 
 class PatchDoesNotFit(ValueError):
-    """The text does not have the lines that a patch changes, or has them more than once."""
+    """The text lacks the lines that a patch changes, or contains them more than once."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hunk:
-    """Lines that become others, both with their context. Invariant: `before` is not empty."""
+    """A hunk holds old lines and their replacement, both with context.
+
+    Invariant: `before` is not empty.
+    """
 
     line: int
-    """Where `before` begins, counted from 0."""
+    """The line at which `before` begins, counted from 0."""
     before: tuple[str, ...]
     after: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Patch:
-    """What changes in one file."""
+    """A patch holds the changes to one file."""
 
     path: str
-    """From the root of the repository, with `/`."""
+    """The file's path from the repository's root, with `/` as the separator."""
     hunks: tuple[Hunk, ...]
-    """In the order of their lines; at least one."""
+    """One or more hunks, in the order of their lines."""
 
 
 def parse_patch(text: str) -> tuple[str, Patch]:
-    """The text above the diff, and the diff.
+    """Return the text above the diff, and the parsed diff.
 
-    Raises UnreadablePatch: it is of no file or of several, or a hunk has other numbers of lines
-    than its head says.
+    Raises UnreadablePatch if the diff is not of exactly one file, or if a hunk's line counts differ
+    from its header.
     """
     lines = text.removesuffix("\n").split("\n")
     begin = next((at for at, line in enumerate(lines) if line.startswith(_FILE_BEFORE)), None)
@@ -91,9 +94,9 @@ def _hunks(lines: Sequence[str]) -> Iterator[Hunk]:
 
 
 def apply_patch(patch: Patch, source: str) -> str:
-    """The text of the file with the change.
+    """Return the file's text with the patch applied.
 
-    Raises PatchDoesNotFit: with the lines and where they were found.
+    Raises PatchDoesNotFit, which lists the expected lines and where they were found.
     """
     lines = source.split("\n")
     changed: list[str] = []
@@ -107,7 +110,7 @@ def apply_patch(patch: Patch, source: str) -> str:
 
 
 def _place(path: str, hunk: Hunk, lines: Sequence[str], begin: int) -> int:
-    """Where it fits, not before `begin`."""
+    """Return the line at or after `begin` where the hunk matches."""
     size = len(hunk.before)
     places = [
         at

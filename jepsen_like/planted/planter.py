@@ -1,4 +1,4 @@
-"""Changes a module as it is imported."""
+"""This module applies a planted bug to a module while that module is imported."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from jepsen_like.planted.bugs import PlantedBug
 
 
 def plant(bug: PlantedBug) -> None:
-    """From now on this process has the bug. RuntimeError when its module was imported before."""
+    """Plant a bug in this process. Raises RuntimeError if its module is already imported."""
     if bug.module in sys.modules:
         raise RuntimeError(f"{bug.module} was imported too early to be changed")
     sys.meta_path.insert(0, _Planter(bug))
 
 
 class _Planter(importlib.abc.MetaPathFinder, importlib.abc.Loader):
-    """Imports one module from changed source."""
+    """This import hook loads one module from patched source."""
 
     def __init__(self, bug: PlantedBug) -> None:
         self._bug = bug
@@ -32,7 +32,7 @@ class _Planter(importlib.abc.MetaPathFinder, importlib.abc.Loader):
         path: Sequence[str] | None,
         target: types.ModuleType | None = None,
     ) -> importlib.machinery.ModuleSpec | None:
-        """Only the bug's module."""
+        """Return a spec for the bug's module, and None for any other."""
         if fullname != self._bug.module:
             return None
         found = importlib.machinery.PathFinder.find_spec(fullname, path, target)
@@ -40,7 +40,7 @@ class _Planter(importlib.abc.MetaPathFinder, importlib.abc.Loader):
         return importlib.util.spec_from_file_location(fullname, found.origin, loader=self)
 
     def exec_module(self, module: types.ModuleType) -> None:
-        """Run the changed source."""
+        """Run the patched source."""
         assert module.__file__ is not None
         source = self._bug.planted(Path(module.__file__).read_text(encoding="utf-8"))
         exec(compile(source, module.__file__, "exec"), module.__dict__)  # noqa: S102  # own source

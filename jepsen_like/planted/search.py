@@ -1,6 +1,6 @@
-"""Looks for a bug that was planted in this process, in the way that its patch names.
+"""This module looks for the bug that was planted in this process, in the way that its patch names.
 
-What is simulated or judged is imported here only when the bug is planted.
+It imports the code under test lazily, so that the bug is planted first.
 """
 
 from __future__ import annotations
@@ -12,8 +12,10 @@ from jepsen_like.planted.bugs import ByCrashStates, BySeeds, ByTest, PlantedBug
 
 
 def look_for(bug: PlantedBug, *, shrink_s: float) -> bool:
-    """Print what came of it; True when the bug was caught. The seed that shows it is shrunk for
-    at most `shrink_s` seconds."""
+    """Look for a bug, print the result, and return whether the bug was caught.
+
+    A seed that shows the bug is shrunk for at most `shrink_s` seconds.
+    """
     match bug.way:
         case BySeeds() as seeds:
             return _by_seeds(bug, seeds, shrink_s)
@@ -46,7 +48,7 @@ def _by_seeds(bug: PlantedBug, way: BySeeds, shrink_s: float) -> bool:
 
 
 def ordinal(number: int) -> str:
-    """1st, 2nd, 3rd, 4th; 11th, 12th, 13th."""
+    """Return a number as an ordinal, such as 1st, 2nd, 3rd, 4th or 11th."""
     if number % 100 in {11, 12, 13}:
         return f"{number}th"
     return f"{number}{ {1: 'st', 2: 'nd', 3: 'rd'}.get(number % 10, 'th') }"

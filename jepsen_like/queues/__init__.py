@@ -1,1 +1,1 @@
-"""A queue with its senders, workers and operator, for simulated and real clusters; what must hold of it."""
+"""This workload runs and checks a queue's senders, workers and operator, on any kind of cluster."""

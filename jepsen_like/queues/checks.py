@@ -1,4 +1,7 @@
-"""What must hold of the history of a queue that was worked until it was empty. Times are of one clock."""
+"""These checks examine the history of a queue that its workers have emptied.
+
+All times in a history must come from one clock.
+"""
 
 from __future__ import annotations
 
@@ -10,19 +13,19 @@ from math import inf
 from typing import Final, NamedTuple
 
 DELIVERIES_MIN: Final = 3
-"""The queue's max.deliveries is never lower."""
+"""The lowest limit to which the workload sets the queue's `max.deliveries`."""
 
 
 class Event(NamedTuple):
-    """What a client saw.
+    """An event is one thing that a client observed about a message.
 
-    | what | the message | `until_s` |
+    | what | meaning | `until_s` |
     |---|---|---|
-    | sent | was acknowledged to its sender | it is not due before |
-    | cancelled | was scheduled, and will never come | |
-    | got, extended | is with a worker | the lease lasts so long at least |
-    | ack, nack, reject, release | is about to be settled | it does not come again before |
-    | settled | was settled, says the client | |
+    | sent | The sender got its acknowledgement. | The message is not due before this time. |
+    | cancelled | The scheduled message will never arrive. | |
+    | got, extended | A worker holds the message. | The lease lasts at least until this time. |
+    | ack, nack, reject, release | The worker is about to settle the message. | It is not redelivered before this time. |
+    | settled | The client reports that the message was settled. | |
     """
 
     what: str
@@ -33,14 +36,14 @@ class Event(NamedTuple):
 
 
 class Remains(NamedTuple):
-    """What the cluster has in the end."""
+    """The remains are what the cluster holds at the end of the run."""
 
     records: list[tuple[str, bytes | None]]
-    """Message and the key whose order it keeps, in the order of each partition."""
+    """Each message with its ordering key, in the order of each partition."""
     dead_letters: list[tuple[str, int]]
-    """Message and its attempts."""
+    """Each dead letter with its number of attempts."""
     acknowledged: int
-    """By the queue's own count."""
+    """The number of acknowledged messages, according to the queue's own count."""
 
 
 @dataclass(slots=True)
@@ -58,7 +61,7 @@ class _Delivery:
 
 
 def violations(events: Sequence[Event], remains: Remains) -> Iterator[str]:
-    """Each begins with its kind. The events of one receipt are in their order."""
+    """Yield the violations, each starting with its kind. Each receipt's events must be in order."""
     due_s, deliveries = _gathered(events)
     stored = Counter(name for name, _ in remains.records)
     letters: defaultdict[str, list[int]] = defaultdict(list)
@@ -103,7 +106,10 @@ def _gathered(events: Iterable[Event]) -> tuple[dict[str, float], dict[str, list
 
 
 def _within_lease(deliveries: list[_Delivery]) -> list[_Delivery]:
-    """Only these are known to have come in the order in which they were granted."""
+    """Return the deliveries that arrived during their lease, sorted by arrival.
+
+    Only these are known to have arrived in the order in which they were granted.
+    """
     return sorted((d for d in deliveries if d.got_s < d.until_s), key=lambda d: d.got_s)
 
 

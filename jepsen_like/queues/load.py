@@ -1,4 +1,4 @@
-"""The clients of one queue, made with the client library; they note what `checks` judges."""
+"""These clients use one queue through the client library, and record events for `checks`."""
 
 from __future__ import annotations
 
@@ -41,18 +41,18 @@ BACKOFF_MS: Final = 200
 
 @dataclass(slots=True)
 class QueueLoad:
-    """Of one process. What no fault explains is raised."""
+    """This class runs the queue clients of one process, and raises errors that no fault explains."""
 
     client: Client
     note: Callable[[Event], object]
     rng: random.Random
     trouble: float
-    """The share of deliveries that are not simply acknowledged."""
+    """The fraction of deliveries that are not simply acknowledged."""
     drift: float = 0.0
-    """The nodes' clocks run up to so much faster."""
+    """The largest fraction by which the nodes' clocks run fast."""
 
     async def create(self, partitions: int, replicas: int, order: str) -> None:
-        """Topics and queue."""
+        """Create the topics and the queue."""
         admin, config = self.client.admin(), {"deduplication.window.ms": "1d"}
         for name in (TOPIC, DEAD_LETTERS):
             with suppress(TopicExists):
@@ -64,7 +64,7 @@ class QueueLoad:
         await admin.create_queue(QUEUE, topic=TOPIC, settings={**settings, **times})
 
     async def send(self, count: int, keys: int, burst: int, pause_s: float) -> None:
-        """A key has one priority."""
+        """Send `count` messages in bursts. All messages with the same key have the same priority."""
         producer = self.client.producer()
 
         def sent(name: str, _: object, error: ClientError | None) -> None:
@@ -85,7 +85,7 @@ class QueueLoad:
         await producer.flush()
 
     async def repeat(self, count: int, pause_s: float) -> None:
-        """Records with ids, half of which were sent before."""
+        """Send records with record ids, half of which are duplicates."""
         producer = self.client.producer()
 
         async def send(name: str) -> None:
@@ -98,7 +98,7 @@ class QueueLoad:
             await asyncio.sleep(2 * pause_s * self.rng.random())
 
     async def schedule(self, count: int, pause_s: float, *, clocks_jump: bool) -> None:
-        """Some are cancelled about when they are due."""
+        """Schedule messages, and cancel some of them at about the time when they are due."""
 
         async def schedule(name: str) -> None:
             await asyncio.sleep(count * pause_s * self.rng.random())
@@ -121,7 +121,7 @@ class QueueLoad:
             await asyncio.sleep(RETRY_S)
 
     async def work(self, batch: int) -> None:
-        """For ever, with a handler or in batches."""
+        """Process messages forever, either with a handler or in batches."""
         queue = self.client.queue(QUEUE, prefetch=self.rng.choice([1, 2 * batch]))
         has_handler = self.rng.random() < 0.5
         while True:
@@ -132,13 +132,16 @@ class QueueLoad:
                 await asyncio.gather(*map(self._handle, messages))
 
     async def alter(self, choices: dict[str, tuple[str | int, ...]]) -> None:
-        """Three settings."""
+        """Set three random settings of the queue to random values from `choices`."""
         chosen = {key: self.rng.choice(choices[key]) for key in self.rng.sample(list(choices), 3)}
         with _faults():
             await self.client.admin().alter_queue(QUEUE, settings=chosen)
 
     async def drain(self) -> Remains:
-        """When nothing is sent any more: wait until the workers have emptied the queue."""
+        """Wait until the workers have emptied the queue, and return what remains.
+
+        Call this only after all senders have finished.
+        """
         admin = self.client.admin()
         while True:
             told = await admin.describe_queue(QUEUE)

@@ -1,5 +1,8 @@
-"""`python -m jepsen_like.queues.workers BOOTSTRAP COUNT FILE`: workers of a real cluster, until their
-standard input ends. Each event is a line of JSON in FILE before the worker goes on."""
+"""`python -m jepsen_like.queues.workers BOOTSTRAP COUNT FILE` runs workers on a real cluster.
+
+They run until standard input ends. Each event is written to FILE as a line of JSON before its
+worker continues.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ BATCH: Final = 50
 
 
 async def work(bootstrap: str, count: int, file: TextIO) -> None:
-    """Each has its own connections."""
+    """Run `count` workers, and write their events to `file`."""
 
     def note(event: Event) -> None:
         file.write(json.dumps(event) + "\n")

@@ -1,1 +1,4 @@
-"""Faults and certificate changes on a closed cluster of real nodes, under the load of `access`."""
+"""The storm injects faults and certificate changes into a secured cluster of real nodes.
+
+The `access` workload runs meanwhile.
+"""

@@ -16,7 +16,7 @@ from jepsen_like.storm.storm import Storm
 
 
 def main() -> int:
-    """0: nothing was found. Otherwise the nodes' directory is kept."""
+    """Run a storm, and return 0 if it found nothing. Otherwise, keep the nodes' directory."""
     parser = argparse.ArgumentParser(prog="python -m jepsen_like.storm", description=__doc__)
     parser.add_argument(
         "--minutes",

@@ -1,7 +1,8 @@
-"""One storm: rounds in which every fault strikes once, and the CAs are rotated in between.
+"""A storm runs in rounds. In each round, every fault strikes once and the CAs are rotated.
 
-A seed decides the faults, their victims and lengths, and the changes of access; not their timing. After
-each fault clients must get on again, so a slow machine makes a storm longer, not emptier.
+The seed determines the faults, their victims and durations, and the changes of access, but not the
+timing. The clients must make progress after each fault. A slow machine therefore makes a storm
+longer, but does not reduce what it tests.
 """
 
 from __future__ import annotations
@@ -41,15 +42,16 @@ CERTIFICATE_STEPS: Final[dict[str, Callable[[Path], object]]] = {
 SETTINGS: Final = {"STREAMLOG_SESSION_LIFETIME_MS": "3000"}
 DOWN_S_MAX: Final = 3.0
 PATIENCE_S: Final = 120.0
-"""For each step; it takes seconds on a machine that is not busy."""
+"""The time limit of each step. A step takes seconds on an idle machine."""
 PROGRESS: Final = 3
-"""Changes of access, and records of the owner, between two faults."""
+"""The number of changes of access, and of the owner's records, that must succeed after each fault.
+"""
 SETS: Final = 2
-"""Of certificates, on each node: for nodes and for clients."""
+"""The number of certificate sets on each node: one for nodes and one for clients."""
 
 
 class Storm:
-    """Its directory gets the nodes' data and logs, and `history.jsonl`."""
+    """A storm runs three real nodes, and keeps their data, logs and `history.jsonl` in a directory."""
 
     def __init__(self, directory: Path, seed: int) -> None:
         self.cluster = LocalCluster(directory, nodes=3, secure=True)
@@ -60,7 +62,7 @@ class Storm:
         self._step = "start"
 
     async def run(self, seconds: float) -> list[str]:
-        """Whole rounds, at least one, until the time is up; what went wrong."""
+        """Run whole rounds until the time is up, but at least one. Return the problems found."""
         cluster, history = self.cluster, self.recording.history
         problems = []
         try:
@@ -135,7 +137,7 @@ class Storm:
         self.struck[step] += 1
 
     async def _change_certificates(self, step: str) -> None:
-        """As an operator does: the next step comes when every node has logged this one."""
+        """Run one certificate step and, like an operator, wait until every node has logged it."""
         cluster = self.cluster
 
         def reloads(node: int) -> int:

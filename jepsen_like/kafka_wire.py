@@ -49,7 +49,7 @@ def batch_of(
         builder.append(number, timestamp_ms, None, value, [])
     batch = builder.build()
     if COMPRESSIONS[batch[22]] == "gzip":
-        batch[65:69] = bytes(4)  # The real time, which no seed decides.
+        batch[65:69] = bytes(4)  # Zero gzip's timestamp, which no seed determines.
     return with_crc(bytes(batch))
 
 

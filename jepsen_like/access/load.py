@@ -113,7 +113,7 @@ class AccessLoad:
 
     async def _administer(self) -> None:
         async with Admin(self._bootstrap, environment=self._admin) as admin:
-            # The last one must be confirmed: after one that was lost, all would pass for made.
+            # Finish with a confirmed change. After a lost one, all later changes would look done.
             while not await self._change(admin) or self.working:
                 await asyncio.sleep(CHANGE_PAUSE_S_MAX * self._rng.random())
 

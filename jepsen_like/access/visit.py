@@ -73,7 +73,7 @@ class Visit:
     async def run(self) -> None:
         """Use Produce and Fetch at the leader, or PublishStream and Subscribe at any node."""
         if not await self._ask("LOGIN") and self.credential.security.password:
-            return  # without a session the library makes no call
+            return  # The library makes no call without a session.
         direct = self.node == self.partition.leader and self.rng.random() < 0.8
         async with OrderedTaskGroup() as tasks:
             tasks.create_task(self._write(direct=direct))

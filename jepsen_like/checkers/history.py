@@ -1,53 +1,55 @@
-"""Histories: what clients asked for and what they were told, one operation after the other.
+"""A history records, in order, what clients requested and what responses they received.
 
-An operation is invoked and then ends `ok`, `fail` (it certainly did not happen) or `info` (nobody
-knows; the same as an operation that has no end). Invocation and end share an `op`. A history is
-written as JSON lines: one event a line, in the order in which they happened. Fields:
+An operation is invoked, and then completes as `ok`, `fail` (it certainly had no effect) or `info`
+(its outcome is unknown). An operation that never completes counts as `info`. A history is written
+as JSON lines, with one event per line in the order in which they happened. These fields are common:
 
-| field | in | what |
+| field | present in | meaning |
 |---|---|---|
-| `process` | all | who did it; text |
-| `kind` | all | `invoke`, `ok`, `fail`, `info` |
-| `what` | all | one of the table below |
-| `op` | all | whole number, the same in an invocation and its end, unique otherwise |
-| `index`, `time_ms` | any | for readers; the order of the lines is what counts |
-| `partition` | all | from 0 |
-| `error` | `fail`, `info` | why, for readers |
+| `process` | all | The name of the client. |
+| `kind` | all | `invoke`, `ok`, `fail` or `info`. |
+| `what` | all | One of the operations in the tables below. |
+| `op` | all | A unique integer that an invocation shares with its completion. |
+| `index`, `time_ms` | any | These are for human readers. The order of the lines is what counts. |
+| `partition` | all | The partition's number, from 0. |
+| `error` | `fail`, `info` | The reason, for human readers. |
 
-| what | invoke | end |
+These operations act on a log:
+
+| what | invocation | completion |
 |---|---|---|
-| `send` | `value` (unique over all sends); `idempotent` (default false); `number` (for readers); `expected`: store only if the log's data ends there | ok: `offset` (left out: stored, but where is not known); fail: `end`, where the log ended instead |
-| `assign` | – | ok: `offset` from which this process goes on to poll (left out: unknown) |
-| `poll` | – | ok: `records`, a list of `[offset, value]`, as they came |
-| `drain` | – | ok: `records` of the whole log, read after everything else; `offset`: where the log starts (default 0); `end`: where it ends (default: after the last record) |
-| `end` | – | ok: `end` of the log, as a client was told; `linearizability` looks at it |
-| `replica` | – | ok: `node`, `records` (`[offset, digest]`), `end`: what the node's log holds |
+| `send` | `value` is unique among all sends. `idempotent` defaults to false. `number` is for human readers. With `expected`, the record is stored only if the log's data ends there. | ok: `offset`, omitted if unknown. fail: `end`, where the log ended instead. |
+| `assign` | – | ok: The process continues to poll at `offset`, which is omitted if unknown. |
+| `poll` | – | ok: `records` lists `[offset, value]` in the order of arrival. |
+| `drain` | – | ok: `records` is the whole log, read after everything else. It starts at `offset` (by default 0) and ends at `end` (by default after the last record). |
+| `end` | – | ok: `end` is the log's end that a client was told. `linearizability` checks it. |
+| `replica` | – | ok: The log on `node` holds `records`, as `[offset, digest]`, and ends at `end`. |
 
-Consumer groups; `group` is in each of these lines, and `member` in what a member does:
+These operations concern consumer groups. Each has `group`, and a member's also has `member`:
 
-| what | invoke | end |
+| what | invocation | completion |
 |---|---|---|
-| `grant` | – | ok: the member is told for the first time that it owns the partition since `grant` (an epoch), at its member epoch `epoch`; `offset`: the position committed by then (left out: none) |
-| `own` | – | ok: the member is told a newer `epoch`, and owns the partition still; also for a grant that tells no position |
-| `done` | – | ok: the member is through with the records of `[offset, end)`, under `grant` |
-| `commit` | `offset`; of a member: `grant` under which it holds the partition, `epoch` that it claims (0: by nobody's membership) | |
-| `reset` | `offset` that an operator sets | ok: `epoch` of the group afterwards |
-| `forget` | – | an operator deletes the position |
-| `committed` | of a member: `grant` | ok: `offset` that the coordinator answers (left out: none) |
-| `settle` | `number`: milliseconds that it may take | ok: the partition has an owner that knows it |
+| `grant` | – | ok: At member epoch `epoch`, the member first learns that it has owned the partition since the epoch `grant`. `offset` is the committed offset, omitted if there is none. |
+| `own` | – | ok: The member learns a newer `epoch`, and still owns the partition. A grant that carries no offset is also recorded this way. |
+| `done` | – | ok: The member has processed the records in `[offset, end)` under `grant`. |
+| `commit` | `offset`. A member adds the `grant` under which it holds the partition and the `epoch` that it claims. An epoch of 0 marks a non-member's commit. | |
+| `reset` | An operator sets `offset`. | ok: `epoch` is the consumer group's epoch afterwards. |
+| `forget` | An operator deletes the committed offset. | |
+| `committed` | A member adds its `grant`. | ok: `offset` is the coordinator's response, omitted if there is none. |
+| `settle` | `number` is the time limit in milliseconds. | ok: The partition has an owner that knows of it. |
 
-A poll of a member has `group`, `member` and `grant` as well.
+A member's poll also has `group`, `member` and `grant`.
 
-Access control; a right is any word, such as `key-3:WRITE`:
+These operations concern access control. A permission is any word, such as `key-3:WRITE`:
 
-| what | invoke | end |
+| what | invocation | completion |
 |---|---|---|
-| `policy` | – | ok: an administrator is about to ask for policy `number` (1, 2, …); `value`: all rights that it grants, between spaces |
-| `confirm` | – | ok: policy `number` is in force on `node` |
-| `use` | `node` is called; `value`: the right that the call needs | ok: it was let in; fail: it was refused for who it is |
-| `deliver` | – | ok: `node` gave a reader the record at `offset`; `value`: the right that this needs |
+| `policy` | – | ok: An administrator is about to request policy `number` (1, 2, …). `value` lists all its permissions, separated by spaces. |
+| `confirm` | – | ok: Policy `number` is in force on `node`. |
+| `use` | A client calls `node`, and needs the permission `value`. | ok: The call was admitted. fail: The caller was refused. |
+| `deliver` | – | ok: `node` gave a reader the record at `offset`, which needs the permission `value`. |
 
-Only sends and uses need an invocation. Lines of a small history:
+Sends and uses must have an invocation. This is a small history:
 
     {"process":"p1","kind":"invoke","what":"send","op":1,"partition":0,"value":"a","idempotent":true}
     {"process":"p1","kind":"ok","what":"send","op":1,"partition":0,"offset":1}
@@ -55,7 +57,7 @@ Only sends and uses need an invocation. Lines of a small history:
     {"process":"c1","kind":"ok","what":"poll","op":3,"partition":0,"records":[[1,"a"]]}
     {"process":"last","kind":"ok","what":"drain","op":4,"partition":0,"records":[[1,"a"]],"end":2}
 
-Ends are exclusive. `history_file` reads such a file.
+Every `end` is exclusive. `history_file` parses such a file.
 """
 
 from __future__ import annotations

@@ -148,5 +148,5 @@ class _Covered:
         end = max(end, self._log.start)
         following = self._log.next_from(end)
         if following is None and self._log.drain is not None:
-            return NEVER  # whoever read everything in the end found nothing more
+            return NEVER  # The final drain found no further record.
         return max(end, self._log.end if following is None else following)

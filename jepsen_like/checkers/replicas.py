@@ -1,4 +1,4 @@
-"""Replicas hold the same log once the cluster has healed and settled."""
+"""This checker verifies that replicas hold the same log once the cluster has healed and settled."""
 
 from __future__ import annotations
 

@@ -2,8 +2,8 @@
 
 1. The store must start, because every enumerated state is a legal one.
 2. It must contain exactly what was promised, byte for byte, and report no corruption. That covers
-entries, hard state, creations, deletions, the log's start, terms, memberships, producers and
-snapshots.
+   entries, hard state, creations, deletions, the log's start, terms, memberships, producers and
+   snapshots.
 3. It must accept new small and large entries, votes, and a new Raft group.
 4. After another power cut, recovery must find both the old and the new data.
 
@@ -293,7 +293,7 @@ def _check_group(
     return GroupPromise(
         GroupHistory(creation, [held], [view.snapshot]),
         created=True,
-        # A start that is journalled may be carried out by any later life.
+        # Any later life may apply a log start that is in the journal.
         start_floor=start,
         start_ceiling=promise.start_ceiling,
     )
@@ -340,7 +340,7 @@ async def _write_more(node: StoredNode, numbers: Sequence[int]) -> None:
         node.append(number, [300, 200])
         node.append(number, [5_000])
         node.produce(number, PRODUCERS[0], 100)
-    # An earlier life may have made one already.
+    # An earlier life may already have created a new Raft group.
     new = max([NEW_GROUP - 1, *numbers]) + 1
     await node.create(new)
     node.append(new, [100])

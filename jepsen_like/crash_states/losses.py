@@ -107,7 +107,7 @@ def atoms_of_change(operation: int, inode: Inode, change: PendingChange) -> list
         atoms.append(Atom(operation, 0, AtomKind.GROWTH, inode, change))
     end = change.offset + len(change.data)
     first = change.offset // PIECE_BYTES
-    # Zeros over zeros change nothing but the size: files are filled so before their first use.
+    # Files are zero-filled before their first use. Zeros over zeros change only the size.
     alone = change is inode.pending[0]
     for number in range(first, -(-end // PIECE_BYTES)):
         low = max(change.offset, number * PIECE_BYTES)
@@ -241,6 +241,6 @@ def _random_rules(rng: random.Random) -> list[str]:
 def _sample(numbers: Sequence[int], rng: random.Random, count: int) -> list[int]:
     if len(numbers) <= count:
         return list(numbers)
-    # The newest are the most telling: they are what the store did last.
+    # Prefer the newest operations, which reveal the most.
     newest = list(numbers[-(count // 2) :])
     return sorted([*rng.sample(numbers[: -(count // 2)], count - len(newest)), *newest])

@@ -218,12 +218,12 @@ def between(early: Promise, late: Promise) -> Promise:
     for group_id in sorted({*early.groups, *late.groups}):
         first, last = early.groups.get(group_id), late.groups.get(group_id)
         if first is None or last is None:
-            # Not asked for yet at the one, or found missing by a recovery before the other: in
-            # both cases it must not be there.
+            # The Raft group was not requested yet at the early moment, or a recovery found it
+            # missing before the late one. In both cases it must not exist.
             continue
         if first.history.creation != last.history.creation:
-            # Another replica of the group: at the one moment it was not asked for yet, at the
-            # other the one before was deleted.
+            # The replicas differ. The new one was not requested yet at the early moment, and the
+            # old one was deleted by the late moment.
             if last.created:
                 groups[group_id] = last
             continue

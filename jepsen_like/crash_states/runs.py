@@ -138,7 +138,7 @@ def _judge_record(
     outcome.tries += tries
     new = {digest: place for digest, place in found.items() if digest not in seen}
     count = min(states - outcome.states, STATES_OF_RECORD_MAX)
-    # The crashes during recovery have their part in the number.
+    # Crashes during recovery count towards the number of states.
     later = CRASHES_OF_RECOVERY + CRASHES_AFTER_KILL
     kills = _kills(record, seed)
     first = -(-count * RECOVERIES_ONE_IN // (RECOVERIES_ONE_IN + later))
@@ -159,7 +159,7 @@ def _judge_record(
             else:
                 continue
         except Violation as violation:
-            # It was found sound, or its page cache was there: then it failed without a crash.
+            # The state had passed or kept its page cache, so this failed without a further crash.
             _failed(workload, name, (), str(violation), outcome)
             yield
             continue

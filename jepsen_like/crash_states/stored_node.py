@@ -190,7 +190,7 @@ class StoredNode:
         """Remember a failure of the store, which no workload should cause."""
         self.failure = error
 
-    # What a workload asks for.
+    # Requests from workloads.
 
     async def start(self) -> None:
         """Recover the store, and continue from what it contains."""
@@ -352,7 +352,7 @@ class StoredNode:
         group_id = GroupId(number)
         history = self._histories[group_id]
         history.states.append(copy)
-        # Without a snapshot of its own the copy has none.
+        # An install without a snapshot leaves the log without one.
         log = self.log(number)
         kept = None if snapshot is None else (log.start, snapshot)
         history.snapshots.append(kept)
@@ -409,7 +409,7 @@ class StoredNode:
             if not promise.delete_asked and log.start.end != promise.start_floor:
                 self._promise(group_id, start_floor=int(log.start.end))
 
-    # Inside.
+    # Helpers.
 
     def _draft(
         self,

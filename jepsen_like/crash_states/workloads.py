@@ -181,7 +181,7 @@ async def _truncations(node: StoredNode) -> None:
     node.append(1, [4_400])
     await node.settled(1)
     node.append(1, [200])
-    node.truncate(1, 2)  # The reference too.
+    node.truncate(1, 2)  # This also removes the large append's reference.
     node.append(1, [150])
     for size in (700, 1_900, 60):
         node.append(1, [size, size])
@@ -265,7 +265,7 @@ async def _log_start(node: StoredNode) -> None:
         node.append(1, [900])
         node.append(1, [900])
     await node.settled(1)
-    # All of it, and on from there.
+    # Trim the whole log, and then continue.
     node.append(1, [0], moves_start_to=node.now(1).end)
     await node.settled(1)
     node.move_start(1, node.now(1).end)
@@ -360,7 +360,7 @@ async def _recycling(node: StoredNode) -> None:
             await node.settled(1, 2)
             await node.checkpoint()
         elif turn % 6 == 5:
-            # Files run full, and the next ones are made, while it is taken.
+            # Journal files fill up, and new ones are created, during this checkpoint.
             node.store.request_checkpoint()
     await node.settled(1, 2)
 

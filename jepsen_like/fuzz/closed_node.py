@@ -197,7 +197,7 @@ class ClosedNode:
             for request in requests:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_SILENCE_S):
-                        with suppress(CallFailed):  # `receive` tells why.
+                        with suppress(CallFailed):  # `receive` reports the cause.
                             await stream.send(request)
                         while (message := await stream.receive()) is not None:
                             messages.append(message)

@@ -49,7 +49,7 @@ def mutate_bytes(rng: Random, data: bytes) -> bytes:
                 part = rng.choice(_WORDS)
             case 6:
                 part = rng.randbytes(len(part) or 2)
-            case 7 if part:  # As a varint it is the same, and longer.
+            case 7 if part:  # A longer encoding of the same varint.
                 part = bytes([part[0] | 0x80, 0]) + part[1:]
             case _:
                 end = len(data)

@@ -40,7 +40,7 @@ def prepare() -> Check:
 def _check(lasting: ClosedNode, rng: Random) -> Iterator[str]:
     node = ClosedNode()
     topic_ids = fill(node)
-    # Alice comes before admin, who may give her any right.
+    # Alice calls before admin, who may grant her any permission.
     callers = sorted(rng.choices(("nobody", "alice", "admin"), (1, 2, 3), k=CALLS), reverse=True)
     for caller in callers:
         method = rng.choice((*METHODS, *_FREQUENT * 3))

@@ -151,7 +151,7 @@ def _feed(target: Target, seeds: range, until: float, progress: _Progress) -> No
 
 def _retained() -> tuple[int, int]:
     """Return the allocated blocks and resident MiB, without garbage and glibc's free memory."""
-    shared_replica.cache_clear()  # It has a bound, but one above what counts as a leak.
+    shared_replica.cache_clear()  # This cache is bounded, but large enough to look like a leak.
     gc.collect()
     if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
         trim(0)

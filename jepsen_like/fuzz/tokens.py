@@ -134,7 +134,7 @@ def _signed_jwt(provider: _Provider, rng: Random) -> str:
     assert (said["iss"], said["sub"]) == (_ISSUER, claims.user), payload
     assert "streamlog" in (said["aud"] if isinstance(said["aud"], list) else [said["aud"]]), payload
     assert said.get("nbf", 0) - LEEWAY_MS / 1e3 <= _NOW_S < said["exp"] + LEEWAY_MS / 1e3, payload
-    WhoAmIResponse(principal=claims.user, roles=claims.roles)  # Takes only what UTF-8 can say.
+    WhoAmIResponse(principal=claims.user, roles=claims.roles)  # Raises unless UTF-8 encodable.
     return "signed JWT accepted"
 
 

@@ -92,7 +92,7 @@ def build(program: Path = PROGRAM) -> Path:
             f"go build failed; it needs Go 1.22 and, the first time, Go's module proxy:"
             f" {done.stderr.strip()}"
         )
-    own.replace(program)  # Whoever runs the old one at the moment goes on with it.
+    own.replace(program)  # A process that is running the old program is unaffected.
     return program
 
 

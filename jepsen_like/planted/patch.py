@@ -77,7 +77,7 @@ def _hunks(lines: Sequence[str]) -> Iterator[Hunk]:
         before: list[str] = []
         after: list[str] = []
         while (len(before), len(after)) != wanted and at < len(lines):
-            # Editors make an empty line of an empty line of context.
+            # Editors strip the leading space from an empty line of context.
             mark, line = lines[at][:1] or " ", lines[at][1:]
             if mark not in " -+":
                 break

@@ -128,7 +128,7 @@ def _wrong_deliveries(deliveries: list[_Delivery], due_s: float) -> Iterator[str
     if any(each.got_s < due_s for each in deliveries):
         yield "early"
     for first, second in pairwise(_within_lease(deliveries)):
-        # Later on, "settled" may mean that another worker was done with it.
+        # A later "settled" may mean that another worker finished the message.
         is_settled = first.settled_s < max(second.got_s, first.until_s)
         if second.got_s < first.held_until_s:
             yield "leased twice"

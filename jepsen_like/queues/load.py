@@ -116,7 +116,7 @@ class QueueLoad:
 
         await asyncio.gather(*(schedule(f"s{number}") for number in range(count)))
         while waiting := (await self.client.list_scheduled(TOPIC)).messages:
-            for each in waiting if clocks_jump else ():  # It may have been an hour ahead.
+            for each in waiting if clocks_jump else ():  # A clock may have been an hour ahead.
                 await self.client.reschedule(TOPIC, each.id, delay=0)
             await asyncio.sleep(RETRY_S)
 
@@ -165,13 +165,13 @@ class QueueLoad:
 
     async def _handle(self, message: Received) -> None:
         rng, lease_s = self.rng, message.lease_ms / 1_000
-        receipt = f"{rng.getrandbits(64):x}"  # A node with a defect may give one twice.
+        receipt = f"{rng.getrandbits(64):x}"  # A defective node may reuse its own receipts.
 
         def note(what: str, from_s: float = 0.0, for_s: float = 0.0) -> None:
             until_s = from_s + for_s / (1 + self.drift) - ROUNDING_S
             self.note(Event(what, _name(message), _now(), receipt, until_s))
 
-        # The node has measured the wait for the message, too.
+        # The node's drifting clock also measured the wait for the message.
         note("got", message.leased_at_s - self.drift * 2 * POLL_MS / 1_000, lease_s)
         how = "ack"
         with _faults():
@@ -190,7 +190,7 @@ class QueueLoad:
                 note(how)
                 if await getattr(message, how)():
                     note("settled")
-        message.is_settled = True  # `run` shall say nothing that is not noted.
+        message.is_settled = True  # Keep `run` from settling it without an event.
 
 
 @contextmanager

@@ -14,7 +14,7 @@ from jepsen_like.sim.simulation import simulate
 
 
 def main() -> int:
-    """Parse arguments and dispatch."""
+    """Run the command, and return its exit code."""
     parser = argparse.ArgumentParser(prog="python -m jepsen_like.sim", description=__doc__)
     parser.add_argument("--seeds", type=int, default=300, help="how many seeds (default 300)")
     parser.add_argument("--start", type=int, default=0, help="the first seed (default 0)")

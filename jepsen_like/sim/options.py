@@ -160,11 +160,11 @@ class SimOptions:
     record_pause_ms: float
     """The average pause between two records of a producer."""
     delay_ms: float
-    """Longest ordinary delay of a message."""
+    """The longest delay of a message, apart from spikes."""
     spike_probability: float
     keepalive_ms: float
     sync_ms: float
-    """Longest fsync."""
+    """The longest duration of an fsync on a healthy disk."""
     cold_read_probability: float
     drift: float
     """The largest fraction by which a clock runs fast or slow."""
@@ -260,7 +260,7 @@ def draw_options(seed: int) -> SimOptions:
     groups = draw.one("groups", [0, 0, 1, 1, 2])
     heartbeat_ms = draw.one("heartbeat", [30, 50, 100])
     closed, kafka = seed % 100 in CLOSED, seed % 100 in KAFKA
-    # Conversions and followers cost CPU: with the least load such a seed takes as long as others.
+    # Conversions and follower reads cost CPU, so Kafka seeds get the lightest load.
     load_ms = 8_000.0 if kafka else draw.one("load", [8_000.0, 12_000.0])
     records = 200 if kafka else draw.one("records", [200, 300, 400])
     faults = _draw_faults(draw, nodes)
@@ -291,7 +291,7 @@ def draw_options(seed: int) -> SimOptions:
         checkpoint_interval_ms=draw.one("checkpoints", [200, 1_000, 5_000]),
         journal_direct_bytes=draw.one("direct appends", [4 << 10, 16 << 10, 256 << 10]),
         segment_bytes=draw.one("segments", [0, 16 << 10, 64 << 10]),
-        # What a group had not read of what went, nobody could tell from what it skipped.
+        # A consumer group that missed deleted records would look as if it had skipped them.
         retention_bytes=0 if groups else draw.one("retention", [0, 32 << 10, 64 << 10]),
         timestamps=draw.one("timestamps", ["create", "append"]),
         snapshot_records=draw.one("snapshots", [10, 50, 50_000]),

@@ -277,7 +277,7 @@ class Simulation:
         if self.queues is None:
             return
         members = self.cluster.members()
-        if len(members) < self.options.nodes:  # The right clocks may be no majority.
+        if len(members) < self.options.nodes:  # The correct clocks may not be a majority.
             for node in members:
                 self.cluster.jump_clock(node, 0.0)
         self._complete("work off", self.queues.finish(), WORK_OFF_WITHIN_S)
@@ -402,7 +402,7 @@ def simulate(
 
     With `process_ends`, the simulation is not disposed of, which saves a tenth of the time.
     """
-    from streamlog.node.node import build_node  # the root that `streamlog server` has
+    from streamlog.node.node import build_node  # The same builder as in `streamlog server`.
 
     outcome = Outcome(seed, options if options is not None else draw_options(seed))
     began = time.process_time()
@@ -430,7 +430,7 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
             simulation.run()
         except (InvariantBroken, StepFailed, Livelock) as violation:
             outcome.violations.append(f"{type(violation).__name__}: {violation}")
-        except Exception as defect:  # a seed that can not be judged has not passed
+        except Exception as defect:  # A seed that cannot be checked has not passed.
             outcome.violations.append(f"the simulator failed: {defect!r}")
     outcome.violations.extend(simulation.cluster.all_failures())
     outcome.violations.extend(simulation.workload.defects)

@@ -54,7 +54,7 @@ class CoordinatorReplay:
                 continue
             self._replay(fold)
             if fold.end != group.commit_end:
-                continue  # what was committed could not be read, since it rotted at once
+                continue  # A committed entry was corrupted before it could be read.
             mine, theirs = self._machine.snapshot(fold.state), coordinator.state
             if self._machine.snapshot(theirs) != mine:
                 return (

@@ -53,7 +53,7 @@ class _Canon:
 
 
 _Key: TypeAlias = tuple[NodeId, GroupId, ReplicaId]
-"""A replica over all lives of its node; one that takes a lost one's place has another id."""
+"""Identifies a replica across its node's lives. A lost replica's replacement has a new id."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,7 +248,7 @@ class Invariants:
         key = watch.key
         log = watch.group.log
         if log.needs_install:
-            self._claims.pop(key, None)  # rot: it knows that it lost what it had fsynced
+            self._claims.pop(key, None)  # The replica knows that corruption cost it its log.
             return
         claim = self._claims.pop(key, None)
         if claim is not None and claim.end > log.start.end:
@@ -300,8 +300,8 @@ class Invariants:
         self._trace.add(f"node {process.node_id}", f"leads group {watch.group_id} in term {term}")
         log = watch.group.log
         if canon.commit_term > term:
-            # Elected belatedly, by votes that were under way while a later term went on: Raft
-            # allows it, and such a leader can commit nothing any more.
+            # This leader was elected by delayed votes, after a later term had begun. Raft allows
+            # that, and such a leader cannot commit anything.
             return
         if canon.commit_end > log.start.end and watch.group.role is Role.LEADER:
             found = log.term_at(canon.commit_end)

@@ -101,7 +101,7 @@ class GroupLoad:
         members = [*self._ended, *(each.member for each in self.processes)]
         return [defect for member in members for defect in member.defects]
 
-    # The course of things.
+    # Phases.
 
     def start(self) -> None:
         """Schedule the members' first joins."""
@@ -197,7 +197,7 @@ class GroupLoad:
         away_s = low + (high - low) * self.scheduler.random(f"away {self._lives}").random()
         self.scheduler.call_later(away_s, lambda: self._join(temper.group, number, temper))
 
-    # What is done to members.
+    # Faults of members.
 
     def freeze(self, each: MemberProcess, seconds: float) -> None:
         """Pause a member's process for `seconds`, like SIGSTOP."""

@@ -135,7 +135,7 @@ class GroupOperator:
         """Read all committed offsets of a consumer group, and return whether that succeeded."""
         topic_id = self._load.known_topic_id()
         if not topic_id:
-            return True  # no member was ever told of the topic, so there is no position
+            return True  # No member ever learned of the topic, so no offset is committed.
         numbers = range(self._partition_count)
         invoked = [self._recorder.invoke("operator", "committed", n, group=group) for n in numbers]
         wanted = [pb.GroupPartition(topic_id=topic_id, partition=n) for n in numbers]

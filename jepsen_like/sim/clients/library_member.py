@@ -155,7 +155,7 @@ class LibraryMember:
                 if taken <= 0:
                     break
             else:
-                self._in_hand_is_done()  # who asks for one more is through with the last one
+                self._in_hand_is_done()  # Asking for another record finishes the last one.
         await self._work()
 
     async def _work(self) -> None:
@@ -174,7 +174,7 @@ class LibraryMember:
             self._in_hand_is_done()
             consumer.commit_nowait()
 
-    # What is written down.
+    # Recording.
 
     def _handed(self, number: int, records: Sequence[ConsumerRecord]) -> None:
         tap, part = self._tap, self._tap.part

@@ -261,7 +261,7 @@ class RawMember:
         epoch = self._epoch
         for _, holding in due:
             holding.committed = holding.position
-        if self._rng.random() < 0.2:  # what was taken is sent later, under the epoch of its taking
+        if self._rng.random() < 0.2:  # Delay the commit, but keep its original epoch.
             await asyncio.sleep(self.temper.tick_ms * self._rng.random() / 1000)
         await self._send_commit(stream, epoch, offsets)
 
@@ -290,7 +290,7 @@ class RawMember:
                 offsets = self._offsets([(number, held.position)])
                 await self._send_commit(stream, held.epoch, offsets)
         if self._epoch != epoch or self._revoking is not revoking:
-            return  # an assignment came meanwhile: what it says is for the next time
+            return  # A new assignment arrived meanwhile, and the next tick handles it.
         topic_id = self._tap.topic_id
         self._revoking = {}
         await self._send(

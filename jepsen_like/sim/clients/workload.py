@@ -158,7 +158,7 @@ class Workload:
                     )
                 except ClientError as error:
                     if error.reason == Reason.TOPIC_EXISTS.name:
-                        break  # a try before this one got through
+                        break  # An earlier attempt succeeded.
                     self._look_at(client.name, error)
                     self.trace.add(client.name, f"topic is not created: {error}")
                     if client.environment.clock.monotonic_ms() > deadline_ms:

@@ -32,7 +32,7 @@ class FlushPlace:
     path: str
     start: int
     end: int
-    """Exclusive."""
+    """The exclusive end of the flush."""
 
 
 def journal_files(disk: SimDisk) -> list[str]:

@@ -187,7 +187,7 @@ class Rot:
             if path.endswith(CHECKPOINT) and (content := disk.content(path))
         ]
 
-    # What is struck.
+    # Strikes.
 
     def _rot_segments(self, rng: random.Random) -> Heal | None:
         files = [path for path in self._files(*SEGMENT_FILES) if path.startswith("groups/")]

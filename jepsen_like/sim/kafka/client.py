@@ -92,7 +92,7 @@ class Connection:
             self._closing = self._loop.create_task(self._channel.close())
 
     async def _write(self, stream: ClientStream) -> None:
-        with suppress(CallFailed):  # The reader hears of it, too.
+        with suppress(CallFailed):  # The reader gets the same failure.
             while True:
                 await stream.send(await self._unsent.get())
 

@@ -40,7 +40,7 @@ class PollingMember(KafkaMember):
         changed = {name: value for name, value in fields.items() if self._said.get(name) != value}
         answer = await self._heartbeat(self._epoch, **changed)
         fenced = ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH
-        # A real one ends while its dead predecessor has the instance id, and is started again.
+        # A real member exits while its dead predecessor holds the instance id, and is restarted.
         code = self._code(answer, *fenced, ErrorCode.UNRELEASED_INSTANCE_ID)
         self._said = {} if code else fields
         if code in fenced:

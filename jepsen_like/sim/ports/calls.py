@@ -339,7 +339,7 @@ class SimCall:
                 self.task.cancel()
         self._forget_if_over()
 
-    # Both.
+    # Both ends.
 
     def break_side(self, at_client: bool, failure: CallFailed, *, drop: bool) -> None:
         """End one side of the call, because that side found the connection broken."""

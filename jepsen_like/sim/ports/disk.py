@@ -12,11 +12,11 @@ the loop does. Even a latency of 0 yields to the loop once.
 Callers may rely on these semantics, and on no others:
 
 1. The operations on one file take effect in the order of the calls. Reads see a write as soon as it
-is called, but it is durable only after a later sync has completed.
+   is called, but it is durable only after a later sync has completed.
 2. `write_durable` is durable when it completes. An earlier crash tears it like any other write.
 3. Cancelling a caller does not undo an operation.
 4. After the process has ended, every operation on an old handle raises OSError(ESTALE), including
-those that were in progress.
+   those that were in progress.
 
 Faults are injected through the `faults` attribute, which is a `DiskFaults`.
 """
@@ -145,7 +145,7 @@ class SimDisk:
         """Whether the process that used this disk has ended."""
         return self._ended
 
-    # What only tests and nemeses do.
+    # Methods for tests and faults only.
 
     def flip_bits(self, path: str, offset: int, mask: int = 0x01) -> None:
         """Corrupt one byte, both in the page cache and on the platter."""

@@ -234,7 +234,7 @@ class Fabric:
         low, high = interval
         return (low + (high - low) * self.rng.random()) / 1000
 
-    # Blocked ways.
+    # Blocked links.
 
     def blocked(self, source: str, target: str) -> bool:
         """Return whether the link from `source` to `target` is blocked."""

@@ -74,7 +74,7 @@ class Scheduler:
         """Return a loop whose clock shows `offset` at time 0, and runs `rate` times as fast."""
         return SimLoop(self, name, rate=rate, offset=offset)
 
-    # What loops ask for.
+    # Scheduling.
 
     def call_at(self, when: float, event: Callable[[], None]) -> None:
         """Schedule a global event at a moment of global time, or now if that has passed."""
@@ -172,7 +172,7 @@ class Scheduler:
     def drop(self, loop: SimLoop) -> None:
         """Kill a loop, so that none of its code runs again, not even a `finally` block."""
         tasks = asyncio.all_tasks(loop)
-        for task in tasks:  # asyncio's own list of them would be gone through at every death
+        for task in tasks:  # Otherwise every later `drop` would scan these tasks again.
             asyncio._unregister_task(task)  # noqa: SLF001
         self.bury([loop, *tasks])
         loop.die()

@@ -8,9 +8,9 @@ A power cut leaves this of a file:
 
 1. Everything that a completed sync or durable write covered survives.
 2. Each 512-byte sector with pending writes independently keeps its old content, or the content
-after any of those writes. This models torn and reordered writes.
+   after any of those writes. This models torn and reordered writes.
 3. The size is the old one, or the one after any pending change. Bytes below that size that never
-arrived are zeros.
+   arrived are zeros.
 
 In a directory, each pending create, rename or removal is kept or lost independently. A rename is
 atomic. A file that is kept has the content that rules 1 to 3 give it.

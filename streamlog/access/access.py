@@ -29,6 +29,12 @@ ADMIN: Final = "admin"
 EXPIRY_CHECK_MS: Final = 1_000
 """The longest time that a stream can outlive its JWT or API key."""
 RETRY_MS: Final = 200
+_NOT_THE_FIRST_USER: Final = (
+    "admin.password.file is ignored because the cluster has had users or ACLs before, and nobody"
+    " may administer it. Run `streamlog user create admin --role admin --new-password-file FILE`"
+    " and `streamlog acl allow Role:admin --operation all --cluster --topic '*' --group '*'`."
+    " Add --node-certs-dir to both if logins are required."
+)
 
 _LOG = logging.getLogger(__name__)
 
@@ -97,6 +103,12 @@ class Access:
             else:
                 if change.added:
                     _LOG.info("admin_created")
+        policy = self._cluster.view.policy
+        if not any(
+            policy.decide(principals, Operation.ALTER, ResourceType.CLUSTER).allowed
+            for principals in policy.everybody()
+        ):
+            _LOG.warning("no_admin", extra={"reason": _NOT_THE_FIRST_USER})
 
     async def _expire(self) -> None:
         self.control.check_streams()

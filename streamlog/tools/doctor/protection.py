@@ -28,7 +28,7 @@ _STEPS: Final[tuple[tuple[Callable[[NodeSecurity], bool], str], ...]] = (
     ),
     (
         lambda node: node.authentication == "optional",
-        "once all clients log in, restart {} with authentication = required",
+        "once an administrator and all clients can log in, restart {} with authentication = required",
     ),
     (
         lambda node: node.listeners.get(CLIENTS) == GRPC,

@@ -118,3 +118,15 @@ def test_a_restart_keeps_users_and_brings_no_admin_back(make_world, snapshot_rec
     assert world.call("DescribeAccess", world.login("alice")) == before
     with pytest.raises(CallFailed, match="credentials are wrong"):
         world.login("admin")
+
+
+@pytest.mark.parametrize("grant", ["ALTER cluster", "READ topic t"])
+def test_a_node_warns_if_it_ignores_the_admin_password_and_nobody_administers(world, caplog, grant):
+    world.user("alice", grant)
+    rights = [acl("Role:admin", f"ALL {kind}") for kind in ("cluster", "topic *", "group *")]
+    world.alter(remove=rights, force=True)
+    world.cluster.kill(world.node(1), power_cut=False)
+    world.cluster.start(world.node(1))
+    world.wait(lambda: world.node(1).is_serving)
+    warned = ["is ignored" in each.reason for each in caplog.records if each.msg == "no_admin"]
+    assert warned == ([] if grant == "ALTER cluster" else [True])

@@ -53,9 +53,9 @@ def notify(
         log_failure(callback)
 
 
-def log_failure(callback: Callable[..., object]) -> None:
+def log_failure(callback: Callable[..., object], **fields: object) -> None:
     """Log the current exception as a failure of this callback. Call it in an `except` block."""
-    _LOG.exception("callback_failed", extra={"callback": name_of(callback)})
+    _LOG.exception("callback_failed", extra={"callback": name_of(callback), **fields})
 
 
 def own_error(error: BaseException) -> Exception | None:

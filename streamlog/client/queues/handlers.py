@@ -278,11 +278,11 @@ class Handlers:
         except BaseException as raised:
             is_late = isinstance(raised, TimeoutError) and timeout.expired()
             if is_late or isinstance(raised, TimeLimitExceeded):
-                log_failure(self._handler)
+                log_failure(self._handler, **log_fields(message))
                 limit_s = self._options.time_limit_s
                 return TimeLimitExceeded(f"the handler ran for longer than {limit_s} s")
             if (error := own_error(raised)) is not None:
-                log_failure(self._handler)
+                log_failure(self._handler, **log_fields(message))
                 return error
             if not isinstance(raised, asyncio.CancelledError):
                 self.stop(raised)

@@ -34,7 +34,7 @@ from streamlog.client.produce.producer import Producer
 from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers
 from streamlog.client.queues.handlers import CONCURRENCY_MAX
 from streamlog.client.queues.jobs import header_pairs
-from streamlog.client.queues.message import Duration, Message, duration_ms, error_text
+from streamlog.client.queues.message import Duration, Message, duration_ms, error_text, log_fields
 from streamlog.client.queues.queue import Queue
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.transport import Environment
@@ -268,7 +268,7 @@ class Server:
             if value is not None and not isinstance(value, BYTES_LIKE):
                 raise TypeError(f"the handler returned {type(value).__name__}; a reply is bytes")
         except Exception as error:
-            log_failure(self._handler)
+            log_failure(self._handler, **log_fields(request))
             await self._reply(request, None, error)
             return
         try:

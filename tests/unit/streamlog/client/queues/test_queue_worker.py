@@ -65,6 +65,19 @@ async def test_handlers_run_side_by_side_and_keep_their_leases(world):
 
 
 @simulated
+async def test_the_log_names_the_message_whose_handler_failed(world, caplog):
+    async def handle(_):
+        queue.stop()
+        raise KeyError("price")
+
+    async with await furnished(world) as client:
+        queue = client.queue("q")
+        await queue.run(handle)
+    (logged,) = [each for each in caplog.records if each.msg == "callback_failed"]
+    assert (logged.queue, logged.partition, logged.deliveries) == ("q", 0, 1)
+
+
+@simulated
 async def test_a_handler_that_is_cancelled_acknowledges_nothing(world):
     async with await furnished(world) as client:
         with pytest.raises(TimeoutError):

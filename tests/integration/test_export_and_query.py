@@ -264,3 +264,11 @@ def test_the_commands_of_the_page(shell):
     for line in lines:
         code, _, errors = shell.sh(line)
         assert (code, errors) == (0, ""), line
+
+
+def test_a_field_that_is_hidden_by_a_built_in_column_is_pointed_out(shell, client, topic):
+    client.producer().send(topic, b'{"Key": "PROJ-1", "size": 3}')
+    hidden = shell.run("query", f'select Key from "{topic}"')
+    assert f"the field Key of the values of {topic} is the column value_Key" in hidden.stderr
+    found = shell.run("query", f'select value_Key from "{topic}"')
+    assert ("PROJ-1" in found.stdout, found.stderr) == (True, "")

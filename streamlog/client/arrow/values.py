@@ -48,9 +48,12 @@ class Layout:
         self._decoder = _decoder_of(values)
         self._keep_invalid = keep_invalid
         self.schema = SCHEMA
+        self.renamed: dict[str, str] = {}
+        """The column of each field whose own name is that of a built-in column."""
         if self._decoder is not None:
             fields = self._decoder.schema
             names = column_names(fields.names, _OUR_NAMES)
+            self.renamed = {a: b for a, b in zip(fields.names, names, strict=True) if a != b}
             ours = [*_KEPT, _TOMBSTONE, *([_INVALID] if keep_invalid else [])]
             self.schema = pa.schema([*ours, *zip(names, fields.types, strict=True)])
 

@@ -159,8 +159,19 @@ class _Query:
                     return
                 yield batch
 
-        self._database.register(topic, _Table(Layout(values, keep_invalid).schema, scan))
+        layout = Layout(values, keep_invalid)
+        self._database.register(topic, _Table(layout.schema, scan))
         self._tables.add(topic)
+        for field, column in layout.renamed.items():
+            if self._mentions(field) and not self._mentions(column):
+                self._source.reporter.note(
+                    f"{field} means the record's own {field.lower()}; the field {field} of the"
+                    f" values of {topic} is the column {column}"
+                )
+
+    def _mentions(self, name: str) -> bool:
+        pattern = rf"(?<![\w-]){re.escape(name)}(?![\w-])"
+        return re.search(pattern, self._sql, re.IGNORECASE) is not None
 
     async def _add_all_topics(self) -> None:
         """Give each topic that the user may see a place in DuckDB's catalog.
@@ -185,7 +196,7 @@ class _Query:
                     )
                 continue
             taken[topic.lower()] = topic
-            if re.search(rf"(?<![\w-]){re.escape(topic)}(?![\w-])", self._sql, re.IGNORECASE):
+            if self._mentions(topic):
                 await self._register_or_defer_error(topic)
             else:
                 schema = await self._sampled_schema(topic) if with_fields else _PLAIN

@@ -735,3 +735,12 @@ def test_wrong_input_of_these_commands(shell: Shell, line: str, code: int, words
     assert done.returncode == code, done.stderr
     assert words in done.stderr
     assert done.stderr.count("\n") == 1
+
+
+def test_a_retention_without_a_unit_is_pointed_out(shell: Shell) -> None:
+    created = shell.run("topic", "create", "no-unit", "--config", "retention.ms=7")
+    assert "retention.ms=7 means 7 ms" in created.stderr
+    altered = shell.run("topic", "alter", "no-unit", "--set", "retention.bytes=10")
+    assert "as in retention.bytes=10GiB" in altered.stderr
+    assert shell.run("topic", "alter", "no-unit", "--set", "retention.ms=7d").stderr == ""
+    assert shell.run("topic", "delete", "no-unit", "--yes").returncode == 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -21,7 +22,7 @@ from streamlog.cli.options import (
     number_argument,
     number_option,
 )
-from streamlog.cli.output import Output, OutputOption, counted, say
+from streamlog.cli.output import Output, OutputOption, counted, note, say
 from streamlog.cli.target import Target
 from streamlog.cli.topics.leaders import (
     LEADERS_TIMEOUT_S,
@@ -86,11 +87,12 @@ async def create(
     The cluster places the replicas on live nodes, and spreads them over nodes and racks. The
     command ends when every partition has a leader.
     """
+    settings = parse_pairs(config or [], TOPIC_SETTINGS)
     topic = await admin.create_topic(
         name,
         partitions=partitions,
         replication_factor=replication_factor,
-        config=parse_pairs(config or [], TOPIC_SETTINGS),
+        config=settings,
         validate_only=dry_run,
     )
     replicas = len(topic.partitions[0].replica_node_ids)
@@ -106,6 +108,7 @@ async def create(
         },
         output,
     )
+    _note_missing_units(settings)
     await note_dead_nodes(admin, topic)
     if wait and not dry_run:
         await await_leaders(admin, topic, timeout)
@@ -169,6 +172,7 @@ async def alter(
         config = await admin.alter_topic(
             topic, config=changes, unset=unset or [], validate_only=dry_run
         )
+        _note_missing_units(changes)
         values = [f"{key} = {readable(TOPIC_SETTINGS, key, config[key])}" for key in sorted(config)]
         differs = "would differ" if dry_run else "differs"
         lines += [
@@ -303,3 +307,13 @@ def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> d
         except StreamlogError as error:
             raise CommandFailed(error.message, EXIT_USAGE) from error
     return parsed
+
+
+def _note_missing_units(settings: Mapping[str, str]) -> None:
+    """Point out a retention that is so small that its unit was probably forgotten."""
+    for key, unit, example in (("retention.ms", "ms", "d"), ("retention.bytes", "bytes", "GiB")):
+        if re.fullmatch("[1-9][0-9]{0,2}", text := settings.get(key, "")):
+            note(
+                f"{key}={text} means {text} {unit}, so records will be deleted almost at once;"
+                f" for more, add a unit, as in {key}={text}{example}"
+            )

@@ -69,8 +69,8 @@ class NodeConfig:
         ListenersSetting(()),
         "Additional named addresses for clients. Add one for Kafka clients, or for clients on"
         " another network. A client that connects to a listener gets the address that each node"
-        " advertises under the same name. For a node without that listener, it gets the setting"
-        " advertised. Listeners need cluster version 2.",
+        " advertises under the same name. If a node has no listener of that name, the client gets"
+        " that node's main address, which the setting `advertised` holds. Listeners need cluster version 2.",
     )
     peer_port: int = setting(
         IntegerSetting(0, 0, 65_535),
@@ -93,8 +93,8 @@ class NodeConfig:
         BooleanSetting(False),
         "Whether the controllers form a new cluster when all their data directories are empty."
         " It has no effect on a node that already belongs to a cluster. Remove it after the first"
-        " start: a node that lists only itself as a controller would form a second cluster if it"
-        " lost its disk and no member of the first cluster reached it. The former name,"
+        " start. Otherwise a single controller that loses its disk may form a second,"
+        " empty cluster. The former name,"
         " bootstrap, still works. It is unrelated to the --bootstrap option of other commands,"
         " which names nodes to connect to.",
     )
@@ -471,7 +471,8 @@ class NodeConfig:
     leader_return_ms: int = setting(
         IntegerSetting(10_000, 0, 3_600_000),
         "How often the node checks whether it leads partitions whose preferred leader is another"
-        " node that is ready. It hands a partition back when two checks in a row find that. With"
+        " node that is ready. If two checks in a row find such a partition, the node hands it"
+        " back. With"
         " 0, it never does.",
         live=True,
     )

@@ -16,8 +16,9 @@ def cluster_unreachable(facts: Facts) -> Iterator[Symptom]:
             yield Symptom(
                 f"no node answers ({gap.detail})",
                 "Check the addresses and TLS settings, and that the nodes are running. A node that has"
-                " just started answers only once a majority of the controllers is running. Its /readyz"
-                " endpoint and its log say what it is waiting for.",
+                " just started answers only once a majority of the controllers is running. The nodes"
+                " of a new cluster also need the setting new.cluster. A node's log says what it is"
+                " waiting for.",
             )
 
 

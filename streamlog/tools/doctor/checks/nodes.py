@@ -52,7 +52,8 @@ def no_majority(facts: Facts) -> Iterator[Symptom]:
     yield Symptom(
         f"the metadata has no leader: {len(down)} of {len(controllers)} controllers are down",
         f"Start {nodes_named(down)}, or fix the network. Consider a forced recovery only if"
-        " their disks are permanently lost. A dry run shows what it would keep.",
+        " their disks are permanently lost. A dry run shows what it would keep. If the cluster"
+        " is secured, run it on that node's machine, and add the option --node-certs-dir.",
         command("cluster force-recover --dry-run", node=left[0]) if left else "",
     )
 

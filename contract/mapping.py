@@ -158,12 +158,19 @@ class Module:
             return
         mapped, outer = self._mapped.get(value, Mapped(value)), outer or {}
         write, read = self._oneof(value, message) if union else self._record(mapped, message, outer)
-        self._functions[to_proto] = (
-            f"def {to_proto}(value: {name}, message: {pb} | None = None) -> {pb}:\n"
-            f'    """Fills the message, or a new one."""\n'
-            f"    if message is None:\n        message = {pb}()\n"
-            f"{indent(write, '    ')}\n    return message"
-        )
+        if value in self._mapped:
+            self._functions[to_proto] = (
+                f"def {to_proto}(value: {name}, message: {pb} | None = None) -> {pb}:\n"
+                f'    """Fills the message, or a new one."""\n'
+                f"    if message is None:\n        message = {pb}()\n"
+                f"{indent(write, '    ')}\n    return message"
+            )
+        else:  # A part is only ever written into the message that contains it.
+            self._functions[to_proto] = (
+                f"def {to_proto}(value: {name}, message: {pb}) -> None:\n"
+                f'    """Fills the message."""\n'
+                f"{indent(write, '    ')}"
+            )
         if not mapped.read:
             given = "".join(f", {field}: {self._use(of)}" for field, of in outer.items())
             self._functions[from_proto] = (

@@ -63,16 +63,11 @@ def assignments_sent_from_proto(message: pb.AssignmentsSent, group: GroupName) -
     return AssignmentsSent(group, tuple(map(classic_assignment_from_proto, message.assignments)))
 
 
-def assignments_sent_to_proto(
-    value: AssignmentsSent, message: pb.AssignmentsSent | None = None
-) -> pb.AssignmentsSent:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.AssignmentsSent()
+def assignments_sent_to_proto(value: AssignmentsSent, message: pb.AssignmentsSent) -> None:
+    """Fills the message."""
     message.SetInParent()
     for classic_assignment in value.assignments:
         classic_assignment_to_proto(classic_assignment, message.assignments.add())
-    return message
 
 
 def classic_assignment_from_proto(message: pb.ClassicAssignment) -> ClassicAssignment:
@@ -82,16 +77,11 @@ def classic_assignment_from_proto(message: pb.ClassicAssignment) -> ClassicAssig
     )
 
 
-def classic_assignment_to_proto(
-    value: ClassicAssignment, message: pb.ClassicAssignment | None = None
-) -> pb.ClassicAssignment:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.ClassicAssignment()
+def classic_assignment_to_proto(value: ClassicAssignment, message: pb.ClassicAssignment) -> None:
+    """Fills the message."""
     message.member_id = value.member_id
     message.assignment = value.assignment
     message.assigned.extend(partitions_to_proto(value.assigned))
-    return message
 
 
 def epoch_bumped_from_proto(message: pb.EpochBumped, group: GroupName) -> EpochBumped:
@@ -106,18 +96,13 @@ def epoch_bumped_from_proto(message: pb.EpochBumped, group: GroupName) -> EpochB
     )
 
 
-def epoch_bumped_to_proto(
-    value: EpochBumped, message: pb.EpochBumped | None = None
-) -> pb.EpochBumped:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.EpochBumped()
+def epoch_bumped_to_proto(value: EpochBumped, message: pb.EpochBumped) -> None:
+    """Fills the message."""
     message.epoch = value.epoch
     message.cause = cast("pb.Cause", value.cause.value)
     message.at_ms = value.at_ms
     message.member_id = value.member_id
     message.detail = value.detail
-    return message
 
 
 def generation_began_from_proto(message: pb.GenerationBegan, group: GroupName) -> GenerationBegan:
@@ -125,15 +110,10 @@ def generation_began_from_proto(message: pb.GenerationBegan, group: GroupName) -
     return GenerationBegan(group, message.protocol, MemberId(message.leader))
 
 
-def generation_began_to_proto(
-    value: GenerationBegan, message: pb.GenerationBegan | None = None
-) -> pb.GenerationBegan:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.GenerationBegan()
+def generation_began_to_proto(value: GenerationBegan, message: pb.GenerationBegan) -> None:
+    """Fills the message."""
     message.protocol = value.protocol
     message.leader = value.leader
-    return message
 
 
 def group_created_from_proto(message: pb.GroupCreated, group: GroupName) -> GroupCreated:
@@ -147,17 +127,12 @@ def group_created_from_proto(message: pb.GroupCreated, group: GroupName) -> Grou
     )
 
 
-def group_created_to_proto(
-    value: GroupCreated, message: pb.GroupCreated | None = None
-) -> pb.GroupCreated:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.GroupCreated()
+def group_created_to_proto(value: GroupCreated, message: pb.GroupCreated) -> None:
+    """Fills the message."""
     message.epoch = value.epoch
     message.at_ms = value.at_ms
     message.younger_from = value.younger_from
     message.creator = value.creator
-    return message
 
 
 def group_deleted_from_proto(message: pb.GroupDeleted, group: GroupName) -> GroupDeleted:
@@ -165,14 +140,9 @@ def group_deleted_from_proto(message: pb.GroupDeleted, group: GroupName) -> Grou
     return GroupDeleted(group)
 
 
-def group_deleted_to_proto(
-    value: GroupDeleted, message: pb.GroupDeleted | None = None
-) -> pb.GroupDeleted:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.GroupDeleted()
+def group_deleted_to_proto(value: GroupDeleted, message: pb.GroupDeleted) -> None:
+    """Fills the message."""
     message.SetInParent()
-    return message
 
 
 def group_from_proto(message: pb.GroupSnapshot) -> Group:
@@ -257,10 +227,8 @@ def member_info_from_proto(message: pb.MemberInfo) -> MemberInfo:
     )
 
 
-def member_info_to_proto(value: MemberInfo, message: pb.MemberInfo | None = None) -> pb.MemberInfo:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.MemberInfo()
+def member_info_to_proto(value: MemberInfo, message: pb.MemberInfo) -> None:
+    """Fills the message."""
     message.member_id = value.member_id
     message.topics.extend(value.subscription.topics)
     message.pattern = value.subscription.pattern
@@ -270,7 +238,6 @@ def member_info_to_proto(value: MemberInfo, message: pb.MemberInfo | None = None
     message.assignor = value.assignor
     message.session_timeout_ms = value.session_timeout_ms
     message.rebalance_timeout_ms = value.rebalance_timeout_ms
-    return message
 
 
 def member_joined_from_proto(message: pb.MemberJoined, group: GroupName) -> MemberJoined:
@@ -284,17 +251,12 @@ def member_joined_from_proto(message: pb.MemberJoined, group: GroupName) -> Memb
     )
 
 
-def member_joined_to_proto(
-    value: MemberJoined, message: pb.MemberJoined | None = None
-) -> pb.MemberJoined:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.MemberJoined()
+def member_joined_to_proto(value: MemberJoined, message: pb.MemberJoined) -> None:
+    """Fills the message."""
     member_info_to_proto(value.member, message.member)
     message.joined_epoch = value.joined_epoch
     message.joined_at_ms = value.joined_at_ms
     message.replaces = value.replaces
-    return message
 
 
 def member_polled_from_proto(message: pb.MemberPolled, group: GroupName) -> MemberPolled:
@@ -302,15 +264,10 @@ def member_polled_from_proto(message: pb.MemberPolled, group: GroupName) -> Memb
     return MemberPolled(group, MemberId(message.member_id), poller_from_proto(message.poller))
 
 
-def member_polled_to_proto(
-    value: MemberPolled, message: pb.MemberPolled | None = None
-) -> pb.MemberPolled:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.MemberPolled()
+def member_polled_to_proto(value: MemberPolled, message: pb.MemberPolled) -> None:
+    """Fills the message."""
     message.member_id = value.member_id
     poller_to_proto(value.poller, message.poller)
-    return message
 
 
 def member_reconciled_from_proto(message: pb.MemberReconciled) -> MemberReconciled:
@@ -324,18 +281,13 @@ def member_reconciled_from_proto(message: pb.MemberReconciled) -> MemberReconcil
     )
 
 
-def member_reconciled_to_proto(
-    value: MemberReconciled, message: pb.MemberReconciled | None = None
-) -> pb.MemberReconciled:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.MemberReconciled()
+def member_reconciled_to_proto(value: MemberReconciled, message: pb.MemberReconciled) -> None:
+    """Fills the message."""
     message.member_id = value.member_id
     message.epoch = value.epoch
     message.granted.extend(partitions_to_proto(value.granted))
     message.revoking.extend(partitions_to_proto(value.revoking))
     message.released.extend(partitions_to_proto(value.released))
-    return message
 
 
 def member_removed_from_proto(message: pb.MemberRemoved, group: GroupName) -> MemberRemoved:
@@ -343,15 +295,10 @@ def member_removed_from_proto(message: pb.MemberRemoved, group: GroupName) -> Me
     return MemberRemoved(group, MemberId(message.member_id), message.at_ms)
 
 
-def member_removed_to_proto(
-    value: MemberRemoved, message: pb.MemberRemoved | None = None
-) -> pb.MemberRemoved:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.MemberRemoved()
+def member_removed_to_proto(value: MemberRemoved, message: pb.MemberRemoved) -> None:
+    """Fills the message."""
     message.member_id = value.member_id
     message.at_ms = value.at_ms
-    return message
 
 
 def member_target_from_proto(message: pb.MemberTarget) -> MemberTarget:
@@ -359,21 +306,14 @@ def member_target_from_proto(message: pb.MemberTarget) -> MemberTarget:
     return MemberTarget(MemberId(message.member_id), partitions_from_proto(message.partitions))
 
 
-def member_target_to_proto(
-    value: MemberTarget, message: pb.MemberTarget | None = None
-) -> pb.MemberTarget:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.MemberTarget()
+def member_target_to_proto(value: MemberTarget, message: pb.MemberTarget) -> None:
+    """Fills the message."""
     message.member_id = value.member_id
     message.partitions.extend(partitions_to_proto(value.partitions))
-    return message
 
 
-def member_to_proto(value: Member, message: pb.MemberSnapshot | None = None) -> pb.MemberSnapshot:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.MemberSnapshot()
+def member_to_proto(value: Member, message: pb.MemberSnapshot) -> None:
+    """Fills the message."""
     member_info_to_proto(value.info, message.info)
     message.joined_epoch = value.joined_epoch
     message.joined_at_ms = value.joined_at_ms
@@ -388,7 +328,6 @@ def member_to_proto(value: Member, message: pb.MemberSnapshot | None = None) -> 
     message.assignment = value.assignment
     message.assigned.extend(partitions_to_proto(value.assigned))
     message.awaited = value.awaited
-    return message
 
 
 def members_reconciled_from_proto(
@@ -398,16 +337,11 @@ def members_reconciled_from_proto(
     return MembersReconciled(group, tuple(map(member_reconciled_from_proto, message.changes)))
 
 
-def members_reconciled_to_proto(
-    value: MembersReconciled, message: pb.MembersReconciled | None = None
-) -> pb.MembersReconciled:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.MembersReconciled()
+def members_reconciled_to_proto(value: MembersReconciled, message: pb.MembersReconciled) -> None:
+    """Fills the message."""
     message.SetInParent()
     for member_reconciled in value.changes:
         member_reconciled_to_proto(member_reconciled, message.changes.add())
-    return message
 
 
 def offsets_committed_from_proto(
@@ -419,16 +353,11 @@ def offsets_committed_from_proto(
     )
 
 
-def offsets_committed_to_proto(
-    value: OffsetsCommitted, message: pb.OffsetsCommitted | None = None
-) -> pb.OffsetsCommitted:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.OffsetsCommitted()
+def offsets_committed_to_proto(value: OffsetsCommitted, message: pb.OffsetsCommitted) -> None:
+    """Fills the message."""
     message.at_ms = value.at_ms
     message.positions.extend(offsets_to_proto(value.offsets))
     message.catalog_version = value.catalog_version
-    return message
 
 
 def offsets_forgotten_from_proto(
@@ -440,15 +369,10 @@ def offsets_forgotten_from_proto(
     )
 
 
-def offsets_forgotten_to_proto(
-    value: OffsetsForgotten, message: pb.OffsetsForgotten | None = None
-) -> pb.OffsetsForgotten:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.OffsetsForgotten()
+def offsets_forgotten_to_proto(value: OffsetsForgotten, message: pb.OffsetsForgotten) -> None:
+    """Fills the message."""
     message.partitions.extend(partitions_to_proto(value.partitions))
     message.why = cast("pb.Forgotten", value.why.value)
-    return message
 
 
 def partitions_fenced_from_proto(
@@ -458,15 +382,10 @@ def partitions_fenced_from_proto(
     return PartitionsFenced(group, partitions_from_proto(message.partitions))
 
 
-def partitions_fenced_to_proto(
-    value: PartitionsFenced, message: pb.PartitionsFenced | None = None
-) -> pb.PartitionsFenced:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.PartitionsFenced()
+def partitions_fenced_to_proto(value: PartitionsFenced, message: pb.PartitionsFenced) -> None:
+    """Fills the message."""
     message.SetInParent()
     message.partitions.extend(partitions_to_proto(value.partitions))
-    return message
 
 
 def pattern_matches_from_proto(message: pb.PatternMatches) -> PatternMatches:
@@ -474,15 +393,10 @@ def pattern_matches_from_proto(message: pb.PatternMatches) -> PatternMatches:
     return PatternMatches(message.pattern, tuple(map(TopicId, message.topic_ids)))
 
 
-def pattern_matches_to_proto(
-    value: PatternMatches, message: pb.PatternMatches | None = None
-) -> pb.PatternMatches:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.PatternMatches()
+def pattern_matches_to_proto(value: PatternMatches, message: pb.PatternMatches) -> None:
+    """Fills the message."""
     message.pattern = value.pattern
     message.topic_ids.extend(value.topic_ids)
-    return message
 
 
 def poller_from_proto(message: pb.Poller) -> Poller:
@@ -499,10 +413,8 @@ def poller_from_proto(message: pb.Poller) -> Poller:
     )
 
 
-def poller_to_proto(value: Poller, message: pb.Poller | None = None) -> pb.Poller:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.Poller()
+def poller_to_proto(value: Poller, message: pb.Poller) -> None:
+    """Fills the message."""
     message.topics.extend(value.subscription.topics)
     message.pattern = value.subscription.pattern
     message.epoch = value.epoch
@@ -512,7 +424,6 @@ def poller_to_proto(value: Poller, message: pb.Poller | None = None) -> pb.Polle
     message.offered.extend(granted_to_proto(value.offered))
     message.taken.extend(granted_to_proto(value.taken))
     message.withdrawn.extend(granted_to_proto(value.withdrawn))
-    return message
 
 
 def protocols_offered_from_proto(
@@ -524,16 +435,11 @@ def protocols_offered_from_proto(
     )
 
 
-def protocols_offered_to_proto(
-    value: ProtocolsOffered, message: pb.ProtocolsOffered | None = None
-) -> pb.ProtocolsOffered:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.ProtocolsOffered()
+def protocols_offered_to_proto(value: ProtocolsOffered, message: pb.ProtocolsOffered) -> None:
+    """Fills the message."""
     message.member_id = value.member_id
     message.protocols.extend(value.protocols)
     message.metadata.extend(value.metadata)
-    return message
 
 
 def rebalance_began_from_proto(message: pb.RebalanceBegan, group: GroupName) -> RebalanceBegan:
@@ -541,14 +447,9 @@ def rebalance_began_from_proto(message: pb.RebalanceBegan, group: GroupName) -> 
     return RebalanceBegan(group, message.protocol_type)
 
 
-def rebalance_began_to_proto(
-    value: RebalanceBegan, message: pb.RebalanceBegan | None = None
-) -> pb.RebalanceBegan:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.RebalanceBegan()
+def rebalance_began_to_proto(value: RebalanceBegan, message: pb.RebalanceBegan) -> None:
+    """Fills the message."""
     message.protocol_type = value.protocol_type
-    return message
 
 
 def rebalance_from_proto(message: pb.EpochBumped) -> Rebalance:
@@ -670,17 +571,12 @@ def target_assigned_from_proto(message: pb.TargetAssigned, group: GroupName) -> 
     )
 
 
-def target_assigned_to_proto(
-    value: TargetAssigned, message: pb.TargetAssigned | None = None
-) -> pb.TargetAssigned:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.TargetAssigned()
+def target_assigned_to_proto(value: TargetAssigned, message: pb.TargetAssigned) -> None:
+    """Fills the message."""
     message.epoch = value.epoch
     message.assignor = value.assignor
     for member_target in value.changes:
         member_target_to_proto(member_target, message.changes.add())
-    return message
 
 
 def topic_view_from_proto(message: pb.Topic) -> TopicView:
@@ -690,15 +586,12 @@ def topic_view_from_proto(message: pb.Topic) -> TopicView:
     )
 
 
-def topic_view_to_proto(value: TopicView, message: pb.Topic | None = None) -> pb.Topic:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.Topic()
+def topic_view_to_proto(value: TopicView, message: pb.Topic) -> None:
+    """Fills the message."""
     message.topic_id = value.topic_id
     message.name = value.name
     message.partition_count = value.partition_count
     message.younger_count = value.younger_count
-    return message
 
 
 def topics_resolved_from_proto(message: pb.TopicsResolved, group: GroupName) -> TopicsResolved:
@@ -711,15 +604,10 @@ def topics_resolved_from_proto(message: pb.TopicsResolved, group: GroupName) -> 
     )
 
 
-def topics_resolved_to_proto(
-    value: TopicsResolved, message: pb.TopicsResolved | None = None
-) -> pb.TopicsResolved:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.TopicsResolved()
+def topics_resolved_to_proto(value: TopicsResolved, message: pb.TopicsResolved) -> None:
+    """Fills the message."""
     message.catalog_version = value.catalog_version
     for topic_view in value.topics:
         topic_view_to_proto(topic_view, message.topics.add())
     for pattern_matches in value.patterns:
         pattern_matches_to_proto(pattern_matches, message.patterns.add())
-    return message

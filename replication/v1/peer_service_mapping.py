@@ -313,14 +313,11 @@ def led_group_from_proto(message: pb.LedGroup) -> LedGroup:
     )
 
 
-def led_group_to_proto(value: LedGroup, message: pb.LedGroup | None = None) -> pb.LedGroup:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.LedGroup()
+def led_group_to_proto(value: LedGroup, message: pb.LedGroup) -> None:
+    """Fills the message."""
     message.group_id = value.group_id
     message.term = value.term
     message.leader_replica_id = value.leader
-    return message
 
 
 def log_position_from_proto(message: pb.LogPosition) -> LogPosition:
@@ -328,15 +325,10 @@ def log_position_from_proto(message: pb.LogPosition) -> LogPosition:
     return LogPosition(Term(message.term), Offset(message.end_offset))
 
 
-def log_position_to_proto(
-    value: LogPosition, message: pb.LogPosition | None = None
-) -> pb.LogPosition:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.LogPosition()
+def log_position_to_proto(value: LogPosition, message: pb.LogPosition) -> None:
+    """Fills the message."""
     message.term = value.term
     message.end_offset = value.end
-    return message
 
 
 def timeout_now_from_proto(message: pb.TimeoutNow) -> TimeoutNow:

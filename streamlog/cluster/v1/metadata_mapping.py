@@ -79,17 +79,12 @@ def access_changed_from_proto(message: pb.AccessChanged) -> AccessChanged:
     )
 
 
-def access_changed_to_proto(
-    value: AccessChanged, message: pb.AccessChanged | None = None
-) -> pb.AccessChanged:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.AccessChanged()
+def access_changed_to_proto(value: AccessChanged, message: pb.AccessChanged) -> None:
+    """Fills the message."""
     message.added.extend(entries_to_proto(value.added))
     message.removed.extend(entries_to_proto(value.removed))
     message.decoy_key = value.decoy_key
     message.request_id = value.request_id
-    return message
 
 
 def add_partitions_from_proto(message: pb.AddPartitions) -> AddPartitions:
@@ -105,12 +100,8 @@ def add_partitions_from_proto(message: pb.AddPartitions) -> AddPartitions:
     )
 
 
-def add_partitions_to_proto(
-    value: AddPartitions, message: pb.AddPartitions | None = None
-) -> pb.AddPartitions:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.AddPartitions()
+def add_partitions_to_proto(value: AddPartitions, message: pb.AddPartitions) -> None:
+    """Fills the message."""
     message.name = value.name
     message.partition_count = value.partition_count
     message.validate_only = value.validate_only
@@ -119,7 +110,6 @@ def add_partitions_to_proto(
     for assignment in value.assignments:
         assignment_to_proto(assignment, message.assignments.add())
     message.user = value.user
-    return message
 
 
 def allocate_producer_ids_from_proto(message: pb.AllocateProducerIds) -> AllocateProducerIds:
@@ -128,14 +118,11 @@ def allocate_producer_ids_from_proto(message: pb.AllocateProducerIds) -> Allocat
 
 
 def allocate_producer_ids_to_proto(
-    value: AllocateProducerIds, message: pb.AllocateProducerIds | None = None
-) -> pb.AllocateProducerIds:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.AllocateProducerIds()
+    value: AllocateProducerIds, message: pb.AllocateProducerIds
+) -> None:
+    """Fills the message."""
     message.node_id = value.node_id
     message.count = value.count
-    return message
 
 
 def alter_access_from_proto(message: pb.AlterAccess) -> AlterAccess:
@@ -154,12 +141,8 @@ def alter_access_from_proto(message: pb.AlterAccess) -> AlterAccess:
     )
 
 
-def alter_access_to_proto(
-    value: AlterAccess, message: pb.AlterAccess | None = None
-) -> pb.AlterAccess:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.AlterAccess()
+def alter_access_to_proto(value: AlterAccess, message: pb.AlterAccess) -> None:
+    """Fills the message."""
     message.put.extend(entries_to_proto(value.put))
     message.remove.extend(entries_to_proto(value.remove))
     message.replace_users = value.replace_users
@@ -170,7 +153,6 @@ def alter_access_to_proto(
     message.decoy_key = value.decoy_key
     message.request_id = value.request_id
     message.merge_credentials = value.merge_credentials
-    return message
 
 
 def alter_topic_from_proto(message: pb.AlterTopic) -> AlterTopic:
@@ -184,10 +166,8 @@ def alter_topic_from_proto(message: pb.AlterTopic) -> AlterTopic:
     )
 
 
-def alter_topic_to_proto(value: AlterTopic, message: pb.AlterTopic | None = None) -> pb.AlterTopic:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.AlterTopic()
+def alter_topic_to_proto(value: AlterTopic, message: pb.AlterTopic) -> None:
+    """Fills the message."""
     message.name = value.name
     for first, second in sorted(value.overrides.items()):
         item = message.set.add()
@@ -196,7 +176,6 @@ def alter_topic_to_proto(value: AlterTopic, message: pb.AlterTopic | None = None
     message.unset.extend(value.unset)
     message.validate_only = value.validate_only
     message.request_id = value.request_id
-    return message
 
 
 def assignment_from_proto(message: pb.Assignment) -> Assignment:
@@ -204,14 +183,11 @@ def assignment_from_proto(message: pb.Assignment) -> Assignment:
     return Assignment(message.topic, message.partition, tuple(map(NodeId, message.node_ids)))
 
 
-def assignment_to_proto(value: Assignment, message: pb.Assignment | None = None) -> pb.Assignment:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.Assignment()
+def assignment_to_proto(value: Assignment, message: pb.Assignment) -> None:
+    """Fills the message."""
     message.topic = value.topic
     message.partition = value.partition
     message.node_ids.extend(value.node_ids)
-    return message
 
 
 def bootstrap_record_from_proto(message: pb.Founding) -> BootstrapRecord:
@@ -241,14 +217,11 @@ def cluster_version_raised_from_proto(message: pb.ClusterVersionRaised) -> Clust
 
 
 def cluster_version_raised_to_proto(
-    value: ClusterVersionRaised, message: pb.ClusterVersionRaised | None = None
-) -> pb.ClusterVersionRaised:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.ClusterVersionRaised()
+    value: ClusterVersionRaised, message: pb.ClusterVersionRaised
+) -> None:
+    """Fills the message."""
     message.version = value.version
     message.request_id = value.request_id
-    return message
 
 
 def command_from_proto(message: pb.MetadataCommand) -> Command | None:
@@ -335,15 +308,10 @@ def controllers_set_from_proto(message: pb.ControllersSet) -> ControllersSet:
     return ControllersSet(tuple(map(NodeId, message.node_ids)), message.request_id)
 
 
-def controllers_set_to_proto(
-    value: ControllersSet, message: pb.ControllersSet | None = None
-) -> pb.ControllersSet:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.ControllersSet()
+def controllers_set_to_proto(value: ControllersSet, message: pb.ControllersSet) -> None:
+    """Fills the message."""
     message.node_ids.extend(value.node_ids)
     message.request_id = value.request_id
-    return message
 
 
 def create_topic_from_proto(message: pb.CreateTopic) -> CreateTopic:
@@ -361,12 +329,8 @@ def create_topic_from_proto(message: pb.CreateTopic) -> CreateTopic:
     )
 
 
-def create_topic_to_proto(
-    value: CreateTopic, message: pb.CreateTopic | None = None
-) -> pb.CreateTopic:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.CreateTopic()
+def create_topic_to_proto(value: CreateTopic, message: pb.CreateTopic) -> None:
+    """Fills the message."""
     message.name = value.name
     message.partition_count = value.partition_count
     message.replication_factor = value.replication_factor
@@ -380,7 +344,6 @@ def create_topic_to_proto(
     for assignment in value.assignments:
         assignment_to_proto(assignment, message.assignments.add())
     message.user = value.user
-    return message
 
 
 def created_partitions_from_proto(message: pb.CreatedPartitions) -> CreatedPartitions:
@@ -388,15 +351,10 @@ def created_partitions_from_proto(message: pb.CreatedPartitions) -> CreatedParti
     return CreatedPartitions(message.user, message.partition_count)
 
 
-def created_partitions_to_proto(
-    value: CreatedPartitions, message: pb.CreatedPartitions | None = None
-) -> pb.CreatedPartitions:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.CreatedPartitions()
+def created_partitions_to_proto(value: CreatedPartitions, message: pb.CreatedPartitions) -> None:
+    """Fills the message."""
     message.user = value.user
     message.partition_count = value.partition_count
-    return message
 
 
 def delete_topic_from_proto(message: pb.DeleteTopic) -> DeleteTopic:
@@ -404,16 +362,11 @@ def delete_topic_from_proto(message: pb.DeleteTopic) -> DeleteTopic:
     return DeleteTopic(message.name, message.request_id, message.topic_id)
 
 
-def delete_topic_to_proto(
-    value: DeleteTopic, message: pb.DeleteTopic | None = None
-) -> pb.DeleteTopic:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.DeleteTopic()
+def delete_topic_to_proto(value: DeleteTopic, message: pb.DeleteTopic) -> None:
+    """Fills the message."""
     message.name = value.name
     message.request_id = value.request_id
     message.topic_id = value.topic_id
-    return message
 
 
 def metadata_state_from_proto(message: pb.MetadataSnapshot) -> MetadataState:
@@ -471,17 +424,12 @@ def node_condition_set_from_proto(message: pb.NodeConditionSet) -> NodeCondition
     )
 
 
-def node_condition_set_to_proto(
-    value: NodeConditionSet, message: pb.NodeConditionSet | None = None
-) -> pb.NodeConditionSet:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.NodeConditionSet()
+def node_condition_set_to_proto(value: NodeConditionSet, message: pb.NodeConditionSet) -> None:
+    """Fills the message."""
     message.node_id = value.node_id
     message.condition = cast("pb.NodeCondition", value.condition.value)
     message.replacement_node_id = value.replacement
     message.request_id = value.request_id
-    return message
 
 
 def node_from_proto(message: pb.NodeRegistration) -> Node:
@@ -543,15 +491,10 @@ def node_removed_from_proto(message: pb.NodeRemoved) -> NodeRemoved:
     return NodeRemoved(NodeId(message.node_id), message.request_id)
 
 
-def node_removed_to_proto(
-    value: NodeRemoved, message: pb.NodeRemoved | None = None
-) -> pb.NodeRemoved:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.NodeRemoved()
+def node_removed_to_proto(value: NodeRemoved, message: pb.NodeRemoved) -> None:
+    """Fills the message."""
     message.node_id = value.node_id
     message.request_id = value.request_id
-    return message
 
 
 def node_to_proto(value: Node, message: pb.NodeRegistration | None = None) -> pb.NodeRegistration:
@@ -605,18 +548,13 @@ def partitions_added_from_proto(message: pb.PartitionsAdded) -> PartitionsAdded:
     )
 
 
-def partitions_added_to_proto(
-    value: PartitionsAdded, message: pb.PartitionsAdded | None = None
-) -> pb.PartitionsAdded:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.PartitionsAdded()
+def partitions_added_to_proto(value: PartitionsAdded, message: pb.PartitionsAdded) -> None:
+    """Fills the message."""
     message.topic_id = value.topic_id
     for placed in value.partitions:
         placed_to_proto(placed, message.partitions.add())
     message.request_id = value.request_id
     message.user = value.user
-    return message
 
 
 def partitions_reassigned_from_proto(message: pb.PartitionsReassigned) -> PartitionsReassigned:
@@ -627,15 +565,12 @@ def partitions_reassigned_from_proto(message: pb.PartitionsReassigned) -> Partit
 
 
 def partitions_reassigned_to_proto(
-    value: PartitionsReassigned, message: pb.PartitionsReassigned | None = None
-) -> pb.PartitionsReassigned:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.PartitionsReassigned()
+    value: PartitionsReassigned, message: pb.PartitionsReassigned
+) -> None:
+    """Fills the message."""
     for reassignment in value.reassignments:
         reassignment_to_proto(reassignment, message.reassignments.add())
     message.request_id = value.request_id
-    return message
 
 
 def partitions_settled_from_proto(message: pb.PartitionsSettled) -> PartitionsSettled:
@@ -643,18 +578,13 @@ def partitions_settled_from_proto(message: pb.PartitionsSettled) -> PartitionsSe
     return PartitionsSettled(tuple((item.topic_id, item.partition) for item in message.partitions))
 
 
-def partitions_settled_to_proto(
-    value: PartitionsSettled, message: pb.PartitionsSettled | None = None
-) -> pb.PartitionsSettled:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.PartitionsSettled()
+def partitions_settled_to_proto(value: PartitionsSettled, message: pb.PartitionsSettled) -> None:
+    """Fills the message."""
     message.SetInParent()
     for first, second in value.partitions:
         item = message.partitions.add()
         item.topic_id = first
         item.partition = second
-    return message
 
 
 def placed_from_proto(message: pb.PartitionPlacement) -> Placed:
@@ -680,14 +610,11 @@ def producer_ids_allocated_from_proto(message: pb.ProducerIdsAllocated) -> Produ
 
 
 def producer_ids_allocated_to_proto(
-    value: ProducerIdsAllocated, message: pb.ProducerIdsAllocated | None = None
-) -> pb.ProducerIdsAllocated:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.ProducerIdsAllocated()
+    value: ProducerIdsAllocated, message: pb.ProducerIdsAllocated
+) -> None:
+    """Fills the message."""
     message.node_id = value.node_id
     message.next_producer_id = value.next_producer_id
-    return message
 
 
 def raise_cluster_version_from_proto(message: pb.RaiseClusterVersion) -> RaiseClusterVersion:
@@ -696,15 +623,12 @@ def raise_cluster_version_from_proto(message: pb.RaiseClusterVersion) -> RaiseCl
 
 
 def raise_cluster_version_to_proto(
-    value: RaiseClusterVersion, message: pb.RaiseClusterVersion | None = None
-) -> pb.RaiseClusterVersion:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.RaiseClusterVersion()
+    value: RaiseClusterVersion, message: pb.RaiseClusterVersion
+) -> None:
+    """Fills the message."""
     message.version = value.version
     message.validate_only = value.validate_only
     message.request_id = value.request_id
-    return message
 
 
 def reassign_partitions_from_proto(message: pb.ReassignPartitions) -> ReassignPartitions:
@@ -719,12 +643,8 @@ def reassign_partitions_from_proto(message: pb.ReassignPartitions) -> ReassignPa
     )
 
 
-def reassign_partitions_to_proto(
-    value: ReassignPartitions, message: pb.ReassignPartitions | None = None
-) -> pb.ReassignPartitions:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.ReassignPartitions()
+def reassign_partitions_to_proto(value: ReassignPartitions, message: pb.ReassignPartitions) -> None:
+    """Fills the message."""
     for assignment in value.assignments:
         assignment_to_proto(assignment, message.assignments.add())
     message.force = value.force
@@ -732,7 +652,6 @@ def reassign_partitions_to_proto(
     message.dead_node_ids.extend(value.dead_nodes)
     message.request_id = value.request_id
     message.order_only = value.order_only
-    return message
 
 
 def reassignment_from_proto(message: pb.Reassignment) -> Reassignment:
@@ -742,17 +661,12 @@ def reassignment_from_proto(message: pb.Reassignment) -> Reassignment:
     )
 
 
-def reassignment_to_proto(
-    value: Reassignment, message: pb.Reassignment | None = None
-) -> pb.Reassignment:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.Reassignment()
+def reassignment_to_proto(value: Reassignment, message: pb.Reassignment) -> None:
+    """Fills the message."""
     message.topic_id = value.topic_id
     message.partition = value.partition
     for replica in value.replicas:
         replica_to_proto(replica, message.replicas.add())
-    return message
 
 
 def record_from_proto(message: pb.MetadataRecord) -> Record | None:
@@ -872,15 +786,12 @@ def remove_node_from_proto(message: pb.RemoveNode) -> RemoveNode:
     )
 
 
-def remove_node_to_proto(value: RemoveNode, message: pb.RemoveNode | None = None) -> pb.RemoveNode:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.RemoveNode()
+def remove_node_to_proto(value: RemoveNode, message: pb.RemoveNode) -> None:
+    """Fills the message."""
     message.node_id = value.node_id
     message.validate_only = value.validate_only
     message.request_id = value.request_id
     message.voter_node_ids.extend(value.voters)
-    return message
 
 
 def renew_replica_from_proto(message: pb.RenewReplica) -> RenewReplica:
@@ -888,16 +799,11 @@ def renew_replica_from_proto(message: pb.RenewReplica) -> RenewReplica:
     return RenewReplica(message.topic_id, message.partition, ReplicaId(message.replica_id))
 
 
-def renew_replica_to_proto(
-    value: RenewReplica, message: pb.RenewReplica | None = None
-) -> pb.RenewReplica:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.RenewReplica()
+def renew_replica_to_proto(value: RenewReplica, message: pb.RenewReplica) -> None:
+    """Fills the message."""
     message.topic_id = value.topic_id
     message.partition = value.partition
     message.replica_id = value.replica_id
-    return message
 
 
 def set_controllers_from_proto(message: pb.SetControllers) -> SetControllers:
@@ -910,17 +816,12 @@ def set_controllers_from_proto(message: pb.SetControllers) -> SetControllers:
     )
 
 
-def set_controllers_to_proto(
-    value: SetControllers, message: pb.SetControllers | None = None
-) -> pb.SetControllers:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.SetControllers()
+def set_controllers_to_proto(value: SetControllers, message: pb.SetControllers) -> None:
+    """Fills the message."""
     message.node_ids.extend(value.node_ids)
     message.validate_only = value.validate_only
     message.dead_node_ids.extend(value.dead_nodes)
     message.request_id = value.request_id
-    return message
 
 
 def set_node_condition_from_proto(message: pb.SetNodeCondition) -> SetNodeCondition:
@@ -939,12 +840,8 @@ def set_node_condition_from_proto(message: pb.SetNodeCondition) -> SetNodeCondit
     )
 
 
-def set_node_condition_to_proto(
-    value: SetNodeCondition, message: pb.SetNodeCondition | None = None
-) -> pb.SetNodeCondition:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.SetNodeCondition()
+def set_node_condition_to_proto(value: SetNodeCondition, message: pb.SetNodeCondition) -> None:
+    """Fills the message."""
     message.node_id = value.node_id
     message.condition = cast("pb.NodeCondition", value.condition.value)
     message.replacement_node_id = value.replacement
@@ -955,7 +852,6 @@ def set_node_condition_to_proto(
     message.voter_node_ids.extend(value.voters)
     message.old_voter_node_ids.extend(value.old_voters)
     message.lost_voter_node_ids.extend(value.lost_voters)
-    return message
 
 
 def set_replication_factor_from_proto(message: pb.SetReplicationFactor) -> SetReplicationFactor:
@@ -970,17 +866,14 @@ def set_replication_factor_from_proto(message: pb.SetReplicationFactor) -> SetRe
 
 
 def set_replication_factor_to_proto(
-    value: SetReplicationFactor, message: pb.SetReplicationFactor | None = None
-) -> pb.SetReplicationFactor:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.SetReplicationFactor()
+    value: SetReplicationFactor, message: pb.SetReplicationFactor
+) -> None:
+    """Fills the message."""
     message.topic = value.topic
     message.replication_factor = value.replication_factor
     message.validate_only = value.validate_only
     message.dead_node_ids.extend(value.dead_nodes)
     message.request_id = value.request_id
-    return message
 
 
 def settle_partitions_from_proto(message: pb.SettlePartitions) -> SettlePartitions:
@@ -988,16 +881,11 @@ def settle_partitions_from_proto(message: pb.SettlePartitions) -> SettlePartitio
     return SettlePartitions(tuple(map(settled_group_from_proto, message.groups)))
 
 
-def settle_partitions_to_proto(
-    value: SettlePartitions, message: pb.SettlePartitions | None = None
-) -> pb.SettlePartitions:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.SettlePartitions()
+def settle_partitions_to_proto(value: SettlePartitions, message: pb.SettlePartitions) -> None:
+    """Fills the message."""
     message.SetInParent()
     for settled_group in value.groups:
         settled_group_to_proto(settled_group, message.groups.add())
-    return message
 
 
 def settled_group_from_proto(message: pb.SettledGroup) -> SettledGroup:
@@ -1010,17 +898,12 @@ def settled_group_from_proto(message: pb.SettledGroup) -> SettledGroup:
     )
 
 
-def settled_group_to_proto(
-    value: SettledGroup, message: pb.SettledGroup | None = None
-) -> pb.SettledGroup:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.SettledGroup()
+def settled_group_to_proto(value: SettledGroup, message: pb.SettledGroup) -> None:
+    """Fills the message."""
     message.topic_id = value.topic_id
     message.partition = value.partition
     message.version = value.version
     message.replica_ids.extend(value.replica_ids)
-    return message
 
 
 def topic_configured_from_proto(message: pb.TopicConfigured) -> TopicConfigured:
@@ -1032,19 +915,14 @@ def topic_configured_from_proto(message: pb.TopicConfigured) -> TopicConfigured:
     )
 
 
-def topic_configured_to_proto(
-    value: TopicConfigured, message: pb.TopicConfigured | None = None
-) -> pb.TopicConfigured:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.TopicConfigured()
+def topic_configured_to_proto(value: TopicConfigured, message: pb.TopicConfigured) -> None:
+    """Fills the message."""
     message.topic_id = value.topic_id
     for first, second in value.overrides:
         item = message.overrides.add()
         item.key = first
         item.value = second
     message.request_id = value.request_id
-    return message
 
 
 def topic_created_from_proto(message: pb.TopicCreated) -> TopicCreated:
@@ -1059,12 +937,8 @@ def topic_created_from_proto(message: pb.TopicCreated) -> TopicCreated:
     )
 
 
-def topic_created_to_proto(
-    value: TopicCreated, message: pb.TopicCreated | None = None
-) -> pb.TopicCreated:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.TopicCreated()
+def topic_created_to_proto(value: TopicCreated, message: pb.TopicCreated) -> None:
+    """Fills the message."""
     message.topic_id = value.topic_id
     message.name = value.name
     for placed in value.partitions:
@@ -1075,7 +949,6 @@ def topic_created_to_proto(
         item.value = second
     message.request_id = value.request_id
     message.user = value.user
-    return message
 
 
 def topic_deleted_from_proto(message: pb.TopicDeleted) -> TopicDeleted:
@@ -1083,15 +956,10 @@ def topic_deleted_from_proto(message: pb.TopicDeleted) -> TopicDeleted:
     return TopicDeleted(message.topic_id, message.request_id)
 
 
-def topic_deleted_to_proto(
-    value: TopicDeleted, message: pb.TopicDeleted | None = None
-) -> pb.TopicDeleted:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.TopicDeleted()
+def topic_deleted_to_proto(value: TopicDeleted, message: pb.TopicDeleted) -> None:
+    """Fills the message."""
     message.topic_id = value.topic_id
     message.request_id = value.request_id
-    return message
 
 
 def topic_to_proto(value: Topic, message: pb.TopicSnapshot | None = None) -> pb.TopicSnapshot:

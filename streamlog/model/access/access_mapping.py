@@ -97,17 +97,14 @@ def acl_from_proto(message: pb.Acl) -> Acl:
     )
 
 
-def acl_to_proto(value: Acl, message: pb.Acl | None = None) -> pb.Acl:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.Acl()
+def acl_to_proto(value: Acl, message: pb.Acl) -> None:
+    """Fills the message."""
     message.principal = value.principal
     message.operation = cast("pb.Operation", value.operation.value)
     message.resource_type = cast("pb.ResourceType", value.resource_type.value)
     message.name = value.name
     message.prefixed = value.prefixed
     message.deny = value.deny
-    return message
 
 
 def api_key_from_proto(message: pb.ApiKey) -> ApiKey:
@@ -117,16 +114,13 @@ def api_key_from_proto(message: pb.ApiKey) -> ApiKey:
     )
 
 
-def api_key_to_proto(value: ApiKey, message: pb.ApiKey | None = None) -> pb.ApiKey:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.ApiKey()
+def api_key_to_proto(value: ApiKey, message: pb.ApiKey) -> None:
+    """Fills the message."""
     message.key_id = value.key_id
     message.user = value.user
     message.token_hash = value.token_hash
     message.expires_at_ms = value.expires_at_ms
     message.description = value.description
-    return message
 
 
 def quota_from_proto(message: pb.Quota) -> Quota:
@@ -140,16 +134,13 @@ def quota_from_proto(message: pb.Quota) -> Quota:
     )
 
 
-def quota_to_proto(value: Quota, message: pb.Quota | None = None) -> pb.Quota:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.Quota()
+def quota_to_proto(value: Quota, message: pb.Quota) -> None:
+    """Fills the message."""
     message.user = value.user
     message.produce_bytes_per_second = value.produce_bytes_per_second
     message.fetch_bytes_per_second = value.fetch_bytes_per_second
     message.calls_per_second = value.calls_per_second
     message.changes_per_second = value.changes_per_second
-    return message
 
 
 def role_member_from_proto(message: pb.RoleMember) -> RoleMember:
@@ -157,13 +148,10 @@ def role_member_from_proto(message: pb.RoleMember) -> RoleMember:
     return RoleMember(message.role, message.user)
 
 
-def role_member_to_proto(value: RoleMember, message: pb.RoleMember | None = None) -> pb.RoleMember:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.RoleMember()
+def role_member_to_proto(value: RoleMember, message: pb.RoleMember) -> None:
+    """Fills the message."""
     message.role = value.role
     message.user = value.user
-    return message
 
 
 def scram_credential_from_proto(message: pb.ScramCredential) -> ScramCredential:
@@ -173,18 +161,13 @@ def scram_credential_from_proto(message: pb.ScramCredential) -> ScramCredential:
     )
 
 
-def scram_credential_to_proto(
-    value: ScramCredential, message: pb.ScramCredential | None = None
-) -> pb.ScramCredential:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.ScramCredential()
+def scram_credential_to_proto(value: ScramCredential, message: pb.ScramCredential) -> None:
+    """Fills the message."""
     message.mechanism = value.mechanism
     message.iterations = value.iterations
     message.salt = value.salt
     message.stored_key = value.stored_key
     message.server_key = value.server_key
-    return message
 
 
 def user_from_proto(message: pb.User) -> User:
@@ -192,11 +175,8 @@ def user_from_proto(message: pb.User) -> User:
     return User(message.name, tuple(map(scram_credential_from_proto, message.credentials)))
 
 
-def user_to_proto(value: User, message: pb.User | None = None) -> pb.User:
-    """Fills the message, or a new one."""
-    if message is None:
-        message = pb.User()
+def user_to_proto(value: User, message: pb.User) -> None:
+    """Fills the message."""
     message.name = value.name
     for scram_credential in value.credentials:
         scram_credential_to_proto(scram_credential, message.credentials.add())
-    return message

@@ -19,6 +19,7 @@ from consumer_groups.errors import GroupError
 from consumer_groups.types import Epoch, GroupName, MemberInfo
 from replication.errors import ReplicationError
 from replication.ports import ServerStream
+from streamlog.cluster.calls import to_call_failed
 from streamlog.coordinators.routing import Coordination, CoordinatorRouting
 from streamlog.groups.codec import (
     member_info,
@@ -33,7 +34,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import Shares
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.serving.duplex import run_duplex
-from streamlog.serving.error_mapping import parse, to_call_failed, to_proto
+from streamlog.serving.error_mapping import parse, to_proto
 from streamlog.v1 import group_service_pb2 as pb
 from streamlog.v1.error_pb2 import Error
 

@@ -5,8 +5,9 @@ operation may have taken effect anyway ("indefinite"). The code that raises an e
 these. `docs/reference/errors.md` is generated from the table of reasons.
 
 Streams carry an error as `streamlog.v1.Error`, and unary calls as the details of a
-google.rpc.Status. `streamlog/serving/error_mapping.py` writes both, and
-`streamlog/client/errors.py` reads them. Status codes are google.rpc.Code numbers (AIP-193).
+google.rpc.Status. `streamlog/serving/error_mapping.py` writes the first,
+`streamlog/cluster/calls.py` writes the second, and `streamlog/client/errors.py` reads both. Status
+codes are google.rpc.Code numbers (AIP-193).
 """
 
 from __future__ import annotations

@@ -26,10 +26,9 @@ from replication.ports import (
     StreamHandler,
     UnaryHandler,
 )
-from streamlog.cluster.calls import reason_of
+from streamlog.cluster.calls import reason_of, to_call_failed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.node.request_fields import UNCOUNTED_BYTES_MAX, check_fields
-from streamlog.serving.error_mapping import to_call_failed
 
 MESSAGE_SLACK_BYTES: Final = 64 << 10
 """An allowance above the limit, so that a sender need not count the headers of a batch."""

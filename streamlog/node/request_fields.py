@@ -16,9 +16,9 @@ from typing import Any, Final
 from replication.ports import Call
 from streamlog.access.authenticator import has_credentials
 from streamlog.access.control import request_class
+from streamlog.cluster.calls import to_call_failed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import MalformedPayload, read_field
-from streamlog.serving.error_mapping import to_call_failed
 
 FIELDS_MAX: Final = 1 << 20
 UNCOUNTED_BYTES_MAX: Final = 2 * FIELDS_MAX

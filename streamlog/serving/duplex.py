@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
+from streamlog.cluster.calls import to_call_failed
 from streamlog.model.errors import StreamlogError
-from streamlog.serving.error_mapping import to_call_failed
 
 
 async def run_duplex(

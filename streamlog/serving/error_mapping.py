@@ -1,53 +1,23 @@
 """Translates the errors of lower layers into the errors that clients receive.
 
 Within a stream, an error is a `streamlog.v1.Error`. A call that fails as a whole ends with the
-canonical status code and google.rpc.Status details (ErrorInfo and RetryInfo).
+canonical status code and google.rpc.Status details (ErrorInfo and RetryInfo), which
+`streamlog.cluster.calls.to_call_failed` adds.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
 from typing import Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
 from consumer_groups.errors import GroupError
-from consumer_groups.errors import Reason as GroupReason
 from replication import errors as replication_errors
-from replication.ports import CallFailed, StatusCode
-from streamlog.model import status_details
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.v1 import error_pb2
 
 logger = logging.getLogger(__name__)
-
-GROUP_REASONS: Final[Mapping[GroupReason, Reason]] = {
-    GroupReason.INVALID_GROUP_NAME: Reason.INVALID_GROUP_NAME,
-    GroupReason.INVALID_REQUEST: Reason.INVALID_REQUEST,
-    GroupReason.INVALID_PATTERN: Reason.INVALID_PATTERN,
-    GroupReason.UNKNOWN_ASSIGNOR: Reason.UNKNOWN_ASSIGNOR,
-    GroupReason.UNKNOWN_GROUP: Reason.UNKNOWN_GROUP,
-    GroupReason.UNKNOWN_MEMBER: Reason.UNKNOWN_MEMBER,
-    GroupReason.UNKNOWN_TOPIC: Reason.UNKNOWN_TOPIC,
-    GroupReason.UNKNOWN_PARTITION: Reason.UNKNOWN_PARTITION,
-    GroupReason.STALE_MEMBER_EPOCH: Reason.STALE_MEMBER_EPOCH,
-    GroupReason.STALE_CATALOG: Reason.STALE_CATALOG,
-    GroupReason.INSTANCE_ID_IN_USE: Reason.INSTANCE_ID_IN_USE,
-    GroupReason.INCONSISTENT_GROUP_PROTOCOL: Reason.INCONSISTENT_GROUP_PROTOCOL,
-    GroupReason.REBALANCE_IN_PROGRESS: Reason.REBALANCE_IN_PROGRESS,
-    GroupReason.GROUP_FULL: Reason.GROUP_FULL,
-    GroupReason.GROUP_NOT_EMPTY: Reason.GROUP_NOT_EMPTY,
-    GroupReason.GROUP_SUBSCRIBED: Reason.GROUP_SUBSCRIBED,
-    GroupReason.METADATA_TOO_LARGE: Reason.METADATA_TOO_LARGE,
-    GroupReason.OFFSET_OUT_OF_RANGE: Reason.OFFSET_OUT_OF_RANGE,
-    GroupReason.TOO_MANY_PARTITIONS: Reason.TOO_MANY_PARTITIONS,
-    GroupReason.TOO_MANY_TOPICS: Reason.TOO_MANY_TOPICS,
-    GroupReason.TOO_MANY_PATTERNS: Reason.TOO_MANY_PATTERNS,
-    GroupReason.TOO_MANY_GROUPS: Reason.TOO_MANY_GROUPS,
-    GroupReason.TOO_MANY_COMMITS: Reason.TOO_MANY_COMMITS,
-}
-"""Maps each error of consumer groups to the public reason of the same name."""
 
 PARTITIONS_NAMED_MAX: Final = 100
 """The maximum number of partitions in an error's metadata, which must fit into a trailer."""
@@ -62,7 +32,8 @@ def to_streamlog_error(error: BaseException) -> StreamlogError:
             return error
         case GroupError():
             message = error.args[0] if error.args else str(error)
-            return StreamlogError(GROUP_REASONS[error.reason], str(message), _values(error))
+            # Each error of consumer groups has a public reason of the same name.
+            return StreamlogError(Reason[error.reason.name], str(message), _values(error))
         case replication_errors.NotLeader():
             # Callers that know the leader's address add it themselves.
             reason = Reason.NOT_LEADER if error.leader else Reason.LEADER_NOT_AVAILABLE
@@ -119,16 +90,6 @@ def to_proto(error: StreamlogError) -> error_pb2.Error:
         retriable=info.retriable,
         retry_after_ms=error.retry_after_ms,
         indefinite=info.indefinite,
-    )
-
-
-def to_call_failed(error: StreamlogError) -> CallFailed:
-    """Convert an error for a call that fails as a whole."""
-    info = error.reason.info
-    return CallFailed(
-        StatusCode(info.code),
-        error.message,
-        status_details.encode(error.reason, error.message, error.metadata, error.retry_after_ms),
     )
 
 

@@ -12,8 +12,9 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from replication.ports import Call, ServerStream, StreamHandler, UnaryHandler
+from streamlog.cluster.calls import to_call_failed
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.serving.error_mapping import parse, to_call_failed, to_streamlog_error
+from streamlog.serving.error_mapping import parse, to_streamlog_error
 
 RequestT = TypeVar("RequestT", bound=Message)
 

@@ -15,8 +15,8 @@ from google.protobuf.message import Message
 from replication.ports import ServerStream
 from replication.tasks import end
 from replication.wakeup import Wakeup
+from streamlog.cluster.calls import to_call_failed
 from streamlog.model.errors import StreamlogError
-from streamlog.serving.error_mapping import to_call_failed
 
 WAITING_MAX: Final = 100_000
 """No further request is read while this many results are waiting to be sent."""

@@ -39,9 +39,9 @@ from streamlog.adapters.peers import client as peer_client
 from streamlog.adapters.peers import server as peer_server
 from streamlog.adapters.peers.endpoints import ENDPOINT, SERVICE
 from streamlog.client.connections import grpc_transport
+from streamlog.cluster.calls import to_call_failed
 from streamlog.model import status_details
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.serving.error_mapping import to_call_failed
 from tests.support.processes.grpc_channel import GrpcChannel
 from tests.support.processes.node_certificates import shared_config
 

@@ -24,13 +24,12 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, Protocol, cast
+from typing import Final, cast
 
 from google.protobuf.message import DecodeError
 
 from replication.errors import LogCorrupt, OffsetOutOfRange, ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
-from replication.log import ReplicaLog
 from replication.ports import Call, CallFailed
 from replication.raft.effects import Role
 from replication.types import GroupCreation, GroupId, NodeId, Offset
@@ -40,6 +39,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.damage import DamagedRange, DamageReports
 from streamlog.storage.entry_codec import BatchEntryCodec
+from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.segment import Copy, FetchCopy
 
 READ_BYTES: Final = 1 << 20
@@ -57,14 +57,6 @@ above this means that it was not.
 """
 
 _LOG = logging.getLogger(__name__)
-
-
-class RepairableLog(ReplicaLog, Protocol):
-    """A log whose segments can be replaced."""
-
-    async def repair(self, start: Offset, fetch: FetchCopy) -> bool:
-        """Replace a segment, as `GroupLog.repair` specifies."""
-        ...
 
 
 class NoCopy(Exception):
@@ -153,7 +145,7 @@ class Repairer:
         return is_copied
 
     async def _repair(self, group: ReplicatedGroup, damaged: DamagedRange) -> None:
-        log = cast("RepairableLog", group.log)
+        log = cast("GroupLog", group.log)
         failures, deleted = [], False
         for source, fetch in self._sources(group):
             try:

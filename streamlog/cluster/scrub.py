@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import Final, Protocol, cast
+from typing import Final, cast
 
 from replication.errors import LogCorrupt, OffsetOutOfRange, ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
@@ -18,20 +18,13 @@ from replication.ports import Clock, Random
 from replication.types import Offset
 from streamlog.model.batch import iterate_frames
 from streamlog.storage.damage import DamageReports
+from streamlog.storage.group.group_log import GroupLog
 
 READ_BYTES: Final = 1 << 20
 FIRST_WITHIN_MS: Final = 600_000
 """The first round begins within this time of the start, so that often restarted nodes scrub too."""
 
 _LOG = logging.getLogger(__name__)
-
-
-class ScrubbedLog(ReplicaLog, Protocol):
-    """A log that can be read from its files, bypassing its in-memory tail."""
-
-    async def read_file(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
-        """Read from the files, as `GroupLog.read_file` specifies."""
-        ...
 
 
 class Scrubber:
@@ -77,7 +70,7 @@ class Scrubber:
 
     async def _scrub(self, group: ReplicatedGroup) -> None:
         """Read one log to its end. Raises ReplicationError or OSError if that fails."""
-        log = cast("ScrubbedLog", group.log)
+        log = cast("GroupLog", group.log)
         if log.needs_install:
             return
         if group.creation.freed_by_snapshots:

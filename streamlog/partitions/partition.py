@@ -34,72 +34,21 @@ import heapq
 from asyncio import Future
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol, cast
+from typing import NamedTuple, cast
 
 from replication.errors import LeadershipLost, LogCorrupt, NotLeader, OffsetOutOfRange
 from replication.group import Proposal, ReplicatedGroup
-from replication.log import ReplicaLog
 from replication.raft.effects import Role
 from replication.types import Membership, NodeId, Offset, Term
 from streamlog.model.batch import FORMAT_VERSION, VERSION_AT, BatchDraft, read_place, users_records
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.storage.segments.log_state import Duplicate, Fresh
-from streamlog.storage.segments.retention import RetentionPolicy
+from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.segments.log_state import Duplicate
 from streamlog.storage.validation import TIMESTAMP_MS_MAX
 
 UNCOMMITTED_BATCHES_PER_PRODUCER = 5
 BARRIER_TIMEOUT_S = 5.0
 """The longest wait for a majority to confirm the leader."""
-
-
-class PartitionLog(ReplicaLog, Protocol):
-    """The operations of a partition's log beyond those that replication needs."""
-
-    @property
-    def size_bytes(self) -> int:
-        """The total size of all segments."""
-        ...
-
-    @property
-    def segment_count(self) -> int:
-        """The number of segment files."""
-        ...
-
-    async def retained_from(self, policy: RetentionPolicy, now_ms: int) -> Offset:
-        """Return the first offset that the retention policy keeps."""
-        ...
-
-    @property
-    def data_end(self) -> int:
-        """The offset after the last data record, ignoring control entries."""
-        ...
-
-    def data_end_before_nowait(self, offset: Offset) -> int | None:
-        """Return the `data_end` of the log up to a batch boundary, or None if it needs the disk."""
-        ...
-
-    async def data_end_before(self, offset: Offset) -> int:
-        """Return the same, reading files if needed. Raises LogCorrupt, OffsetOutOfRange, OSError."""
-        ...
-
-    def check_sequence(
-        self, producer_id: int, epoch: int, base_sequence: int, count: int
-    ) -> Fresh | Duplicate:
-        """Check whether an idempotent producer's batch is new or a retry. Raises StreamlogError."""
-        ...
-
-    async def offset_for_timestamp(
-        self, timestamp_ms: int, start: Offset
-    ) -> tuple[Offset, int] | None:
-        """Return the offset and timestamp of the first record at or after `timestamp_ms`.
-
-        The search begins at `start`, a batch boundary. Returns None if all records are older.
-        """
-        ...
-
-    async def record_at(self, offset: Offset, end: Offset) -> tuple[Offset, int] | None:
-        """Return the offset and timestamp of the first record in [offset, end), or None."""
-        ...
 
 
 @dataclass(slots=True)
@@ -154,7 +103,7 @@ class Partition:
 
     def __init__(self, group: ReplicatedGroup) -> None:
         self.group = group
-        self.log = cast("PartitionLog", group.log)
+        self.log = cast("GroupLog", group.log)
         self.topic_id = group.creation.topic_id
         self.number = group.creation.partition
         self.removed = False

@@ -21,7 +21,7 @@ from replication.group import GroupHost, ReplicatedGroup
 from replication.raft.effects import Role
 from replication.types import Offset
 from streamlog.cluster.view import ClusterView
-from streamlog.partitions.partition import PartitionLog
+from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy
 
 GROUPS_AT_ONCE: Final = 100
@@ -78,7 +78,7 @@ class Retention:
             now_ms, age_ms = self._clock.wall_ms(), UNLIMITED
         if age_ms != UNLIMITED:  # The next leader reads the ids from the log.
             age_ms = max(age_ms, topic.config.deduplication_window_ms)
-        log = cast("PartitionLog", group.log)
+        log = cast("GroupLog", group.log)
         policy = RetentionPolicy(age_ms, topic.config.retention_bytes)
         start = await log.retained_from(policy, now_ms)
         start = min(start, group.commit_end)

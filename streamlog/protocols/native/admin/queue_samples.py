@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 from replication.ports import Clock
-from streamlog.v1.queue_service_pb2 import QueueDescription
+from streamlog.queues.queue import Queue
 
 QUEUE: Final = ("queue_backlog", "queue_leased", "queue_deliveries", "queue_acknowledged")
 """The names of the values in a row. The last two are per second."""
@@ -16,14 +16,6 @@ QUEUES_KEPT_MAX: Final = 2_000
 """The number of rows in one sample. Each owner's fullest queues come first."""
 QUEUES_AT_ONCE: Final = 100
 """After this many queues, the event loop gets a turn."""
-
-
-class RunningQueue(Protocol):
-    """The part of a running queue that the sampler needs."""
-
-    def description(self) -> QueueDescription:
-        """Return the queue's present state."""
-        ...
 
 
 class _Totals(NamedTuple):
@@ -36,7 +28,7 @@ class QueueSampler:
     """Turns the totals of queues into rates, by comparing each sample with the one before."""
 
     def __init__(self, clock: Clock) -> None:
-        self.running: Callable[[], Sequence[RunningQueue]] = tuple
+        self.running: Callable[[], Sequence[Queue]] = tuple
         """Returns the queues to measure. It is set when the node's queues are built."""
         self._clock = clock
         self._sampled_ms = clock.wall_ms()

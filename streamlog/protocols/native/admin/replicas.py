@@ -13,9 +13,9 @@ from replication.types import METADATA_GROUP
 from streamlog.cluster.local_replicas import KIND
 from streamlog.cluster.problems import NodeProblems
 from streamlog.cluster.view import ClusterView
-from streamlog.partitions.partition import PartitionLog
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.storage.damage import DamageReports
+from streamlog.storage.group.group_log import GroupLog
 from streamlog.v1 import admin_service_pb2 as pb
 
 GROUPS_AT_ONCE: Final = 200
@@ -99,7 +99,7 @@ class ReplicaService:
         return sorted(ranges, key=lambda each: (each.topic, each.partition, each.start_offset))
 
     def _replica(self, topic: str, group: ReplicatedGroup) -> pb.ReplicaDescription:
-        log = cast("PartitionLog", group.log)
+        log = cast("GroupLog", group.log)
         return pb.ReplicaDescription(
             topic=topic,
             partition=group.creation.partition,

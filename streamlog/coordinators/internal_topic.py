@@ -10,13 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import zlib
-from collections.abc import Callable
 
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
-from streamlog.model.settings.node import NodeConfig
 
 UNLIMITED = "-1"
 SEGMENT_BYTES_MIN = 16 << 10
@@ -28,21 +26,15 @@ def partition_of(key: str, partition_count: int) -> int:
 
 
 class InternalTopic:
-    """Finds an internal topic, and creates it on first use."""
+    """Finds an internal topic, and creates it on first use.
 
-    def __init__(
-        self,
-        name: str,
-        settings: LiveSettings,
-        cluster: Cluster,
-        size_of: Callable[[NodeConfig], tuple[int, int]],
-    ) -> None:
-        """Take `size_of`, which returns the numbers of partitions and replicas to create.
+    Every internal topic takes its numbers of partitions and replicas from the creating node's
+    settings for consumer groups. Replicas are limited to the number of nodes.
+    """
 
-        The settings of the creating node apply. Replicas are limited to the number of nodes.
-        """
+    def __init__(self, name: str, settings: LiveSettings, cluster: Cluster) -> None:
         self.name = name
-        self._settings, self._cluster, self._size_of = settings, cluster, size_of
+        self._settings, self._cluster = settings, cluster
         self._making = asyncio.Lock()
 
     @property
@@ -64,13 +56,12 @@ class InternalTopic:
 
     async def _make(self) -> Topic:
         now = self._settings.now
-        partitions, replicas = self._size_of(now)
         nodes = len(self._cluster.view.other_nodes()) + 1
         try:
             await self._cluster.create_topic(
                 self.name,
-                partition_count=partitions,
-                replication_factor=min(replicas, nodes),
+                partition_count=now.groups_partitions,
+                replication_factor=min(now.groups_replication_factor, nodes),
                 overrides={
                     "retention.ms": UNLIMITED,
                     "retention.bytes": UNLIMITED,

@@ -36,13 +36,7 @@ class Groups(Coordinators[GroupCoordinator]):
         codec: EntryCodec,
         clock: ClusterClock,
     ) -> None:
-        topic = InternalTopic(
-            CONSUMER_OFFSETS,
-            settings,
-            cluster,
-            lambda now: (now.groups_partitions, now.groups_replication_factor),
-        )
-        super().__init__(topic, cluster, group_host)
+        super().__init__(InternalTopic(CONSUMER_OFFSETS, settings, cluster), cluster, group_host)
         self._settings, self._codec, self._clock = settings, codec, clock
         self.catalogs = Catalogs(cluster.view)
         self.counters = GroupCounters()

@@ -210,11 +210,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
 
 
 class QueueCoordinators(Coordinators[QueueCoordinator]):
-    """Manages the queue coordinators of a node.
-
-    `__queues` takes its partition count and replication factor from the settings for consumer
-    groups.
-    """
+    """Manages the queue coordinators of a node."""
 
     def __init__(
         self,
@@ -226,13 +222,7 @@ class QueueCoordinators(Coordinators[QueueCoordinator]):
         topic_access: TopicAccess,
         random: Random,
     ) -> None:
-        topic = InternalTopic(
-            QUEUES,
-            settings,
-            cluster,
-            lambda now: (now.groups_partitions, now.groups_replication_factor),
-        )
-        super().__init__(topic, cluster, host)
+        super().__init__(InternalTopic(QUEUES, settings, cluster), cluster, host)
         self._make = partial(
             QueueCoordinator,
             codec=codec,

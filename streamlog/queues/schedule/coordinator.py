@@ -120,11 +120,7 @@ class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
 
 
 class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
-    """Manages the schedule coordinators of a node.
-
-    `__schedules` takes its partition count and replication factor from the settings for consumer
-    groups.
-    """
+    """Manages the schedule coordinators of a node."""
 
     def __init__(
         self,
@@ -135,13 +131,7 @@ class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
         clock: ClusterClock,
         topic_access: TopicAccess,
     ) -> None:
-        topic = InternalTopic(
-            SCHEDULES,
-            settings,
-            cluster,
-            lambda now: (now.groups_partitions, now.groups_replication_factor),
-        )
-        super().__init__(topic, cluster, host)
+        super().__init__(InternalTopic(SCHEDULES, settings, cluster), cluster, host)
         self._make = partial(
             ScheduleCoordinator, codec, clock, settings, topic_access, cluster.caught_up
         )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, TypeVar
 
 import pytest
@@ -116,9 +117,12 @@ class CounterCoordinator(Coordinator[Counts, Added, Added, CounterTerm]):
 class Counters(Coordinators[CounterCoordinator]):
     def __init__(self, world: CounterWorld, number: int) -> None:
         parts = world.parts(number)
-        self.settings = LiveSettings(world.node(number).config)
+        config = replace(
+            world.node(number).config, groups_partitions=2, groups_replication_factor=3
+        )
+        self.settings = LiveSettings(config)
         self.clock = parts.clock
-        topic = InternalTopic("__counters", self.settings, parts.cluster, lambda _: (2, 3))
+        topic = InternalTopic("__counters", self.settings, parts.cluster)
         super().__init__(topic, parts.cluster, parts.raft)
         partitions = Partitions(number, parts.cluster.view, parts.raft)
         self.routing = CoordinatorRouting(self, partitions, "counter", _check_name)

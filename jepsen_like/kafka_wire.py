@@ -5,6 +5,7 @@ aiokafka encodes and decodes the record batches.
 
 from __future__ import annotations
 
+import struct
 import sys
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
@@ -13,7 +14,7 @@ import google_crc32c
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
 from aiokafka.record.memory_records import MemoryRecords
 
-from streamlog.protocols.kafka.codec import Message, decode
+from streamlog.protocols.kafka.codec import Message, decode, encode
 from streamlog.protocols.kafka.connection import SERVICE
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsResponse
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateRequest
@@ -29,6 +30,12 @@ def login_requests(token: str) -> list[Message]:
     """Return the SASL requests that log in with an API key."""
     bearer = f"n,,\x01auth=Bearer {token}\x01\x01".encode()
     return [SaslHandshakeRequest("OAUTHBEARER"), SaslAuthenticateRequest(bearer)]
+
+
+def request_frame(body: Message, version: int, correlation_id: int, client_id: bytes) -> bytes:
+    """Encode a request with its header."""
+    header = struct.pack(">hhih", body.KEY, version, correlation_id, len(client_id)) + client_id
+    return encode(body, version, header + bytes(version in body.FLEXIBLE))
 
 
 def response_of(request: Message, version: int, frame: bytes) -> Any:

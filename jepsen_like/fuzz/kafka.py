@@ -14,8 +14,9 @@ from typing import Any
 from contract.pages.kafka_apis import message_classes
 from jepsen_like.fuzz.mutations import mutate_bytes, mutate_number
 from jepsen_like.fuzz.runner import Check
+from jepsen_like.kafka_wire import request_frame
 from streamlog.protocols.kafka.codec import Malformed, Message, decode, encode
-from streamlog.protocols.kafka.frames import Frame, request_frame
+from streamlog.protocols.kafka.frames import Frame
 
 
 def prepare() -> Check:

@@ -21,13 +21,20 @@ from jepsen_like.fuzz.kafka import sample
 from jepsen_like.fuzz.mutations import mutate_bytes, mutate_text
 from jepsen_like.fuzz.requests import PARTITIONS_MAX, fill
 from jepsen_like.fuzz.runner import Check
-from jepsen_like.kafka_wire import COMPRESSIONS, batch_of, login_requests, response_of, with_crc
+from jepsen_like.kafka_wire import (
+    COMPRESSIONS,
+    batch_of,
+    login_requests,
+    request_frame,
+    response_of,
+    with_crc,
+)
 from jepsen_like.sim.ports.clock import EPOCH_MS
 from replication.ports import ClientStream
 from streamlog.model.log_limit import LOG_LINES_MAX, LOG_WINDOW_S
 from streamlog.protocols.kafka import service
 from streamlog.protocols.kafka.codec import Malformed, Message, encode
-from streamlog.protocols.kafka.frames import Frame, request_frame
+from streamlog.protocols.kafka.frames import Frame
 from streamlog.protocols.kafka.messages.consumer_protocol_assignment import (
     ConsumerProtocolAssignment,
 )

@@ -3,9 +3,8 @@
 import json
 import socket
 
-from jepsen_like.kafka_wire import response_of
+from jepsen_like.kafka_wire import request_frame, response_of
 from streamlog.client.sync import Client
-from streamlog.protocols.kafka.frames import request_frame
 from streamlog.protocols.kafka.messages import produce
 from tests.support.kafka_batches import ODD_HEADERS, ODD_HEADERS_AS_TEXT, Event, batch
 from tests.support.processes.cli_shell import Shell

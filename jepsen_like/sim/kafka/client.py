@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from jepsen_like.access.policy import with_key
-from jepsen_like.kafka_wire import STREAM, login_requests, response_of
+from jepsen_like.kafka_wire import STREAM, login_requests, request_frame, response_of
 from jepsen_like.sim.clients.group_member import TOPIC
 from jepsen_like.sim.cluster import KAFKA_PORT
 from jepsen_like.sim.options import SimOptions
@@ -18,7 +18,6 @@ from jepsen_like.sim.ports.network import SimNetwork
 from replication.ports import CallFailed, ClientStream
 from streamlog.protocols.kafka.codec import Message
 from streamlog.protocols.kafka.errors import ErrorCode
-from streamlog.protocols.kafka.frames import request_frame
 from streamlog.protocols.kafka.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 BACKOFF_S: Final = 0.1

@@ -94,9 +94,3 @@ class BareToken(Frame):
         """Return the next token, or None for a refusal, which only closes the connection."""
         assert isinstance(response, SaslAuthenticateResponse)
         return None if response.error_code else response.auth_bytes
-
-
-def request_frame(body: Message, version: int, correlation_id: int, client_id: bytes) -> bytes:
-    """Encode a request as a client would."""
-    header = _HEADER.pack(body.KEY, version, correlation_id, len(client_id)) + client_id
-    return encode(body, version, header + bytes(version in body.FLEXIBLE))

@@ -4,9 +4,8 @@ import socket
 import uuid
 from contextlib import ExitStack, suppress
 
-from jepsen_like.kafka_wire import response_of
+from jepsen_like.kafka_wire import request_frame, response_of
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.protocols.kafka.frames import request_frame
 from streamlog.protocols.kafka.messages.create_acls import AclCreation, CreateAclsRequest
 from streamlog.protocols.kafka.messages.describe_acls import DescribeAclsRequest
 from tests.kafka.oracle import access

@@ -4,11 +4,10 @@ import asyncio
 from contextlib import suppress
 from dataclasses import replace
 
-from jepsen_like.kafka_wire import response_of
+from jepsen_like.kafka_wire import request_frame, response_of
 from replication.ports import CallFailed
 from streamlog.model.settings.address import KAFKA, ListenerConfig, host_of
 from streamlog.protocols.kafka.connection import SERVICE
-from streamlog.protocols.kafka.frames import request_frame
 from streamlog.protocols.kafka.messages.fetch import FetchRequest
 from streamlog.protocols.kafka.messages.produce import ProduceRequest
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateRequest

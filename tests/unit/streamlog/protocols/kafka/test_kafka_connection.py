@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from jepsen_like.kafka_wire import request_frame
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.access import login
 from streamlog.access.ports import Claims, KeysUnavailable
@@ -16,7 +17,6 @@ from streamlog.node.calls import CallGate
 from streamlog.protocols.kafka import connection, service
 from streamlog.protocols.kafka.api import Api, CloseConnection
 from streamlog.protocols.kafka.errors import ErrorCode, code_of
-from streamlog.protocols.kafka.frames import request_frame
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.fetch import (
     FetchableTopicResponse,

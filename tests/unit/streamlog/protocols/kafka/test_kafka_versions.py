@@ -5,12 +5,12 @@ from aiokafka.record.legacy_records import LegacyRecordBatchBuilder
 from aiokafka.record.memory_records import MemoryRecords
 
 from contract.pages.kafka_apis import message_classes
-from jepsen_like.kafka_wire import STREAM
+from jepsen_like.kafka_wire import STREAM, request_frame
 from jepsen_like.sim.ports.scheduler import silence
 from replication.ports import CallFailed
 from streamlog.model.access import scram
 from streamlog.protocols.kafka.admin.configs import TOPIC
-from streamlog.protocols.kafka.frames import produce_terms, request_frame
+from streamlog.protocols.kafka.frames import produce_terms
 from streamlog.protocols.kafka.messages import list_offsets
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic

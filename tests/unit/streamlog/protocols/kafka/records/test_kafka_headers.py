@@ -2,8 +2,9 @@
 
 import pytest
 
+from jepsen_like.kafka_wire import request_frame
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.protocols.kafka.frames import Frame, request_frame
+from streamlog.protocols.kafka.frames import Frame
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from streamlog.protocols.kafka.messages.metadata import MetadataRequest
 from streamlog.protocols.kafka.messages.produce import (

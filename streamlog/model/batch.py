@@ -100,7 +100,6 @@ VERSION_AT: Final = 11
 """The position of the format version in a frame."""
 PREFIX_BYTES: Final = 138
 """The position of the payload in a frame."""
-FRAME_BYTES_MAX: Final = (1 << 28) - 1 + FRAME_LENGTH_END
 
 _CRC_TAG: Final = 0x0D
 _PAYLOAD_TAG: Final = 0x01A2
@@ -172,11 +171,6 @@ class BatchHeader(NamedTuple):
     def control(self) -> bool:
         """Whether the payload is a ControlRecord. Consumers skip such a batch."""
         return bool(self.format_and_flags & CONTROL)
-
-    @property
-    def transactional(self) -> bool:
-        """Whether the batch belongs to a transaction."""
-        return bool(self.format_and_flags & TRANSACTIONAL)
 
     @property
     def has_producer(self) -> bool:

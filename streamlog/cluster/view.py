@@ -23,8 +23,6 @@ from streamlog.model.settings.node import NodeConfig
 
 TopicView = Topic
 """A topic: topic_id, name, partitions by number, config, routing_epoch."""
-PartitionView = Partition
-"""A partition: group_id, replicas (preferred leader first)."""
 
 
 class NodeAddresses:

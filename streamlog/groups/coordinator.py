@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import Final, TypeVar, cast
+from typing import cast
 
 from consumer_groups.commands import (
     AcknowledgeRevocation,
@@ -53,9 +53,6 @@ from streamlog.groups.machine import GroupMachine
 from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
-
-
-Answer = TypeVar("Answer")
 
 _log = logging.getLogger(__name__)
 

@@ -16,7 +16,7 @@ import asyncio
 from typing import Final, assert_never
 
 from consumer_groups.errors import GroupError
-from consumer_groups.types import Epoch, GroupName, MemberInfo
+from consumer_groups.types import Epoch, GroupName
 from replication.errors import ReplicationError
 from replication.ports import ServerStream
 from streamlog.cluster.calls import to_call_failed
@@ -88,7 +88,7 @@ class MembershipService:
             )
         except Exception as error:
             raise coordinators.explain(found, error) from error
-        part = _Part(coordinators, found, session, info, stream)
+        part = _Part(coordinators, found, session, stream)
         try:
             await run_duplex(part.read(), part.write(), drain=True)
         finally:
@@ -120,12 +120,11 @@ class _Part:
         coordinators: CoordinatorRouting[GroupCoordinator],
         found: Coordination[GroupCoordinator],
         session: MemberSession,
-        info: MemberInfo,
         stream: ServerStream,
     ) -> None:
         self._coordinators, self._found = coordinators, found
         self._coordinator = found.coordinator
-        self._session, self._info, self._stream = session, info, stream
+        self._session, self._stream = session, stream
 
     # Requests from the member.
 

@@ -26,10 +26,6 @@ class Health:
         self._serving = False
         self._changed = asyncio.Event()
 
-    @property
-    def serving(self) -> bool:
-        return self._serving
-
     def set_serving(self, serving: bool) -> None:
         """Change the status and notify the Watch streams."""
         if serving != self._serving:

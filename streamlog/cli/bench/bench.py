@@ -8,7 +8,7 @@ import typer
 
 from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import complete_topics
-from streamlog.cli.options import PARTITIONS_MAX, RATE_MAX, whole_number
+from streamlog.cli.options import PARTITIONS_MAX, RATE_MAX, number_option
 from streamlog.cli.output import Output, OutputOption, say, size_text, table
 from streamlog.cli.progress import Progress
 from streamlog.cli.records.produce import Compression
@@ -31,22 +31,11 @@ Topic = Annotated[
 ]
 Seconds = Annotated[
     int | None,
-    typer.Option(
-        "--seconds",
-        metavar="N",
-        parser=whole_number(1, SECONDS_MAX),
-        help="Stop after this many seconds.",
-    ),
+    number_option("--seconds", high=SECONDS_MAX, meaning="Stop after this many seconds."),
 ]
 Records = Annotated[
     int | None,
-    typer.Option(
-        "--records",
-        "-n",
-        metavar="N",
-        parser=whole_number(1, RECORDS_MAX),
-        help="Stop after this many records.",
-    ),
+    number_option("--records", "-n", high=RECORDS_MAX, meaning="Stop after this many records."),
 ]
 
 
@@ -56,19 +45,17 @@ def bench_produce(
     seconds: Seconds = None,
     record_bytes: Annotated[
         int,
-        typer.Option(
-            metavar="N",
-            parser=whole_number(1, RECORD_BYTES_MAX),
-            help="The size of each value in bytes. Values are hexadecimal digits, which zstd "
+        number_option(
+            high=RECORD_BYTES_MAX,
+            meaning="The size of each value in bytes. Values are hexadecimal digits, which zstd "
             "compresses to half their size.",
         ),
     ] = 100,
     rate: Annotated[
         int | None,
-        typer.Option(
-            metavar="N",
-            parser=whole_number(1, RATE_MAX),
-            help="Send at most this many records per second, evenly spaced. Default: no limit.",
+        number_option(
+            high=RATE_MAX,
+            meaning="Send at most this many records per second, evenly spaced. Default: no limit.",
         ),
     ] = None,
     compression: Annotated[
@@ -85,10 +72,10 @@ def bench_produce(
     ] = False,
     create: Annotated[
         int | None,
-        typer.Option(
+        number_option(
+            high=PARTITIONS_MAX,
             metavar="PARTITIONS",
-            parser=whole_number(1, PARTITIONS_MAX),
-            help="Create the topic with this many partitions if it does not exist.",
+            meaning="Create the topic with this many partitions if it does not exist.",
         ),
     ] = None,
     output: OutputOption = Output.TABLE,

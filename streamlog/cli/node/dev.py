@@ -15,7 +15,7 @@ import typer
 from streamlog.cli.console import EXTRA, serving_console
 from streamlog.cli.http_endpoint import Endpoint, lacking_extra
 from streamlog.cli.node.dev_profile import add_profile, remove_profiles
-from streamlog.cli.options import examples, whole_number
+from streamlog.cli.options import examples, number_option
 from streamlog.cli.output import counted, note
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.address import PORT_MAX
@@ -45,10 +45,9 @@ def register(application: typer.Typer) -> None:
     def dev(
         nodes: Annotated[
             int | None,
-            typer.Option(
-                metavar="N",
-                parser=whole_number(1, NODES_MAX),
-                help="The number of nodes, 1 to 9. Default: as many as the data directory "
+            number_option(
+                high=NODES_MAX,
+                meaning="The number of nodes, 1 to 9. Default: as many as the data directory "
                 "has, or 3.",
             ),
         ] = None,
@@ -61,10 +60,10 @@ def register(application: typer.Typer) -> None:
         ] = None,
         port: Annotated[
             int,
-            typer.Option(
+            number_option(
+                high=PORT_MAX - 2 * NODES_MAX,
                 metavar="PORT",
-                parser=whole_number(1, PORT_MAX - 2 * NODES_MAX),
-                help="The port of the first node. The following ports go to the other nodes, "
+                meaning="The port of the first node. The following ports go to the other nodes, "
                 "then to the metrics endpoints, the Kafka listeners and the console.",
             ),
         ] = 9092,

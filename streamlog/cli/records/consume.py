@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.completion import complete_groups, complete_topics
-from streamlog.cli.options import ID_MAX, examples, fields, whole_number
+from streamlog.cli.options import ID_MAX, examples, fields, number_option
 from streamlog.cli.records.consuming import RangeConsumption, note_reset
 from streamlog.cli.records.group_consuming import GroupConsumption, first_position, note_assignment
 from streamlog.cli.records.positions import parse_range
@@ -97,22 +97,12 @@ def consume(
     ] = None,
     count: Annotated[
         int | None,
-        typer.Option(
-            "-n",
-            "--number",
-            metavar="N",
-            parser=whole_number(1),
-            help="Stop after this many records.",
-        ),
+        number_option("-n", "--number", meaning="Stop after this many records."),
     ] = None,
     partitions: Annotated[
         list[int] | None,
-        typer.Option(
-            "--partition",
-            "-p",
-            metavar="N",
-            parser=whole_number(0, ID_MAX),
-            help="Only this partition; may be repeated.",
+        number_option(
+            "--partition", "-p", low=0, high=ID_MAX, meaning="Only this partition; may be repeated."
         ),
     ] = None,
     exit_at_end: Annotated[

@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 import typer
 
-from streamlog.cli.options import whole_number
+from streamlog.cli.options import number_option
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.tools.record_formats import parser
 from streamlog.tools.record_formats.csv_cells import ColumnType
@@ -69,9 +69,7 @@ Columns = Annotated[
 ]
 SkipLines = Annotated[
     int | None,
-    typer.Option(
-        metavar="N", parser=whole_number(0), help="CSV: ignore this many lines above the table."
-    ),
+    number_option(low=0, meaning="CSV: ignore this many lines above the table."),
 ]
 DecimalMark = Annotated[
     str | None,

@@ -13,7 +13,7 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.completion import complete_topics
-from streamlog.cli.options import ID_MAX, RATE_MAX, examples, fields, whole_number
+from streamlog.cli.options import ID_MAX, RATE_MAX, examples, fields, number_option
 from streamlog.cli.output import Output, OutputOption, echo, size_text
 from streamlog.cli.progress import Progress
 from streamlog.cli.records.input_options import (
@@ -114,12 +114,12 @@ def produce(
     ] = None,
     partition: Annotated[
         int | None,
-        typer.Option(
+        number_option(
             "--partition",
             "-p",
-            metavar="N",
-            parser=whole_number(0, ID_MAX),
-            help="The partition to write to. Default: chosen by the key. Records without a "
+            low=0,
+            high=ID_MAX,
+            meaning="The partition to write to. Default: chosen by the key. Records without a "
             "key are spread over the partitions.",
         ),
     ] = None,
@@ -153,18 +153,14 @@ def produce(
     ] = False,
     from_line: Annotated[
         int,
-        typer.Option(
-            metavar="N",
-            parser=whole_number(1),
-            help="Start at this line, to resume where an earlier run reported that it stopped.",
+        number_option(
+            meaning="Start at this line, to resume where an earlier run reported that it stopped."
         ),
     ] = 1,
     rate: Annotated[
         int | None,
-        typer.Option(
-            metavar="N",
-            parser=whole_number(1, RATE_MAX),
-            help="Send at most this many records per second, evenly spaced.",
+        number_option(
+            high=RATE_MAX, meaning="Send at most this many records per second, evenly spaced."
         ),
     ] = None,
     compression: Annotated[
@@ -172,10 +168,10 @@ def produce(
     ] = Compression.ZSTD,
     timeout: Annotated[
         int,
-        typer.Option(
+        number_option(
+            high=TIMEOUT_S_MAX,
             metavar="SECONDS",
-            parser=whole_number(1, TIMEOUT_S_MAX),
-            help="How long to try to store a record before giving up.",
+            meaning="How long to try to store a record before giving up.",
         ),
     ] = 30,
     report: Annotated[
@@ -198,10 +194,8 @@ def produce(
     column_type: ColumnTypes = None,
     from_object: Annotated[
         int,
-        typer.Option(
-            metavar="N",
-            parser=whole_number(1),
-            help="Start at this object of a JSON array, as --from-line does for lines.",
+        number_option(
+            meaning="Start at this object of a JSON array, as --from-line does for lines."
         ),
     ] = 1,
     target: Target,

@@ -13,7 +13,8 @@ from streamlog.cli import security
 from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.http_endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
-from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT, resolve_target
+from streamlog.cli.remote import Bootstrap
+from streamlog.cli.target import resolve_target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -46,16 +47,7 @@ def console(
     ] = False,
     https_cert_file: CertFile = None,
     https_key_file: KeyFile = None,
-    bootstrap: Annotated[
-        str | None,
-        typer.Option(
-            "--bootstrap",
-            "-b",
-            metavar="ADDRESSES",
-            help="host:port of one or more nodes, separated by commas. Default: "
-            f"{BOOTSTRAP_VARIABLE}, then the profile's addresses, then {DEFAULT}.",
-        ),
-    ] = None,
+    bootstrap: Bootstrap = None,
     profile: Annotated[
         str | None,
         typer.Option(

@@ -70,7 +70,18 @@ def timeout_option(meaning: str) -> Any:
     return number_option("--timeout", low=0, high=TIMEOUT_S_MAX, metavar="SECONDS", meaning=meaning)
 
 
+def replicas_option(meaning: str, *, low: int = 1) -> Any:
+    """Return a `--replication-factor` option with the help text `meaning`."""
+    return number_option("--replication-factor", "-r", low=low, high=REPLICAS_MAX, meaning=meaning)
+
+
 NodeId = Annotated[int, number_argument("NODE", high=ID_MAX, meaning="Id of the node.")]
+Partitions = Annotated[
+    list[int] | None,
+    number_option(
+        "--partition", "-p", low=0, high=ID_MAX, meaning="Only this partition; may be repeated."
+    ),
+]
 DryRun = Annotated[
     bool, typer.Option("--dry-run", help="Validate the request without changing anything.")
 ]

@@ -34,17 +34,18 @@ waiting.
 """
 SUGGESTION_TIMEOUT_S: Final = 2.0
 
+Bootstrap = Annotated[
+    str | None,
+    typer.Option(
+        "--bootstrap",
+        "-b",
+        metavar="ADDRESSES",
+        help="host:port of one or more nodes, separated by commas. Default: "
+        f"{BOOTSTRAP_VARIABLE}, then the profile's addresses, then {DEFAULT}.",
+    ),
+]
 CONNECTION_OPTIONS: Final = {
-    "bootstrap": Annotated[
-        str | None,
-        typer.Option(
-            "--bootstrap",
-            "-b",
-            metavar="ADDRESSES",
-            help="host:port of one or more nodes, separated by commas. Default: "
-            f"{BOOTSTRAP_VARIABLE}, then the profile's addresses, then {DEFAULT}.",
-        ),
-    ],
+    "bootstrap": Bootstrap,
     "profile": Annotated[
         str | None,
         typer.Option(

@@ -11,7 +11,7 @@ import typer
 
 from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_topics
-from streamlog.cli.options import ID_MAX, number_option
+from streamlog.cli.options import Partitions
 from streamlog.cli.output import Output, OutputOption, counted, note, say, size_text
 from streamlog.cli.progress import Progress, StatusLine
 from streamlog.cli.records.positions import parse_range
@@ -96,12 +96,7 @@ def export(
         ),
     ] = None,
     start: From = "start",
-    partitions: Annotated[
-        list[int] | None,
-        number_option(
-            "--partition", "-p", low=0, high=ID_MAX, meaning="Only this partition; may be repeated."
-        ),
-    ] = None,
+    partitions: Partitions = None,
     value_form: Values = "bytes",
     keep_invalid: KeepInvalid = False,
     overwrite: Annotated[

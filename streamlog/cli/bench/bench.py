@@ -11,7 +11,7 @@ from streamlog.cli.completion import complete_topics
 from streamlog.cli.options import PARTITIONS_MAX, RATE_MAX, number_option
 from streamlog.cli.output import Output, OutputOption, say, size_text, table
 from streamlog.cli.progress import Progress
-from streamlog.cli.records.produce import Compression
+from streamlog.cli.records.produce import Compression, CompressionOption
 from streamlog.cli.remote import admin_of, policy, run
 from streamlog.cli.target import Target
 from streamlog.tools.bench.latency import Latencies
@@ -58,9 +58,7 @@ def bench_produce(
             meaning="Send at most this many records per second, evenly spaced. Default: no limit.",
         ),
     ] = None,
-    compression: Annotated[
-        Compression, typer.Option(help="How batches are compressed.")
-    ] = Compression.ZSTD,
+    compression: CompressionOption = Compression.ZSTD,
     acks_latency: Annotated[
         bool,
         typer.Option(

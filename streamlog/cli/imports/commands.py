@@ -12,7 +12,7 @@ import typer
 from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import complete_settings
 from streamlog.cli.escaping import printable_lines
-from streamlog.cli.options import REPLICAS_MAX, DryRun, number_option
+from streamlog.cli.options import DryRun, replicas_option
 from streamlog.cli.output import Output, OutputOption
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
@@ -65,12 +65,8 @@ def kafka(
     ] = None,
     replication_factor: Annotated[
         int,
-        number_option(
-            "--replication-factor",
-            "-r",
-            low=0,
-            high=REPLICAS_MAX,
-            meaning="Replicas per partition of new topics, 1 to 7. 0 uses the cluster's default.",
+        replicas_option(
+            "Replicas per partition of new topics, 1 to 7. 0 uses the cluster's default.", low=0
         ),
     ] = 0,
     follow: Annotated[

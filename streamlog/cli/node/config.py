@@ -18,6 +18,10 @@ from streamlog.model.settings.setting import readable
 from streamlog.node.process.resolved_settings import check_settings, resolve, unknown_variables
 from streamlog.node.process.setting_names import ENVIRONMENT_PREFIX
 
+_IGNORED = typer.Option(
+    help="Accepted for compatibility with 'streamlog server', and ignored.", hidden=True
+)
+
 
 def show_settings(
     *,
@@ -29,24 +33,9 @@ def show_settings(
         bool, typer.Option("--changed", help="Show only settings that differ from their default.")
     ] = False,
     output: OutputOption = Output.TABLE,
-    data_dir: Annotated[
-        Path | None,
-        typer.Option(
-            help="Accepted for compatibility with 'streamlog server', and ignored.", hidden=True
-        ),
-    ] = None,
-    log_format: Annotated[
-        str | None,
-        typer.Option(
-            help="Accepted for compatibility with 'streamlog server', and ignored.", hidden=True
-        ),
-    ] = None,
-    log_level: Annotated[
-        str | None,
-        typer.Option(
-            help="Accepted for compatibility with 'streamlog server', and ignored.", hidden=True
-        ),
-    ] = None,
+    data_dir: Annotated[Path | None, _IGNORED] = None,
+    log_format: Annotated[str | None, _IGNORED] = None,
+    log_level: Annotated[str | None, _IGNORED] = None,
     **settings: Any,
 ) -> None:
     """Show each setting of a node, and where it comes from.

@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.completion import complete_groups, complete_topics
-from streamlog.cli.options import ID_MAX, examples, fields, number_option
+from streamlog.cli.options import Partitions, examples, fields, number_option
 from streamlog.cli.records.consuming import RangeConsumption, note_reset
 from streamlog.cli.records.group_consuming import GroupConsumption, first_position, note_assignment
 from streamlog.cli.records.positions import parse_range
@@ -99,12 +99,7 @@ def consume(
         int | None,
         number_option("-n", "--number", meaning="Stop after this many records."),
     ] = None,
-    partitions: Annotated[
-        list[int] | None,
-        number_option(
-            "--partition", "-p", low=0, high=ID_MAX, meaning="Only this partition; may be repeated."
-        ),
-    ] = None,
+    partitions: Partitions = None,
     exit_at_end: Annotated[
         bool, typer.Option("--exit", "-e", help="Stop at the end instead of waiting for more.")
     ] = False,

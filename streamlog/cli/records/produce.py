@@ -50,6 +50,9 @@ class Compression(StrEnum):
     NONE = "none"
 
 
+CompressionOption = Annotated[Compression, typer.Option(help="How batches are compressed.")]
+
+
 def register(application: typer.Typer) -> None:
     """Add the command."""
     application.command(
@@ -163,9 +166,7 @@ def produce(
             high=RATE_MAX, meaning="Send at most this many records per second, evenly spaced."
         ),
     ] = None,
-    compression: Annotated[
-        Compression, typer.Option(help="How batches are compressed.")
-    ] = Compression.ZSTD,
+    compression: CompressionOption = Compression.ZSTD,
     timeout: Annotated[
         int,
         number_option(

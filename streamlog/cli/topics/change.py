@@ -14,13 +14,13 @@ from streamlog.cli.operators.arrivals import arrived
 from streamlog.cli.operators.assignments import to_json
 from streamlog.cli.options import (
     PARTITIONS_MAX,
-    REPLICAS_MAX,
     DryRun,
     Timeout,
     Wait,
     Yes,
     number_argument,
     number_option,
+    replicas_option,
 )
 from streamlog.cli.output import Output, OutputOption, counted, note, say
 from streamlog.cli.target import Target
@@ -57,13 +57,7 @@ async def create(
     ] = 0,
     replication_factor: Annotated[
         int,
-        number_option(
-            "--replication-factor",
-            "-r",
-            low=0,
-            high=REPLICAS_MAX,
-            meaning="Replicas per partition, 1 to 7. 0 uses the cluster's default.",
-        ),
+        replicas_option("Replicas per partition, 1 to 7. 0 uses the cluster's default.", low=0),
     ] = 0,
     config: Annotated[
         list[str] | None,
@@ -139,12 +133,7 @@ async def alter(
     ] = None,
     replication_factor: Annotated[
         int | None,
-        number_option(
-            "--replication-factor",
-            "-r",
-            high=REPLICAS_MAX,
-            meaning="Replicas per partition, 1 to 7. The data is copied to new replicas.",
-        ),
+        replicas_option("Replicas per partition, 1 to 7. The data is copied to new replicas."),
     ] = None,
     wait: Wait = True,
     timeout: Timeout = None,

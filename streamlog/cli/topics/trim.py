@@ -8,7 +8,7 @@ import typer
 
 from streamlog.cli.completion import TopicName
 from streamlog.cli.confirm import confirm
-from streamlog.cli.options import ID_MAX, DryRun, Yes, number_option
+from streamlog.cli.options import DryRun, Partitions, Yes
 from streamlog.cli.output import Output, OutputOption, counted, say, table
 from streamlog.cli.places import Bounds, Offsets, bounds_of, offsets_at, pairs_of
 from streamlog.cli.records.positions import parse_place
@@ -32,12 +32,7 @@ async def trim(
             help=f"Delete the records before this position: {PLACES}.",
         ),
     ],
-    partitions: Annotated[
-        list[int] | None,
-        number_option(
-            "--partition", "-p", low=0, high=ID_MAX, meaning="Only this partition; may be repeated."
-        ),
-    ] = None,
+    partitions: Partitions = None,
     dry_run: DryRun = False,
     yes: Yes = False,
     output: OutputOption = Output.TABLE,

@@ -14,15 +14,19 @@ from streamlog.cli.options import examples
 class Command:
     """A command with its name, its handler and the examples for its help."""
 
-    def __init__(self, name: str, handler: Callable[..., Any], *lines: str) -> None:
+    def __init__(
+        self, name: str, handler: Callable[..., Any], *lines: str, reference: str = ""
+    ) -> None:
         """Declare a command.
 
         Args:
             name: The name that the user types.
             handler: The function to run. `on_cluster` supplies its `admin` and `target` parameters.
             lines: Example command lines for the help.
+            reference: Text that the help shows above the examples.
         """
-        self._name, self._handler, self._lines = name, handler, lines
+        self._name, self._handler = name, handler
+        self._epilog = reference + examples(*lines)
 
     def register(self, application: typer.Typer) -> None:
         """Add the command to `application`."""
@@ -31,7 +35,7 @@ class Command:
             from streamlog.cli.remote import on_cluster  # It loads asyncio.
 
             handler = on_cluster(handler)
-        application.command(self._name, epilog=examples(*self._lines))(handler)
+        application.command(self._name, epilog=self._epilog)(handler)
 
 
 class Group:

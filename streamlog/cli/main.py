@@ -31,11 +31,11 @@ from streamlog.model.version import SOFTWARE
 
 COMMANDS: Final = {
     "server": "node.server",
-    "dev": "node.dev",
+    "dev": "node.dev:COMMAND",
     "console": "console:COMMAND",
     "topic": "topics.commands:TOPIC",
-    "produce": "records.produce",
-    "consume": "records.consume",
+    "produce": "records.produce:COMMAND",
+    "consume": "records.consume:COMMAND",
     "import": "imports.commands:IMPORT",
     "outbox": "outbox:OUTBOX",
     "gateway": "gateway.commands:GATEWAY",

@@ -12,10 +12,11 @@ from typing import Annotated
 
 import typer
 
+from streamlog.cli.command import Command
 from streamlog.cli.console import EXTRA, serving_console
 from streamlog.cli.http_endpoint import Endpoint, lacking_extra
 from streamlog.cli.node.dev_profile import add_profile, remove_profiles
-from streamlog.cli.options import examples, number_option
+from streamlog.cli.options import number_option
 from streamlog.cli.output import counted, note
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.address import PORT_MAX
@@ -33,59 +34,50 @@ AS_IN_KAFKA = {"STREAMLOG_AUTO_CREATE_TOPICS": "true"}
 """Kafka's tutorials rely on topics that are created on first use. Native clients are not affected."""
 
 
-def register(application: typer.Typer) -> None:
-    """Add the command."""
-
-    @application.command(
-        "dev",
-        epilog=examples(
-            "streamlog dev", "streamlog dev --secure", "streamlog dev --nodes 1 --data-dir ./data"
+def dev(
+    nodes: Annotated[
+        int | None,
+        number_option(
+            high=NODES_MAX,
+            meaning="The number of nodes, 1 to 9. Default: as many as the data directory "
+            "has, or 3.",
         ),
-    )
-    def dev(
-        nodes: Annotated[
-            int | None,
-            number_option(
-                high=NODES_MAX,
-                meaning="The number of nodes, 1 to 9. Default: as many as the data directory "
-                "has, or 3.",
-            ),
-        ] = None,
-        data_dir: Annotated[
-            Path | None,
-            typer.Option(
-                help="Where the nodes store their data. A later start reuses it. Default: a "
-                "temporary directory that is deleted when the cluster stops."
-            ),
-        ] = None,
-        port: Annotated[
-            int,
-            number_option(
-                high=PORT_MAX - 2 * NODES_MAX,
-                metavar="PORT",
-                meaning="The port of the first node. The following ports go to the other nodes, "
-                "then to the metrics endpoints, the Kafka listeners and the console.",
-            ),
-        ] = 9092,
-        secure: Annotated[
-            bool,
-            typer.Option(
-                "--secure",
-                help="Turn on TLS and authentication. This creates certificates, the user "
-                "admin, and a profile that exists while the cluster runs. A data "
-                "directory created with --secure always restarts with TLS and "
-                "authentication.",
-            ),
-        ] = False,
-    ) -> None:
-        """Run a local cluster and its console until Ctrl-C."""
-        if data_dir is not None:
-            directory = data_dir.resolve()
-            count = nodes_to_start(directory, nodes, note) or NODES
-            _run(count, directory, port, secure=starts_secure(directory, asked=secure))
-            return
-        with tempfile.TemporaryDirectory(prefix="streamlog-dev-") as temporary:
-            _run(nodes or NODES, Path(temporary), port, secure=secure)
+    ] = None,
+    data_dir: Annotated[
+        Path | None,
+        typer.Option(
+            help="Where the nodes store their data. A later start reuses it. Default: a "
+            "temporary directory that is deleted when the cluster stops."
+        ),
+    ] = None,
+    port: Annotated[
+        int,
+        number_option(
+            high=PORT_MAX - 2 * NODES_MAX,
+            metavar="PORT",
+            meaning="The port of the first node. The following ports go to the other nodes, "
+            "then to the metrics endpoints, the Kafka listeners and the console.",
+        ),
+    ] = 9092,
+    secure: Annotated[
+        bool,
+        typer.Option(
+            "--secure",
+            help="Turn on TLS and authentication. This creates certificates, the user "
+            "admin, and a profile that exists while the cluster runs. A data "
+            "directory created with --secure always restarts with TLS and "
+            "authentication.",
+        ),
+    ] = False,
+) -> None:
+    """Run a local cluster and its console until Ctrl-C."""
+    if data_dir is not None:
+        directory = data_dir.resolve()
+        count = nodes_to_start(directory, nodes, note) or NODES
+        _run(count, directory, port, secure=starts_secure(directory, asked=secure))
+        return
+    with tempfile.TemporaryDirectory(prefix="streamlog-dev-") as temporary:
+        _run(nodes or NODES, Path(temporary), port, secure=secure)
 
 
 def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
@@ -207,3 +199,12 @@ async def watch(cluster: LocalCluster, stop: asyncio.Event, warnings: ClientWarn
             typer.echo(warning, err=True)
     if not stop.is_set():
         raise CommandFailed("all nodes have exited")
+
+
+COMMAND = Command(
+    "dev",
+    dev,
+    "streamlog dev",
+    "streamlog dev --secure",
+    "streamlog dev --nodes 1 --data-dir ./data",
+)

@@ -10,8 +10,9 @@ from typing import Annotated
 
 import typer
 
+from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_groups, complete_topics
-from streamlog.cli.options import Partitions, examples, fields, number_option
+from streamlog.cli.options import Partitions, fields, number_option
 from streamlog.cli.records.consuming import RangeConsumption, note_reset
 from streamlog.cli.records.group_consuming import GroupConsumption, first_position, note_assignment
 from streamlog.cli.records.positions import parse_range
@@ -23,7 +24,7 @@ from streamlog.cli.records.printer import (
     raw_printer,
     template_printer,
 )
-from streamlog.cli.remote import admin_of, on_cluster, policy, run
+from streamlog.cli.remote import admin_of, policy, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import PLACES, Place, Range, TopicChoice
@@ -37,26 +38,6 @@ class Form(StrEnum):
     TEXT = "text"
     JSON = "json"
     RAW = "raw"
-
-
-def register(application: typer.Typer) -> None:
-    """Add the command."""
-    application.command(
-        "consume",
-        epilog=fields(LETTERS)
-        + examples(
-            "streamlog consume orders",
-            "streamlog consume orders --from start --exit",
-            "streamlog consume orders --from -10 -f '%p %o %k %v\\n'",
-            "streamlog consume orders --from -1h:end -o json",
-            "streamlog consume orders --from 2026-01-31T00:00Z:2026-02-01T00:00Z",
-            "streamlog consume orders -p 0 -p 2 --from 100:200 -f '%T{iso} %h{%k=%v,} %v{hex}\\n'",
-            "streamlog consume orders payments -n 5 -f '%t %v\\n'",
-            "streamlog consume orders payments --group billing",
-            "streamlog consume orders --group billing --exit -o json",
-            "streamlog consume --group audit --pattern 'orders-.*' --from -1h",
-        ),
-    )(on_cluster(consume))
 
 
 def consume(
@@ -226,3 +207,20 @@ def _printer_of(output: Form, template: str | None) -> Printer:
             return for_output(raw_printer)
         case Form.TEXT:
             return template_printer(DEFAULT_TEMPLATE if template is None else template)
+
+
+COMMAND = Command(
+    "consume",
+    consume,
+    "streamlog consume orders",
+    "streamlog consume orders --from start --exit",
+    "streamlog consume orders --from -10 -f '%p %o %k %v\\n'",
+    "streamlog consume orders --from -1h:end -o json",
+    "streamlog consume orders --from 2026-01-31T00:00Z:2026-02-01T00:00Z",
+    "streamlog consume orders -p 0 -p 2 --from 100:200 -f '%T{iso} %h{%k=%v,} %v{hex}\\n'",
+    "streamlog consume orders payments -n 5 -f '%t %v\\n'",
+    "streamlog consume orders payments --group billing",
+    "streamlog consume orders --group billing --exit -o json",
+    "streamlog consume --group audit --pattern 'orders-.*' --from -1h",
+    reference=fields(LETTERS),
+)

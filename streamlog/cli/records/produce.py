@@ -12,8 +12,9 @@ from typing import Annotated
 
 import typer
 
+from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_topics
-from streamlog.cli.options import ID_MAX, RATE_MAX, examples, fields, number_option
+from streamlog.cli.options import ID_MAX, RATE_MAX, fields, number_option
 from streamlog.cli.output import Output, OutputOption, echo, size_text
 from streamlog.cli.progress import Progress
 from streamlog.cli.records.input_options import (
@@ -31,7 +32,7 @@ from streamlog.cli.records.input_options import (
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.producing import Production
 from streamlog.cli.records.report import ProduceReport
-from streamlog.cli.remote import on_cluster, policy, run
+from streamlog.cli.remote import policy, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import TIMES
@@ -51,24 +52,6 @@ class Compression(StrEnum):
 
 
 CompressionOption = Annotated[Compression, typer.Option(help="How batches are compressed.")]
-
-
-def register(application: typer.Typer) -> None:
-    """Add the command."""
-    application.command(
-        "produce",
-        epilog=fields(parser.LETTERS)
-        + examples(
-            "echo hello | streamlog produce greetings",
-            "streamlog produce orders --key-separator : < orders.txt",
-            "streamlog produce orders --file orders.txt -H source=import --null NULL",
-            "streamlog produce orders --file orders.tsv -f '%k\\t%h{kind}\\t%v\\n' --rate 500",
-            "streamlog produce rides --file rides.csv -f csv --key-field bike --timestamp-field start",
-            "streamlog produce readings --file readings.json -f json --key-field sensor",
-            "streamlog consume orders --from start:end -o json | streamlog produce copy -f json",
-            "echo hello | streamlog produce greetings --report -o json",
-        ),
-    )(on_cluster(produce))
 
 
 def produce(
@@ -315,3 +298,18 @@ def _speed(progress: Progress) -> str:
         f": {size_text(progress.size_bytes)} in {progress.seconds:.1f} s, "
         f"{progress.records / progress.seconds:,.0f} records/s"
     )
+
+
+COMMAND = Command(
+    "produce",
+    produce,
+    "echo hello | streamlog produce greetings",
+    "streamlog produce orders --key-separator : < orders.txt",
+    "streamlog produce orders --file orders.txt -H source=import --null NULL",
+    "streamlog produce orders --file orders.tsv -f '%k\\t%h{kind}\\t%v\\n' --rate 500",
+    "streamlog produce rides --file rides.csv -f csv --key-field bike --timestamp-field start",
+    "streamlog produce readings --file readings.json -f json --key-field sensor",
+    "streamlog consume orders --from start:end -o json | streamlog produce copy -f json",
+    "echo hello | streamlog produce greetings --report -o json",
+    reference=fields(parser.LETTERS),
+)

@@ -13,6 +13,7 @@ from streamlog.cli import security
 from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.http_endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
+from streamlog.cli.output import note
 from streamlog.cli.remote import Bootstrap
 from streamlog.cli.target import resolve_target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -97,10 +98,9 @@ def console(
     texts = security.merged({"ca_file": ca_file, "tls": tls}, os.environ, target.of_profile)
     trust = {key: text for key, text in texts.items() if key in ("ca_file", "tls")}
     if endpoint.is_exposed and not endpoint.https:
-        typer.echo(
-            "note: passwords and records cross the network in clear text; give --https-cert-file,"
-            " or put a proxy with TLS in front",
-            err=True,
+        note(
+            "passwords and records cross the network in clear text; give --https-cert-file,"
+            " or put a proxy with TLS in front"
         )
 
     async def main() -> None:

@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Final, Self
 
 from streamlog.cli.escaping import printable_lines
-from streamlog.cli.output import echo, size_text
+from streamlog.cli.output import note, size_text
 
 if TYPE_CHECKING:
     from rich.live import Live
@@ -131,7 +131,7 @@ class Progress:
             if since_s is not None and now_s - since_s >= TROUBLE_AFTER_S:
                 line = f"waiting for {now_s - since_s:.0f} s: {trouble}"
                 if not self._shown and now_s - told_s >= REPORT_INTERVAL_S:
-                    echo(f"note: {line}", err=True)
+                    note(line)
                     told_s = now_s
             self._status.show(line)
 

@@ -16,7 +16,7 @@ from typing import Annotated, TypeVar
 import typer
 
 from streamlog.cli.options import number_option
-from streamlog.cli.output import Output, echo
+from streamlog.cli.output import Output, echo, note
 from streamlog.cli.progress import StatusLine
 
 INTERVAL_S_MAX = 3_600
@@ -87,5 +87,5 @@ async def watch(
             except ClientError as error:
                 if not error.retriable:
                     raise
-                echo(f"note: {error}", err=True)
+                note(str(error))
             await asyncio.sleep(max(0.0, began_s + interval_s - time.monotonic()))

@@ -10,7 +10,7 @@ import typer
 from streamlog.cli.access.acl_options import Cluster, Groups, Topics, resources_of
 from streamlog.cli.access.rows import names_cell, row_of
 from streamlog.cli.command import Command, Group
-from streamlog.cli.output import Cell, Output, OutputOption, say, show, table
+from streamlog.cli.output import Cell, Output, OutputOption, note, say, show, table
 from streamlog.model.access.entries import USER
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ async def check(
     show(rows, output, none="no ACL allows anybody anything there")
     mode = (await admin.who_am_i()).authentication
     if mode in _NOT_ENFORCED:
-        typer.echo(f"note: authentication is {mode}: {_NOT_ENFORCED[mode]}", err=True)
+        note(f"authentication is {mode}: {_NOT_ENFORCED[mode]}")
 
 
 async def whoami(admin: Admin, output: OutputOption = Output.TABLE) -> None:

@@ -13,7 +13,7 @@ from streamlog.cli.groups.delete import STOP_MEMBERS
 from streamlog.cli.groups.offsets_file import read_offsets
 from streamlog.cli.operators.waiting import advised
 from streamlog.cli.options import DryRun
-from streamlog.cli.output import Output, OutputOption, counted, say, table
+from streamlog.cli.output import Output, OutputOption, counted, note, say, table
 from streamlog.cli.places import (
     Bounds,
     Offsets,
@@ -135,10 +135,9 @@ async def reset(
     if by is None:
         refuse_outside(wanted, bounds)
     elif limited := sum(clipped(at, bounds[pair]) != at for pair, at in wanted.items()):
-        typer.echo(
-            "note: the shift is limited by the start or end of the log in "
-            f"{counted(limited, 'partition')}",
-            err=True,
+        note(
+            "the shift is limited by the start or end of the log in "
+            f"{counted(limited, 'partition')}"
         )
 
     rows = planned(known, bounds, wanted)
@@ -200,10 +199,9 @@ def shifted(known: Iterable[GroupPartitionLag], pairs: Iterable[Pair], by: int) 
     committed = committed_offsets(known)
     without = [pair for pair in pairs if pair not in committed]
     if without:
-        typer.echo(
-            f"note: skipped {counted(len(without), 'partition')} without a committed "
-            f"offset, such as {without[0][0]}/{without[0][1]}",
-            err=True,
+        note(
+            f"skipped {counted(len(without), 'partition')} without a committed "
+            f"offset, such as {without[0][0]}/{without[0][1]}"
         )
     return {pair: committed[pair] + by for pair in pairs if pair in committed}
 

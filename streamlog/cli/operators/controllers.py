@@ -9,7 +9,7 @@ import typer
 from streamlog.cli.operators.arrivals import STALE_POLLS_MAX, listed
 from streamlog.cli.operators.waiting import advised, wait_until
 from streamlog.cli.options import ID_MAX, DryRun, Timeout, Wait, number_argument
-from streamlog.cli.output import Cell, Output, OutputOption, say, show
+from streamlog.cli.output import Cell, Output, OutputOption, note, say, show
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -99,9 +99,7 @@ async def controllers(
         await wait_until(look, timeout_s=timeout, afterwards="the cluster continues the change")
     if len(wanted) % 2 == 0:
         fewer = "one" if len(wanted) == 2 else str(len(wanted) - 1)
-        typer.echo(
-            f"note: {len(wanted)} controllers tolerate no more failures than {fewer}", err=True
-        )
+        note(f"{len(wanted)} controllers tolerate no more failures than {fewer}")
     if not dry_run:
         setting = setting_of(await admin.describe_cluster(), wanted)
         typer.echo(f"note: {configure(setting)}", err=True)

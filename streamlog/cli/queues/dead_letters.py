@@ -18,6 +18,7 @@ from streamlog.cli.output import (
     OutputOption,
     aligned,
     counted,
+    note,
     say,
     table,
     time_text,
@@ -125,7 +126,7 @@ async def list_letters(
     text = _table(letters) if letters else "no dead letters found"
     say(text, list(map(_content, letters)), output)
     if len(letters) == limit:
-        typer.echo(f"note: stopped at {limit}; -n shows more", err=True)
+        note(f"stopped at {limit}; -n shows more")
     await _note_sqs(admin, queue, _HISTORY)
 
 

@@ -13,7 +13,7 @@ import typer
 
 from streamlog.cli.completion import QueueName
 from streamlog.cli.options import number_option, timeout_option
-from streamlog.cli.output import json_line
+from streamlog.cli.output import json_line, note
 from streamlog.cli.records.printer import json_fields, template_printer
 from streamlog.cli.remote import policy, run
 from streamlog.cli.target import Target
@@ -94,7 +94,7 @@ def receive(
     if not run(work(), target):
         typer.echo(f"no message is ready; see 'streamlog queue describe {queue}'", err=True)
     elif then is Then.RELEASE and sys.stderr.isatty():
-        typer.echo("note: the messages were left in the queue; --then ack removes them", err=True)
+        note("the messages were left in the queue; --then ack removes them")
 
 
 async def _take(source: Queue, count: int, timeout_s: int, printer: Printer, then: Then) -> int:
@@ -108,9 +108,7 @@ async def _take(source: Queue, count: int, timeout_s: int, printer: Printer, the
         await source.release(messages)
         raise
     if not await getattr(source, then)(messages):
-        typer.echo(
-            "note: the leases had expired, so these messages may be delivered again", err=True
-        )
+        note("the leases had expired, so these messages may be delivered again")
     return len(messages)
 
 

@@ -14,7 +14,7 @@ from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import TopicName
 from streamlog.cli.escaping import printable
 from streamlog.cli.options import number_option
-from streamlog.cli.output import Output, OutputOption, counted, echo, say, table
+from streamlog.cli.output import Output, OutputOption, counted, note, say, table
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.produce import parse_header
 from streamlog.cli.remote import ResultT, policy, run
@@ -83,7 +83,7 @@ def add(
     )
     say(id_, {"topic": topic, "id": id_}, output)
     if message_id is not None and not is_new:
-        echo(f"note: {id_!r} was scheduled before, so nothing was added", err=True)
+        note(f"{id_!r} was scheduled before, so nothing was added")
 
 
 def list_scheduled(
@@ -112,7 +112,7 @@ def list_scheduled(
         text = f"{table(list(map(_row, found)))}\n{len(found):,} of {counted(total, 'message')}"
     say(text, {"messages": list(map(_fields, found)), "total": total, "problem": problem}, output)
     if problem:
-        echo(f"note: due messages are waiting: {problem}", err=True)
+        note(f"due messages are waiting: {problem}")
 
 
 def cancel(target: Target, topic: TopicName, id_: Id, output: OutputOption = Output.TABLE) -> None:

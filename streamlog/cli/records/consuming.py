@@ -9,8 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-import typer
-
+from streamlog.cli.output import note
 from streamlog.cli.places import Bounds, bounds_of, offsets_at, pairs_of
 from streamlog.model.places import Place, Range, TopicChoice, clipped, refuse_outside
 
@@ -135,11 +134,10 @@ class RangeConsumption(Consumption):
 
 def note_reset(reset: PositionReset) -> None:
     """Report that records were deleted before they could be printed."""
-    typer.echo(
-        f"note: {reset.topic}/{reset.partition} now begins at offset {reset.to_offset}; "
+    note(
+        f"{reset.topic}/{reset.partition} now begins at offset {reset.to_offset}; "
         f"the records from offset {reset.from_offset} up to there were deleted before "
-        "they could be read",
-        err=True,
+        "they could be read"
     )
 
 

@@ -13,7 +13,7 @@ import time
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final
 
-from streamlog.cli.output import echo, partitions_text
+from streamlog.cli.output import note, partitions_text
 from streamlog.cli.records.consuming import Consumption
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import Range
@@ -83,10 +83,7 @@ class GroupConsumption(Consumption):
                 await self._consumer.commit()
         except (ClientError, TimeoutError) as error:
             why = f"not within {COMMIT_TIMEOUT_S:.0f} s" if not str(error) else str(error)
-            echo(
-                f"note: the last records were not committed, and will be printed again: {why}",
-                err=True,
-            )
+            note(f"the last records were not committed, and will be printed again: {why}")
 
     async def _at_end(self) -> bool:
         """Return whether `exit_at_end` is set and each partition has reached its recorded end."""
@@ -118,4 +115,4 @@ class GroupConsumption(Consumption):
 def note_assignment(what: str, pairs: list[TopicPartition]) -> None:
     """Report a change of assignment on a terminal, to explain the pause during a rebalance."""
     if pairs and sys.stderr.isatty():
-        echo(f"note: this member {what} {partitions_text(sorted(pairs))}", err=True)
+        note(f"this member {what} {partitions_text(sorted(pairs))}")

@@ -15,7 +15,7 @@ import typer
 from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_topics
 from streamlog.cli.options import ID_MAX, RATE_MAX, fields, number_option
-from streamlog.cli.output import Output, OutputOption, echo, size_text
+from streamlog.cli.output import Output, OutputOption, echo, note, size_text
 from streamlog.cli.progress import Progress
 from streamlog.cli.records.input_options import (
     Columns,
@@ -220,7 +220,7 @@ def produce(
         column_type=column_type or None,
     )
     source = open_input(file)
-    splitter, parse = options.reader(source, file, lambda note: echo(f"note: {note}", err=True))
+    splitter, parse = options.reader(source, file, note)
     if headers or partition is not None or stamp_ms is not None:
         parse = parser.with_defaults(parse, headers, partition, stamp_ms)
     if os.isatty(source):
@@ -279,7 +279,7 @@ class OldRecords(logging.Handler):
             cause = f"are older than the topic's retention (retention.ms is {kept})."
         else:
             return
-        echo(f"note: records {cause} They are deleted soon after they are stored", err=True)
+        note(f"records {cause} They are deleted soon after they are stored")
 
 
 def parse_header(text: str) -> tuple[str, bytes | None]:

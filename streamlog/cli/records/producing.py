@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
-from streamlog.cli.output import counted, echo
+from streamlog.cli.output import counted, echo, note
 from streamlog.model.command_failure import EXIT_INTERRUPTED, EXIT_USAGE, CommandFailed
 from streamlog.tools.record_formats.parser import LineUnreadable, Parser
 
@@ -249,8 +249,7 @@ class Production:
             return  # The line has a separator, and its key is null.
         shown = repr(os.fsdecode(self._separator))[1:-1]
         self._separator = None
-        echo(
-            f"note: line {number} has no '{shown}', so its record has no key; -f "
-            f"'%k{shown}%v\\n' stops at such lines",
-            err=True,
+        note(
+            f"line {number} has no '{shown}', so its record has no key; -f "
+            f"'%k{shown}%v\\n' stops at such lines"
         )

@@ -15,6 +15,7 @@ from streamlog.cli.output import (
     OutputOption,
     counted,
     echo,
+    note,
     say,
     show,
     size_text,
@@ -73,7 +74,7 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     try:
         stored = await replicas_of(admin, topic)
     except PermissionDenied as error:
-        echo(f"note: replicas and sizes are left out: {error.message}", err=True)
+        note(f"replicas and sizes are left out: {error.message}")
         stored = []
     held = by_partition(stored)
     under_replicated = 0

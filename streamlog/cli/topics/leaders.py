@@ -8,7 +8,7 @@ import typer
 
 from streamlog.cli.operators.waiting import wait_until
 from streamlog.cli.options import timeout_option
-from streamlog.cli.output import counted, echo
+from streamlog.cli.output import counted, note
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, TopicDescription
@@ -41,12 +41,11 @@ async def note_dead_nodes(admin: Admin, topic: TopicDescription) -> None:
     touched = [p for p in topic.partitions if dead.intersection(p.replica_node_ids)]
     if touched:
         holders = sorted({node for p in touched for node in p.replica_node_ids} & dead)
-        echo(
-            f"note: {len(touched)} of {counted(len(topic.partitions), 'partition')} lack "
+        note(
+            f"{len(touched)} of {counted(len(topic.partitions), 'partition')} lack "
             "a live replica for now and tolerate fewer failures, because too few nodes "
             f"are up (down: {', '.join(map(str, holders))}); those nodes get their copies "
-            "when they return",
-            err=True,
+            "when they return"
         )
 
 
@@ -66,4 +65,4 @@ async def await_leaders(admin: Admin, topic: TopicDescription, timeout_s: int) -
     try:
         await wait_until(look, timeout_s=timeout_s, afterwards=AFTERWARDS)
     except PermissionDenied as error:
-        echo(f"note: not waiting for leaders: {error.message}", err=True)
+        note(f"not waiting for leaders: {error.message}")

@@ -17,7 +17,7 @@ from streamlog.cli.options import number_option
 from streamlog.cli.output import Output, OutputOption, counted, note, say, table
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.produce import parse_header
-from streamlog.cli.remote import ResultT, policy, run
+from streamlog.cli.remote import ResultT, client_of, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.schedule import DELAY_DAYS_MAX, DELAY_MS_MAX, PAGE_MESSAGES, PAGE_MESSAGES_MAX
@@ -139,9 +139,7 @@ def move(
 
 def _ask(target: Target, call: Callable[[Client], Awaitable[ResultT]]) -> ResultT:
     async def work() -> ResultT:
-        from streamlog.client import Client
-
-        async with Client(**target.connection(), policy=policy()) as client:
+        async with client_of(target) as client:
             return await call(client)
 
     return run(work(), target)

@@ -35,6 +35,9 @@ UNAVAILABLE = 14
 DATA_LOSS = 15
 UNAUTHENTICATED = 16
 
+FORCE_ADVICE: Final = ", or force it"
+"""The end of a MAJORITY_AT_RISK message about a node. Commands that cannot force remove it."""
+
 
 @dataclass(frozen=True, slots=True)
 class ReasonInfo:

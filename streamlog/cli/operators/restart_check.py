@@ -18,6 +18,7 @@ from streamlog.cli.operators.waiting import wait_until
 from streamlog.cli.options import NodeId, timeout_option
 from streamlog.cli.output import Output, OutputOption, say
 from streamlog.model.command_failure import EXIT_FAILED
+from streamlog.model.errors import FORCE_ADVICE
 from streamlog.tools.doctor.replicas import by_partition, in_sync
 
 if TYPE_CHECKING:
@@ -95,7 +96,7 @@ async def refusal(admin: Admin, node_id: int) -> str | None:
     except ClientError as error:
         if error.reason != "MAJORITY_AT_RISK":
             raise
-        return error.message.removesuffix(", or force it")  # That advice is for `node maintenance`.
+        return error.message.removesuffix(FORCE_ADVICE)  # That advice is for `node maintenance`.
     return None
 
 

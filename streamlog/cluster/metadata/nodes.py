@@ -38,7 +38,7 @@ from streamlog.cluster.metadata.records import (
 from streamlog.cluster.metadata.replay import registered_node, was_done
 from streamlog.cluster.metadata.state import MetadataState, Node, NodeCondition, Partition
 from streamlog.model.cluster_version import LISTENERS
-from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.errors import FORCE_ADVICE, Reason, StreamlogError
 
 CONTROLLERS_MAX = 7
 
@@ -278,7 +278,7 @@ def _refuse_stuck(
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
             f"{_named(state, stuck)} {what} (away: {_listed(away)}){more}; bring nodes back, add"
-            " replicas, or force it",
+            f" replicas{FORCE_ADVICE}",
             {"node_id": str(node.node_id), "partitions": str(len(stuck))},
         )
 

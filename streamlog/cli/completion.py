@@ -28,23 +28,23 @@ CLUSTER_TIMEOUT_S: Final = 0.5
 def complete_topics(context: typer.Context, incomplete: str) -> list[str]:
     """Complete a topic name from the cluster that the command line selects."""
     taken = context.params.get("topics") or ()
-    names = _asked(context, topics_of)
+    names = _fetch_names(context, topics_of)
     return [name for name in names if name.startswith(incomplete) and name not in taken]
 
 
 def complete_groups(context: typer.Context, incomplete: str) -> list[str]:
     """Complete a consumer group name from the cluster that the command line selects."""
     # Other users choose these names, and the shell inserts them without quotes.
-    names = (name for name in _asked(context, groups_of) if shlex.quote(name) == name)
+    names = (name for name in _fetch_names(context, groups_of) if shlex.quote(name) == name)
     return [name for name in names if name.startswith(incomplete)]
 
 
 def complete_queues(context: typer.Context, incomplete: str) -> list[str]:
     """Complete a queue name from the cluster that the command line selects."""
-    return [name for name in _asked(context, queues_of) if name.startswith(incomplete)]
+    return [name for name in _fetch_names(context, queues_of) if name.startswith(incomplete)]
 
 
-def _asked(context: typer.Context, names: Names) -> list[str]:
+def _fetch_names(context: typer.Context, names: Names) -> list[str]:
     given = dict(context.params)
     given["user"] = given.get("login", given.get("user"))
     try:

@@ -70,9 +70,9 @@ USAGE_ERROR = cast("type[Exception]", typer.BadParameter.__mro__[1])
 """click.UsageError, wherever this version of typer keeps it."""
 
 
-def show_version(asked: bool) -> None:
+def show_version(given: bool) -> None:
     """Print the version and exit if `--version` was given."""
-    if asked:
+    if given:
         typer.echo(SOFTWARE)
         raise typer.Exit
 

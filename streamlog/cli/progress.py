@@ -119,7 +119,7 @@ class Progress:
 
     async def _tick(self) -> None:
         since_s: float | None = None
-        told_s = -math.inf
+        reported_s = -math.inf
         while True:
             await asyncio.sleep(PAUSE_S)
             now_s = time.monotonic()
@@ -130,9 +130,9 @@ class Progress:
                 since_s = now_s
             if since_s is not None and now_s - since_s >= TROUBLE_AFTER_S:
                 line = f"waiting for {now_s - since_s:.0f} s: {trouble}"
-                if not self._shown and now_s - told_s >= REPORT_INTERVAL_S:
+                if not self._shown and now_s - reported_s >= REPORT_INTERVAL_S:
                     note(line)
-                    told_s = now_s
+                    reported_s = now_s
             self._status.show(line)
 
     def line(self, now_s: float) -> str:

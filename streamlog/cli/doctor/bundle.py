@@ -80,10 +80,10 @@ def bundle(
         )
     if not logs:
         lines.append("it has no logs of nodes; --log FILE adds one")
-    told = {
+    summary = {
         "file": str(to),
         "size_bytes": len(content),
         "parts": list(parts),
         "not_collected": gaps,
     }
-    say("\n".join(lines), told, output)
+    say("\n".join(lines), summary, output)

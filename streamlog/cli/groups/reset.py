@@ -150,11 +150,11 @@ async def reset(
     if changes and execute:
         with advised(GROUP_NOT_EMPTY=STOP_MEMBERS):
             epoch = await admin.reset_group_offsets(group, changes, create=create)
-    told = f"{'set' if execute else 'would set'} {counted(len(changes), 'committed offset')} of {group}"
+    summary = f"{'set' if execute else 'would set'} {counted(len(changes), 'committed offset')} of {group}"
     if not changes:
-        told = f"{group} is there already"
+        summary = f"{group} is there already"
     say(
-        "\n".join([*([table(rows)] if rows else []), told]),
+        "\n".join([*([table(rows)] if rows else []), summary]),
         {
             "group": group,
             "dry_run": not execute,

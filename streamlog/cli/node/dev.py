@@ -74,7 +74,7 @@ def dev(
     if data_dir is not None:
         directory = data_dir.resolve()
         count = nodes_to_start(directory, nodes, note) or NODES
-        _run(count, directory, port, secure=starts_secure(directory, asked=secure))
+        _run(count, directory, port, secure=starts_secure(directory, requested=secure))
         return
     with tempfile.TemporaryDirectory(prefix="streamlog-dev-") as temporary:
         _run(nodes or NODES, Path(temporary), port, secure=secure)

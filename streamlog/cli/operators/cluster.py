@@ -51,10 +51,10 @@ async def nodes(
         answers = await asyncio.gather(*(answer_of(admin.describe_node(n.address)) for n in live))
         stored = {node.node_id: answer for node, answer in zip(live, answers, strict=True)}
         for row in rows:
-            told = stored.get(row["node"])
-            row["replicas"] = told and len(told.replicas)
-            row["size_bytes"] = told and (size_of(told.replicas) or 0)
-            row["disk_free_bytes"] = told and told.disk_free_bytes
+            report = stored.get(row["node"])
+            row["replicas"] = report and len(report.replicas)
+            row["size_bytes"] = report and (size_of(report.replicas) or 0)
+            row["disk_free_bytes"] = report and report.disk_free_bytes
     show(rows, output, none="no nodes")
 
 

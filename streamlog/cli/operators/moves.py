@@ -71,14 +71,14 @@ async def move(
     with advised(MAJORITY_AT_RISK="bring nodes back, or add --force after a forced recovery"):
         await admin.move_partitions(wanted, force=force, validate_only=dry_run)
     number = counted(len(wanted), "partition")
-    told = f"{number} on the way; watch: streamlog partition moves"
+    summary = f"{number} on the way; watch: streamlog partition moves"
     if dry_run:
-        told = f"would move {number}"
+        summary = f"would move {number}"
     elif wait:
         await arrived(admin, wanted, timeout)
-        told = f"moved {number}"
+        summary = f"moved {number}"
     say(
-        f"{table(rows)}\n{told}",
+        f"{table(rows)}\n{summary}",
         {"assignments": to_json(wanted), "moves": rows, "dry_run": dry_run},
         output,
     )
@@ -161,17 +161,17 @@ async def rebalance(
     planned = await admin.rebalance(moves_max=number, validate_only=True)
     partitions = counted(len(planned), "partition")
     if not planned:
-        told = "the spread is even: nothing to move"
+        summary = "the spread is even: nothing to move"
     else:
         rows = await compared(admin, planned)
-        told = f"would move {partitions}; --yes carries it out"
+        summary = f"would move {partitions}; --yes carries it out"
         if yes:
             # Apply the plan that is shown. Another node might compute a different one.
             with advised(MAJORITY_AT_RISK="bring nodes back first"):
                 await admin.move_partitions(planned)
-            told = f"{'moved' if wait else 'on their way:'} {partitions}"
+            summary = f"{'moved' if wait else 'on their way:'} {partitions}"
         if output is Output.TABLE:
             typer.echo(table(rows))
         if yes and wait:
             await arrived(admin, planned, timeout)
-    say(told, {"assignments": to_json(planned), "carried_out": yes}, output)
+    say(summary, {"assignments": to_json(planned), "carried_out": yes}, output)

@@ -203,7 +203,7 @@ def _refuse_worse(survivors: Survivors, passed_over: Collection[int]) -> None:
     if not against:
         return
     chosen, (best, _) = survivors.chosen, against[0]
-    told = "; ".join(
+    objections = "; ".join(
         f"the replica on node {each.node_id} has {each}, {objection}" for each, objection in against
     )
     options = " ".join(f"--pass-over {each.node_id}" for each, _ in against)
@@ -213,7 +213,7 @@ def _refuse_worse(survivors: Survivors, passed_over: Collection[int]) -> None:
         else "resolve that first"
     )
     raise CommandFailed(
-        f"the replica on node {chosen.node_id} has {chosen}; {told}. Committed records "
+        f"the replica on node {chosen.node_id} has {chosen}; {objections}. Committed records "
         f"that still exist may be lost, so {advice}. To proceed anyway, add {options}"
     )
 
@@ -223,7 +223,7 @@ def _lines(what: str, recovery: Recovery, survivors: Survivors) -> list[str]:
     survivor = recovery.survivor
     verb = "goes" if recovery.forced else "would go"
     end, committed = recovery.end_offset, recovery.committed_end_offset
-    heard = recovery.heard_committed_end_offset
+    reported_end = recovery.heard_committed_end_offset
     lines = [
         f"{what} {verb} on with replica {survivor.replica_id} on node {survivor.node_id} alone",
         f"kept: offsets {recovery.start_offset} to {end} (exclusive), last term {recovery.end_term}",
@@ -233,8 +233,8 @@ def _lines(what: str, recovery: Recovery, survivors: Survivors) -> list[str]:
             f"of it known to be committed: below {committed}; the rest may never have been"
             " acknowledged"
         )
-    if heard > end:
-        lines.append(f"gone for certain: committed offsets {end} to {heard} (exclusive)")
+    if reported_end > end:
+        lines.append(f"gone for certain: committed offsets {end} to {reported_end} (exclusive)")
     lines.append(f"may be gone: everything from offset {end} on; how much, nobody knows")
     lines += [
         f"left behind: replica {member.replica_id} on node {member.node_id},"

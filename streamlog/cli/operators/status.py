@@ -60,8 +60,8 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
     totals = totals_of(facts.topics, facts.replicas) if is_known else None
     rows = node_rows(cluster)
     for row in rows:
-        told = facts.health.get(row["node"])
-        row["damaged_ranges"] = None if told is None else told.range_count
+        health = facts.health.get(row["node"])
+        row["damaged_ranges"] = None if health is None else health.range_count
     lines = [
         f"cluster {cluster.cluster_id}",
         table(rows, NODE_COLUMNS),
@@ -148,5 +148,7 @@ def _security_table(protection: Protection) -> list[str]:
 
 
 def _security_json(protection: Protection) -> dict[str, Any]:
-    told = [{"node": n, **asdict(node)} for n, node in protection.nodes.items() if node is not None]
-    return {"open": protection.is_open, "next_step": protection.next_step, "nodes": told}
+    nodes = [
+        {"node": n, **asdict(node)} for n, node in protection.nodes.items() if node is not None
+    ]
+    return {"open": protection.is_open, "next_step": protection.next_step, "nodes": nodes}

@@ -224,9 +224,9 @@ async def delete(
 async def _drop(
     verb: str, admin: Admin, target: Target, queue: str, output: Output, *, yes: bool, dry_run: bool
 ) -> None:
-    told = await admin.describe_queue(queue)
-    count = told.ready + told.leased + told.delayed + told.dead + told.unread
-    what = f"{queue} with {'up to ' if told.unread else ''}{counted(count, 'message')}"
+    state = await admin.describe_queue(queue)
+    count = state.ready + state.leased + state.delayed + state.dead + state.unread
+    what = f"{queue} with {'up to ' if state.unread else ''}{counted(count, 'message')}"
     if not dry_run:
         await confirm(f"{verb} queue {what} at {target.bootstrap}?", yes=yes)
         await (admin.purge_queue if verb == "purge" else admin.delete_queue)(queue)

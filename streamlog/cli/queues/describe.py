@@ -58,25 +58,30 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
     Dead letters are counted up to 1,000: 'waiting' have been neither redriven nor purged, and
     'not stored yet' are on their way to the dead-letter topic. Totals count from the queue's creation.
     """
-    told = await admin.describe_queue(queue)
-    waiting, in_sqs = await _dead_letters_waiting(admin, told)
-    content = {**asdict(told), **_row(told), **definition_of(told), "dead_letters_waiting": waiting}
+    details = await admin.describe_queue(queue)
+    waiting, in_sqs = await _dead_letters_waiting(admin, details)
+    content = {
+        **asdict(details),
+        **_row(details),
+        **definition_of(details),
+        "dead_letters_waiting": waiting,
+    }
     del content["name"]
-    findings = [*([f"paused {told.paused}"] if told.paused else []), *told.problems]
-    if told.retention_used_percent > RETENTION_PERCENT_MAX and not told.holds_retention:
+    findings = [*([f"paused {details.paused}"] if details.paused else []), *details.problems]
+    if details.retention_used_percent > RETENTION_PERCENT_MAX and not details.holds_retention:
         findings.append(
-            f"the oldest message has used up {told.retention_used_percent}% of its retention"
+            f"the oldest message has used up {details.retention_used_percent}% of its retention"
         )
-    owner = f", owned by {printable(told.owner)}" if told.owner else ""
-    created = time_text(told.created_at_ms)
+    owner = f", owned by {printable(details.owner)}" if details.owner else ""
+    created = time_text(details.created_at_ms)
     head = [
-        f"{queue}: {content['state']} on node {told.coordinator}, created {created}{owner}",
+        f"{queue}: {content['state']} on node {details.coordinator}, created {created}{owner}",
         *(f"! {printable(each)}" for each in findings),
     ]
     counts = table([content], [*_COUNTS, "waiting_receivers"])
     at_least = "at least " if waiting == DEAD_LETTERS_COUNTED_MAX and not in_sqs else ""
     stored = "an unknown number" if waiting is None else f"{at_least}{waiting:,}"
-    dead = f"dead letters: {stored} waiting, {told.dead:,} not stored yet"
+    dead = f"dead letters: {stored} waiting, {details.dead:,} not stored yet"
     if in_sqs:
         dead += f"\n{in_sqs.summary} {in_sqs.advice}"
     parts = ["\n".join(head), counts, dead, table([content["totals"]]), definition_text(content)]

@@ -53,8 +53,8 @@ def _parsed(
 ) -> _Read:
     def local(moment: datetime) -> datetime:
         here = moment.astimezone()
-        told = f"{here.isoformat()} ({here.tzname()})"
-        typer.echo(f"note: {text.removeprefix('@')} is taken as local time: {told}", err=True)
+        local_time = f"{here.isoformat()} ({here.tzname()})"
+        typer.echo(f"note: {text.removeprefix('@')} is taken as local time: {local_time}", err=True)
         return here
 
     try:

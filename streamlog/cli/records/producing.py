@@ -150,14 +150,14 @@ class Production:
             asyncio.ensure_future(self._producer.flush()),
             asyncio.ensure_future(self._gives_up.wait()),
         ]
-        done, told = False, False
+        done, notified = False, False
         while not done:
             done = bool(
                 (await asyncio.wait(waits, timeout=QUIET_S, return_when=asyncio.FIRST_COMPLETED))[0]
             )
-            if self._interrupted and not done and not told:
+            if self._interrupted and not done and not notified:
                 echo("waiting for the sent records to be stored; Ctrl-C gives up", err=True)
-                told = True
+                notified = True
         if not waits[0].done():
             waits[0].cancel()
             sent = counted(self._progress.records, "record")

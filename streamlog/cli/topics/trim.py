@@ -60,13 +60,13 @@ async def trim(
         for pair, start in (await admin.trim(doomed)).items():
             starts[pair] = start
     rows, offsets = _rows(bounds, starts)
-    told = f"deleted {counted(offsets, 'offset')}"
+    summary = f"deleted {counted(offsets, 'offset')}"
     if not offsets:
-        told = "nothing is before that"
+        summary = "nothing is before that"
     elif dry_run:
-        told = f"would delete up to {counted(offsets, 'offset')}"
+        summary = f"would delete up to {counted(offsets, 'offset')}"
     say(
-        f"{table(rows)}\n{told}",
+        f"{table(rows)}\n{summary}",
         {"topic": topic, "dry_run": dry_run, "let_go": offsets, "partitions": rows},
         output,
     )

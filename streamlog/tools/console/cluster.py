@@ -83,10 +83,11 @@ async def _storage(admin: Admin) -> Storage:
 
     nodes = (await admin.describe_cluster()).nodes
     storage = Storage()
-    for told in filter(None, await asyncio.gather(*(of_node(n.address) for n in nodes if n.live))):
-        storage.free_bytes[told.node_id] = told.disk_free_bytes
-        for replica in told.replicas:
-            for stored in (storage.nodes[told.node_id], storage.topics[replica.topic]):
+    reports = await asyncio.gather(*(of_node(n.address) for n in nodes if n.live))
+    for report in filter(None, reports):
+        storage.free_bytes[report.node_id] = report.disk_free_bytes
+        for replica in report.replicas:
+            for stored in (storage.nodes[report.node_id], storage.topics[replica.topic]):
                 stored.size_bytes += replica.size_bytes
                 stored.replicas += 1
                 if replica.role == "leader":

@@ -19,10 +19,10 @@ IDENTITY: Final = "node.identity"
 OTHERWISE: Final = "use another directory for a new cluster"
 
 
-def nodes_to_start(directory: Path, asked: int | None, note: Note) -> int | None:
-    """Return `asked`, or else the size of the directory's cluster, or None if there is none.
+def nodes_to_start(directory: Path, requested: int | None, note: Note) -> int | None:
+    """Return `requested`, or else the size of the directory's cluster, or None if there is none.
 
-    Raises CommandFailed if the cluster is running, if `asked` nodes are not a majority of its
+    Raises CommandFailed if the cluster is running, if `requested` nodes are not a majority of its
     controllers, or if the directory holds something else.
     """
     if directory.exists() and not directory.is_dir():
@@ -35,10 +35,10 @@ def nodes_to_start(directory: Path, asked: int | None, note: Note) -> int | None
         if (number := path.parent.name.removeprefix("node-")).isdecimal()
     )
     if not nodes:
-        return asked
+        return requested
     for node in nodes:
         _refuse_running(directory, node)
-    count, newest = asked or nodes[-1], nodes[-1]
+    count, newest = requested or nodes[-1], nodes[-1]
     controllers = asyncio.run(_controllers(directory, nodes))
     if controllers and 2 * sum(node <= count for node in controllers) <= len(controllers):
         raise CommandFailed(
@@ -58,15 +58,15 @@ def nodes_to_start(directory: Path, asked: int | None, note: Note) -> int | None
     return count
 
 
-def starts_secure(directory: Path, *, asked: bool) -> bool:
+def starts_secure(directory: Path, *, requested: bool) -> bool:
     """Return whether to start a secured cluster. An existing cluster stays secured or unsecured.
 
     Raises CommandFailed if the user asked to secure an existing unsecured cluster.
     """
     if not any(directory.glob(f"node-*/{IDENTITY}")):
-        return asked
+        return requested
     closed = (directory / "admin.password").exists() or any(directory.glob("node-*.audit"))
-    if asked and not closed:
+    if requested and not closed:
         raise CommandFailed(
             f"{directory} holds an unsecured cluster: leave --secure out; {OTHERWISE}", EXIT_USAGE
         )

@@ -52,9 +52,9 @@ class Protection:
     @classmethod
     def of(cls, facts: Facts) -> Protection:
         """Collect the security settings that the nodes reported."""
-        told = {each.node_id: each.security for each in facts.answers}
+        reported = {each.node_id: each.security for each in facts.answers}
         version = facts.cluster.cluster_version if facts.cluster else 0
-        return cls(version, {node.node_id: told.get(node.node_id) for node in facts.nodes})
+        return cls(version, {node.node_id: reported.get(node.node_id) for node in facts.nodes})
 
     @property
     def is_open(self) -> bool | None:

@@ -183,11 +183,14 @@ class Survey:
             (ResourceType.GROUP, "some groups and queues"),
         ):
             check = partial(self.admin.check_access, kind)
-            if cluster is None or (told := await self.ask("the user's permissions", check)) is None:
+            if (
+                cluster is None
+                or (decisions := await self.ask("the user's permissions", check)) is None
+            ):
                 continue
             allowed = [
                 each.allowed
-                for each in told
+                for each in decisions
                 if each.principal in own and each.operation is Operation.DESCRIBE
             ]
             if not (allowed and all(allowed)):

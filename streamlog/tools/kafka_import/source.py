@@ -109,24 +109,24 @@ class Source:
 
     async def connect(self) -> None:
         """Connect and read the cluster's id. A refused login or certificate is reported at once."""
-        asked = self._admin.describe_cluster(request_timeout=TIMEOUT_S)
-        while not asked.done():
+        future = self._admin.describe_cluster(request_timeout=TIMEOUT_S)
+        while not future.done():
             self._admin.poll(0)
             if self._last_error and self._last_error.name() in {"_AUTHENTICATION", "_SSL"}:
                 break
             await asyncio.sleep(0.02)
-        if not asked.done() or asked.exception():
+        if not future.done() or future.exception():
             why = self._last_error.str() if self._last_error else f"no answer in {TIMEOUT_S} s"
             raise CommandFailed(
                 f"no connection to Kafka at {self.addresses} ({why}); check --from, and TLS and"
                 f" SASL in the file of {OPTION}"
             )
-        self.cluster_id = asked.result().cluster_id
+        self.cluster_id = future.result().cluster_id
 
     async def topic(self, name: str) -> SourceTopic:
         """Return the topic's current identity and number of partitions."""
-        asked = kafka.TopicCollection([name])
-        (response,) = await self._ask(f"topic {name!r}", self._admin.describe_topics, asked)
+        topics = kafka.TopicCollection([name])
+        (response,) = await self._ask(f"topic {name!r}", self._admin.describe_topics, topics)
         # Older streamlog nodes showed their id in hexadecimal, and checkpoints hold that form.
         uuid = response.topic_id.get_most_significant_bits().to_bytes(8, signed=True)
         cluster_id = native_cluster_id(self.cluster_id or "", uuid) or self.cluster_id
@@ -150,9 +150,9 @@ class Source:
 
     async def settings(self, name: str) -> tuple[dict[str, str], set[str]]:
         """Return all settings in effect for a topic, and the names of those that are not defaults."""
-        asked = [kafka_admin.ConfigResource("topic", name)]
+        resources = [kafka_admin.ConfigResource("topic", name)]
         (response,) = await self._ask(
-            f"the settings of {name!r}", self._admin.describe_configs, asked
+            f"the settings of {name!r}", self._admin.describe_configs, resources
         )
         values = {key: entry.value for key, entry in response.items() if entry.value is not None}
         return values, {key for key in values if not response[key].is_default}
@@ -170,10 +170,10 @@ class Source:
     async def _offsets(
         self, pairs: Collection[TopicPartition], spec: Any, *, stable: bool
     ) -> Offsets:
-        asked = {kafka.TopicPartition(*pair): spec for pair in pairs}
+        specs = {kafka.TopicPartition(*pair): spec for pair in pairs}
         level = kafka.IsolationLevel["READ_COMMITTED" if stable else "READ_UNCOMMITTED"]
         response = await self._ask(
-            "offsets", self._admin.list_offsets, asked, isolation_level=level
+            "offsets", self._admin.list_offsets, specs, isolation_level=level
         )
         return {pair: each.offset for pair, each in zip(pairs, response, strict=True)}
 
@@ -184,9 +184,9 @@ class Source:
 
     async def committed(self, group: str) -> Offsets:
         """Return a consumer group's committed offsets in all topics."""
-        asked = [kafka.ConsumerGroupTopicPartitions(group)]
+        groups = [kafka.ConsumerGroupTopicPartitions(group)]
         call = self._admin.list_consumer_group_offsets
-        (response,) = await self._ask(f"the offsets of group {group!r}", call, asked)
+        (response,) = await self._ask(f"the offsets of group {group!r}", call, groups)
         return {_pair(each): each.offset for each in response.topic_partitions if each.offset >= 0}
 
     async def reads(self, group: str, topics: Collection[str]) -> bool:
@@ -241,8 +241,8 @@ class Source:
         try:
             while True:
                 self._admin.poll(0)  # Otherwise its errors pile up.
-                asked = call(*arguments, request_timeout=TIMEOUT_S, **options)
-                futures = [asked] if isinstance(asked, Future) else asked.values()
+                pending = call(*arguments, request_timeout=TIMEOUT_S, **options)
+                futures = [pending] if isinstance(pending, Future) else pending.values()
                 try:
                     results = await asyncio.gather(*map(asyncio.wrap_future, futures))
                     # A list of consumer groups is returned even if some brokers did not answer.

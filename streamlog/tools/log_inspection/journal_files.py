@@ -146,8 +146,8 @@ class JournalCheck:
         elif sequence < first and header is not None and header.sequence != sequence:
             findings.note(path, f"{wrong}: it was being used anew", Verdict.NORMAL)
         else:
-            told = "all frames are whole" if sequence >= first else "a checkpoint has what it told"
-            findings.note(path, f"{wrong}; {told}", Verdict.REBUILT)
+            why = "all frames are whole" if sequence >= first else "a checkpoint has what it told"
+            findings.note(path, f"{wrong}; {why}", Verdict.REBUILT)
 
     async def _file_problem(self, sequence: int, header: FileHeader | None) -> str:
         """Return what is wrong with a file's header or size, or an empty string."""

@@ -95,7 +95,7 @@ def _type(fields: Fields) -> ResourceType:
 
 
 def _done(visit: Visit, change: AccessChange) -> Response:
-    told = [
+    sentences = [
         f"{verb}: {'; '.join(map(str, entries))}."
         for verb, entries in (
             ("Added", change.added),
@@ -104,7 +104,7 @@ def _done(visit: Visit, change: AccessChange) -> Response:
         )
         if entries
     ]
-    return visit.done(" ".join(told) or "Nothing was changed.", visit.path)
+    return visit.done(" ".join(sentences) or "Nothing was changed.", visit.path)
 
 
 PAGES: Final = {

@@ -53,7 +53,7 @@ def test_no_cluster(bootstrap: str, capfd: pytest.CaptureFixture[str]) -> None:
 
 
 def test_no_group_is_offered_that_a_shell_would_interpret(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("streamlog.cli.completion._asked", lambda *_: ["a b", "a$b", "a/b"])
+    monkeypatch.setattr("streamlog.cli.completion._fetch_names", lambda *_: ["a b", "a$b", "a/b"])
     assert complete_groups(Given(), "a") == ["a/b"]  # type: ignore[arg-type]
 
 

@@ -968,7 +968,7 @@ class Worker:
             concurrency=concurrency,
             key=key,
             max_in_flight=max_in_flight,
-            on_error=self._judge if callable(on_error) else on_error,
+            on_error=self._call_on_error if callable(on_error) else on_error,
             commit_ms=commit_ms,
             max_attempts=max_attempts,
             dead_letter_topic=dead_letter_topic,
@@ -1000,7 +1000,7 @@ class Worker:
         assert self._threads is not None
         await self._threads.call(self._handler, record)
 
-    async def _judge(self, record: ConsumerRecord, error: Exception) -> Verdict:
+    async def _call_on_error(self, record: ConsumerRecord, error: Exception) -> Verdict:
         assert self._threads is not None
         assert callable(self._on_error)
         return await self._threads.call(self._on_error, record, error)

@@ -33,7 +33,7 @@ class Backoff:
         self.failures = 0
 
 
-class Patience:
+class RetryBudget:
     """The deadline and the backoff for the attempts of one call."""
 
     def __init__(self, environment: Environment, total_ms: float) -> None:

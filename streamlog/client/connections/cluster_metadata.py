@@ -22,7 +22,7 @@ from typing import Final, TypeVar
 from google.protobuf.message import Message
 
 from streamlog.client.arguments import as_ms, check_range, texts, topic_name
-from streamlog.client.connections.backoff import RETRY_MS_FIRST, RETRY_MS_MAX, Backoff, Patience
+from streamlog.client.connections.backoff import RETRY_MS_FIRST, RETRY_MS_MAX, Backoff, RetryBudget
 from streamlog.client.connections.connection import (
     LOG_SERVICE,
     Connection,
@@ -59,7 +59,7 @@ REFRESH_SPACING_MS_MAX: Final = 250
 """The longest pause between refreshes while leaders are missing. Pausing limits the load during an
 election.
 """
-PATIENCE_MS_FIRST: Final = 1_000
+NODE_TIMEOUT_MS_FIRST: Final = 1_000
 """The first timeout per node for a request that another node could also answer."""
 TOPICS_PER_QUESTION_MAX: Final = 1_000
 TOPIC_NAME_CHARACTERS_MAX: Final = 249
@@ -414,13 +414,13 @@ class ClusterMetadata:
         fail in that way.
         """
         total_ms = self.policy.total_timeout_ms if timeout_ms is None else timeout_ms
-        patience = Patience(self.environment, total_ms)
-        node_timeout_ms = PATIENCE_MS_FIRST if idempotent else self.policy.request_timeout_ms
+        retries = RetryBudget(self.environment, total_ms)
+        node_timeout_ms = NODE_TIMEOUT_MS_FIRST if idempotent else self.policy.request_timeout_ms
         error: ClientError | None = None
         while True:
             only_tls = not self.connections.cluster_id
             for connection in self._candidates():
-                remaining_ms = patience.remaining_ms
+                remaining_ms = retries.remaining_ms
                 if remaining_ms <= 0:
                     break
                 try:
@@ -435,7 +435,7 @@ class ClusterMetadata:
                     if not failure.retriable or (failure.indefinite and not idempotent):
                         raise
                     only_tls = only_tls and isinstance(failure, TlsFailed)
-                    self._unanswered = error = _more_telling(failure, error)
+                    self._unanswered = error = _more_informative(failure, error)
                 else:
                     self._unanswered = self._login_error = None
                     return answer
@@ -443,7 +443,7 @@ class ClusterMetadata:
                 error.retriable = False
                 raise error
             node_timeout_ms *= 2
-            if not await patience.pause(error.retry_after_ms if error else 0):
+            if not await retries.pause(error.retry_after_ms if error else 0):
                 raise error or self._no_answer()
 
     def _candidates(self) -> list[Connection]:
@@ -506,7 +506,7 @@ class ClusterMetadata:
             )
 
 
-def _more_telling(new: ClientError, old: ClientError | None) -> ClientError:
+def _more_informative(new: ClientError, old: ClientError | None) -> ClientError:
     """Return the newer error, unless a mere timeout would hide a TLS or token problem."""
     if old is None or type(new) is not ConnectionLost:
         return new

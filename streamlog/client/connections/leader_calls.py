@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Protocol, TypeVar
 
-from streamlog.client.connections.backoff import Patience
+from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata, PartitionId
 from streamlog.client.connections.connection import Connection
 from streamlog.client.errors import ClientError, ConnectionLost, copy_of, from_wire, naming_topic
@@ -54,7 +54,7 @@ class LeaderCalls:
         total_timeout_ms = (
             self._metadata.policy.total_timeout_ms if within_ms is None else within_ms
         )
-        patience = Patience(self._metadata.environment, total_timeout_ms)
+        retries = RetryBudget(self._metadata.environment, total_timeout_ms)
         found: dict[PartitionId, AnswerT] = {}
         while True:
             by_leader: dict[str, list[QuestionT]] = {}
@@ -76,7 +76,7 @@ class LeaderCalls:
             error = next((failure for failure in failures if failure is not None), error)
             if error is None:
                 return found
-            if not await patience.pause(error.retry_after_ms):
+            if not await retries.pause(error.retry_after_ms):
                 if within_ms is None:
                     raise error
                 return found

@@ -363,7 +363,7 @@ class Consumer(GroupCalls):
             except RecordUndecodable:
                 break  # The next call raises it.
             except ClientError as error:
-                self._fetcher.tell(error)
+                self._fetcher.report(error)
                 break
         return taken
 

@@ -208,7 +208,7 @@ class Fetcher:
     def failed(self, state: PartitionFetch, error: ClientError) -> None:
         """Stop fetching a partition that cannot be read, and queue its error."""
         self.detach(state)
-        self.tell(error)
+        self.report(error)
 
     def is_gone(self, pair: TopicPartition) -> bool:
         """Return whether the partition's topic was deleted since it was assigned."""
@@ -228,7 +228,7 @@ class Fetcher:
             metadata={**error.metadata, "topic": state.topic},
         )
 
-    def tell(self, error: ClientError) -> None:
+    def report(self, error: ClientError) -> None:
         """Queue an error to be raised to the application once."""
         self._errors.append(error)
         self._arrived.set()
@@ -236,18 +236,18 @@ class Fetcher:
     def denied(self, topic: str, error: ClientError) -> None:
         """Report a denied topic at once, and then periodically while the denial lasts."""
         now_ms = self._metadata.environment.clock.monotonic_ms()
-        told = self._denied.get(topic)
-        if told is None or now_ms - told[0] >= self._metadata.policy.total_timeout_ms:
+        denial = self._denied.get(topic)
+        if denial is None or now_ms - denial[0] >= self._metadata.policy.total_timeout_ms:
             self.forget_denial(topic)
             error = copy_of(naming_topic(error, topic))
             self._denied[topic] = now_ms, error
-            self.tell(error)
+            self.report(error)
 
     def forget_denial(self, topic: str) -> None:
         """Withdraw a topic's denial, because it has ended or no longer matters."""
-        told = self._denied.pop(topic, None)
-        if told is not None and told[1] in self._errors:
-            self._errors.remove(told[1])
+        denial = self._denied.pop(topic, None)
+        if denial is not None and denial[1] in self._errors:
+            self._errors.remove(denial[1])
 
     async def arrival(self) -> None:
         """Wait for a response or an error. Call it after `current` has returned None."""
@@ -334,8 +334,8 @@ class Fetcher:
             self._metadata.note_not_leader(state.topic_id, state.partition, error)
             self._route(state)
         elif isinstance(error, NotLeader):
-            told = self._metadata.note_not_leader(state.topic_id, state.partition, error)
-            self._route_later(state) if not told else self._route(state)
+            has_new_leader = self._metadata.note_not_leader(state.topic_id, state.partition, error)
+            self._route_later(state) if not has_new_leader else self._route(state)
         elif isinstance(error, OffsetOutOfRange):
             self._on_out_of_range(state, error)
         elif isinstance(error, DataCorrupt):
@@ -363,7 +363,7 @@ class Fetcher:
         elif now_ms - state.damaged_since_ms >= self._metadata.policy.total_timeout_ms:
             state.damaged_since_ms = now_ms
             where = f"{state.topic}/{state.partition} cannot be read from offset {state.fetch_offset} on"
-            self.tell(
+            self.report(
                 DataCorrupt(f"{where}: {error.message}", reason=error.reason, code=error.code)
             )
         self._route_later(state, error.retry_after_ms)

@@ -134,19 +134,19 @@ class Placement:
 
     # Changes by the consumer group.
 
-    def expect(self, pair: TopicPartition, told: GroupStart) -> None:
+    def expect(self, pair: TopicPartition, start: GroupStart) -> None:
         """Add a held partition, which starts where the consumer group says once it is released."""
-        self._wanted[pair] = self._by_group(told)
+        self._wanted[pair] = self._by_group(start)
         self._held[pair] = None
 
-    def _by_group(self, told: GroupStart) -> Start:
+    def _by_group(self, start: GroupStart) -> Start:
         """Convert the consumer group's start. "committed" means that `no_position` must decide.
 
         With the policy "error", a partition younger than the consumer group is an error too.
         """
-        if told is None or (told == "earliest" and self._policies.no_position == "error"):
+        if start is None or (start == "earliest" and self._policies.no_position == "error"):
             return "committed"
-        return told
+        return start
 
     def hold(self, pair: TopicPartition) -> None:
         """Return no records of a partition until it is released or removed."""

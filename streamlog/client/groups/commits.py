@@ -36,10 +36,10 @@ from streamlog.model.errors import FAILED_PRECONDITION, RESOURCE_EXHAUSTED
 from streamlog.v1 import group_service_pb2 as pb
 
 WAITING_MAX: Final = 1_000
-TOLD_MAX: Final = 10_000
+CALLBACKS_MAX: Final = 10_000
 """The most requests that are merged into one commit."""
 
-Told = Callable[[ClientError | None], None]
+OnOutcome = Callable[[ClientError | None], None]
 
 
 @dataclass(slots=True, eq=False)
@@ -49,7 +49,7 @@ class Commit:
     epoch: int
     offsets: dict[PartitionId, OffsetAndMetadata]
     names: dict[PartitionId, TopicPartition]
-    told: list[Told]
+    callbacks: list[OnOutcome]
     merges: bool
     """Whether newer offsets may be merged into this commit, because nobody awaits it."""
     sequence: int = 0
@@ -67,9 +67,9 @@ class Commit:
 
     def end(self, error: ClientError | None) -> None:
         """Report the outcome to all callbacks."""
-        told, self.told = self.told, []
-        for tell in told:
-            tell(error)
+        callbacks, self.callbacks = self.callbacks, []
+        for callback in callbacks:
+            callback(error)
 
 
 @dataclass(slots=True)
@@ -87,22 +87,22 @@ class Commits:
         epoch: int,
         offsets: Mapping[PartitionId, OffsetAndMetadata],
         names: Mapping[PartitionId, TopicPartition],
-        told: Told,
+        on_outcome: OnOutcome,
         *,
         merges: bool,
     ) -> Commit:
         """Queue an atomic commit of these offsets. Raises BufferFull."""
         last = self._waiting[-1] if self._waiting else None
         if merges and last is not None and last.merges and last.epoch == epoch:
-            if len(last.told) >= TOLD_MAX:
-                raise _full(len(last.told), TOLD_MAX)
+            if len(last.callbacks) >= CALLBACKS_MAX:
+                raise _full(len(last.callbacks), CALLBACKS_MAX)
             last.offsets.update(offsets)
             last.names.update(names)
-            last.told.append(told)
+            last.callbacks.append(on_outcome)
             return last
         if len(self._waiting) >= WAITING_MAX:
             raise _full(len(self._waiting), WAITING_MAX)
-        commit = Commit(epoch, dict(offsets), dict(names), [told], merges)
+        commit = Commit(epoch, dict(offsets), dict(names), [on_outcome], merges)
         self._waiting.append(commit)
         self.due.set()
         return commit
@@ -153,9 +153,9 @@ class Commits:
     def refuse_all(self, error: ClientError) -> None:
         """Fail all commits, because none of them can succeed any more."""
         for commit in self._take_all():
-            told = refused(error, commit.names)
-            told.indefinite |= commit.was_sent and is_denial(error)
-            commit.end(told)
+            refusal = refused(error, commit.names)
+            refusal.indefinite |= commit.was_sent and is_denial(error)
+            commit.end(refusal)
 
     def close(self) -> None:
         """Fail all commits, because the consumer is closed."""

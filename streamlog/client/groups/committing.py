@@ -19,7 +19,7 @@ from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.consume.placement import Placement
 from streamlog.client.consume.starting import GroupStart
 from streamlog.client.errors import ClientError, CommitRefused, ConnectionLost, TopicUnknown
-from streamlog.client.groups.commits import Commit, Commits, Told
+from streamlog.client.groups.commits import Commit, Commits, OnOutcome
 from streamlog.client.groups.committed_offsets import CommittedOffsets
 from streamlog.client.groups.coordinator_calls import may_help
 from streamlog.client.groups.member import Member, PartitionId
@@ -79,11 +79,13 @@ class Committing:
             await self._metadata.partition_ids(chosen)
         ended: asyncio.Future[ClientError | None] = asyncio.get_running_loop().create_future()
 
-        def told(error: ClientError | None) -> None:
+        def on_outcome(error: ClientError | None) -> None:
             if not ended.done():
                 ended.set_result(error)
 
-        added = self._add(chosen, told, merges=False, says=self._says(offsets))
+        added = self._add(
+            chosen, on_outcome, merges=False, by_application=self._states_progress(offsets)
+        )
         timeout_ms = self._metadata.policy.total_timeout_ms
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
@@ -119,10 +121,10 @@ class Committing:
             if on_commit is not None:
                 notify(on_commit, None, {})
             return
-        told = self._teller(chosen, on_commit)
-        self._add(chosen, told, merges=True, says=self._says(offsets))
+        on_outcome = self._reporter(chosen, on_commit)
+        self._add(chosen, on_outcome, merges=True, by_application=self._states_progress(offsets))
 
-    def _says(self, offsets: Offsets | None) -> bool:
+    def _states_progress(self, offsets: Offsets | None) -> bool:
         """Return whether the commit states what is done. A default commit in a callback does not."""
         return offsets is not None or not self.in_callback
 
@@ -159,14 +161,14 @@ class Committing:
         }
         if not chosen:
             return  # The partitions were revoked meanwhile.
-        tell, answered = self._teller(chosen, None), asyncio.Event()
+        report, answered = self._reporter(chosen, None), asyncio.Event()
 
-        def told(error: ClientError | None) -> None:
-            tell(error)
+        def on_outcome(error: ClientError | None) -> None:
+            report(error)
             answered.set()
 
         try:
-            self._add(chosen, told, merges=True, says=False)
+            self._add(chosen, on_outcome, merges=True, by_application=False)
             async with asyncio.timeout(self._metadata.policy.total_timeout_ms / 1_000):
                 await answered.wait()
         except (ClientError, TimeoutError):
@@ -186,7 +188,7 @@ class Committing:
             return
         chosen = {pair: OffsetAndMetadata(offset) for pair, offset in offsets.items()}
         try:
-            self._add(chosen, self._teller(chosen, None), merges=True, says=False)
+            self._add(chosen, self._reporter(chosen, None), merges=True, by_application=False)
         except ClientError:
             return  # Too many commits are pending. The next round has newer offsets.
 
@@ -252,10 +254,10 @@ class Committing:
     def _add(
         self,
         offsets: Mapping[TopicPartition, OffsetAndMetadata],
-        told: Told,
+        on_outcome: OnOutcome,
         *,
         merges: bool,
-        says: bool,
+        by_application: bool,
     ) -> list[Commit]:
         """Queue one commit per epoch. Only partitions that are being revoked have an older one."""
         by_epoch: dict[int, dict[PartitionId, TopicPartition]] = {}
@@ -272,7 +274,7 @@ class Committing:
         left, first = len(by_epoch), None
         sent: dict[TopicPartition, Sent | None] = {}
 
-        def one_told(error: ClientError | None, pairs: list[TopicPartition]) -> None:
+        def on_epoch_outcome(error: ClientError | None, pairs: list[TopicPartition]) -> None:
             nonlocal left, first
             for pair in pairs:
                 maybe = error is not None and error.indefinite
@@ -280,7 +282,7 @@ class Committing:
             left -= 1
             first = first or error
             if not left:
-                told(first)
+                on_outcome(first)
             self._answered.set()
 
         if self.member is None:
@@ -293,18 +295,20 @@ class Committing:
                     epoch,
                     {key: offsets[pair] for key, pair in names.items()},
                     names,
-                    partial(one_told, pairs=pairs),
+                    partial(on_epoch_outcome, pairs=pairs),
                     merges=merges,
                 )
             )
             for pair in pairs:
-                sent[pair] = self._progress.sent(pair, offsets[pair].offset, by_application=says)
+                sent[pair] = self._progress.sent(
+                    pair, offsets[pair].offset, by_application=by_application
+                )
         return added
 
-    def _teller(
+    def _reporter(
         self, chosen: dict[TopicPartition, OffsetAndMetadata], on_commit: OnCommit | None
-    ) -> Told:
-        def told(error: ClientError | None) -> None:
+    ) -> OnOutcome:
+        def on_outcome(error: ClientError | None) -> None:
             if on_commit is not None:
                 notify(on_commit, error, chosen)
             elif error is not None:
@@ -315,7 +319,7 @@ class Committing:
                     extra={"group": self._group, "reason": error.reason, "error": error.message},
                 )
 
-        return told
+        return on_outcome
 
     @property
     def pairs(self) -> list[TopicPartition]:

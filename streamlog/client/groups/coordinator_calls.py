@@ -10,7 +10,7 @@ from typing import Final
 
 from google.protobuf.message import Message
 
-from streamlog.client.connections.backoff import Patience
+from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import Connection, ResponseT
 from streamlog.client.errors import ClientError, ConnectionLost
@@ -76,7 +76,7 @@ class CoordinatorCalls:
         coordinator's refusal, or the last failure to reach it.
         """
         policy = self._metadata.policy
-        patience = Patience(self._metadata.environment, policy.total_timeout_ms)
+        retries = RetryBudget(self._metadata.environment, policy.total_timeout_ms)
         while True:
             try:
                 connection = await self.find(group)
@@ -84,13 +84,13 @@ class CoordinatorCalls:
                     GROUP_SERVICE + method,
                     request,
                     response,
-                    min(max(patience.remaining_ms, 1), policy.request_timeout_ms),
+                    min(max(retries.remaining_ms, 1), policy.request_timeout_ms),
                 )
             except ClientError as error:
                 if not may_help(error) or (error.indefinite and not idempotent):
                     raise
                 self.failed(group, error)
-                if not await patience.pause(error.retry_after_ms):
+                if not await retries.pause(error.retry_after_ms):
                     raise
 
     def _remember(self, group: str, address: str) -> None:

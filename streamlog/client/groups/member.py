@@ -34,7 +34,7 @@ HEARTBEATS_PER_SESSION: Final = 6
 """The heartbeat rate until the coordinator sets an interval."""
 SILENCE_PARTS: Final = 3
 """The member looks for a new coordinator after a third of the session without an answer."""
-JOIN_PATIENCE_MS: Final = 10_000.0
+JOIN_TIMEOUT_MS: Final = 10_000.0
 """How long to wait for a coordinator's answer to a join."""
 MARGIN_PARTS: Final = 10
 MARGIN_MS_MIN: Final = 100.0
@@ -151,9 +151,9 @@ class Member:
     def is_silent(self, now_ms: float) -> bool:
         """Return whether the coordinator has been silent on this stream for too long."""
         if not self.joined:
-            return now_ms - self._join_sent_ms > JOIN_PATIENCE_MS
-        heard_ms = max(self._confirmed_ms, self._join_sent_ms)
-        return now_ms - heard_ms > self.session_timeout_ms / SILENCE_PARTS
+            return now_ms - self._join_sent_ms > JOIN_TIMEOUT_MS
+        last_contact_ms = max(self._confirmed_ms, self._join_sent_ms)
+        return now_ms - last_contact_ms > self.session_timeout_ms / SILENCE_PARTS
 
     def _confirm(self, sent_ms: float) -> None:
         self._confirmed_ms = max(self._confirmed_ms, sent_ms)
@@ -161,7 +161,7 @@ class Member:
 
     # Partitions.
 
-    def told(self, message: pb.MemberAssignment, now_ms: float) -> Change:
+    def apply_assignment(self, message: pb.MemberAssignment, now_ms: float) -> Change:
         """Apply a whole assignment from the coordinator, and return what has changed."""
         if message.session_timeout_ms:
             self.session_timeout_ms = message.session_timeout_ms

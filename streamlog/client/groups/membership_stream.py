@@ -68,7 +68,7 @@ class _Call:
         """The sequence of the heartbeat that follows a new subscription. Its answer means
         acceptance.
         """
-        self.said_leave = False
+        self.leave_sent = False
         self.timer: asyncio.TimerHandle | None = None
 
 
@@ -225,7 +225,7 @@ class MembershipStream:
             return
         match response.WhichOneof("response"):
             case "assignment":
-                self._told(call, response.assignment)
+                self._on_assignment(call, response.assignment)
             case "heartbeat":
                 self._member.confirmed(response.heartbeat.sequence)
                 if response.heartbeat.sequence == call.subscribing:
@@ -239,9 +239,9 @@ class MembershipStream:
             case None:
                 pass  # Ignore a kind of message that only newer nodes know.
 
-    def _told(self, call: _Call, assignment: pb.MemberAssignment) -> None:
+    def _on_assignment(self, call: _Call, assignment: pb.MemberAssignment) -> None:
         first = not self._member.joined
-        change = self._member.told(assignment, self._clock.monotonic_ms())
+        change = self._member.apply_assignment(assignment, self._clock.monotonic_ms())
         if first:
             self._was_member = True
             self._rebalancer.unreached = None
@@ -473,8 +473,8 @@ class MembershipStream:
                     )
                 )
             )
-        if self._leaving and not call.said_leave:
-            call.said_leave = True
+        if self._leaving and not call.leave_sent:
+            call.leave_sent = True
             due.append(pb.MemberRequest(leave=pb.MemberLeave()))
         return due
 

@@ -69,4 +69,4 @@ class Placer:
             if not error.retriable:
                 for pair in topic_ids:
                     self._placement.hold(pair)
-                self._placement.fetcher.tell(error)
+                self._placement.fetcher.report(error)

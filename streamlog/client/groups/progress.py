@@ -29,10 +29,10 @@ NOWHERE: Final = -1
 
 
 @dataclass(slots=True, eq=False)
-class _Course:
+class _Run:
     """A partition's progress from one start, seek or reset until the next, or until it is lost.
 
-    Within one course, automatic commits only move forward.
+    Within one run, automatic commits only move forward.
     """
 
     done: int
@@ -44,14 +44,14 @@ class _Course:
     on_the_way: int = 0
     turns: int = 0
     """The number of times that the application has finished its records in hand."""
-    said_at: int | None = None
+    stated_at: int | None = None
     """The position at the time when the application last stated its progress with a commit."""
 
 
 class Sent(NamedTuple):
     """An offset in a pending commit, with the application's progress when it was sent."""
 
-    course: _Course
+    run: _Run
     offset: int
     turns: int
     handed: int | None
@@ -65,7 +65,7 @@ class Progress:
         """Track a source. `is_open` returns whether records may be returned now."""
         self._source = source
         self._is_open = is_open
-        self._courses: dict[TopicPartition, _Course] = {}
+        self._runs: dict[TopicPartition, _Run] = {}
         self._in_hand: dict[TopicPartition, None] = {}
         """The partitions that were read or moved since the application last asked for records."""
         self._moved: dict[TopicPartition, None] = {}
@@ -95,9 +95,9 @@ class Progress:
 
     def settled(self, pair: TopicPartition, in_hand_from: int) -> None:
         """Note that an iteration ended, and that the last record taken had this offset."""
-        course = self._courses.get(pair)
-        if course is not None and pair in self._in_hand and not self._was_said(pair):
-            course.done = in_hand_from
+        run = self._runs.get(pair)
+        if run is not None and pair in self._in_hand and not self._was_stated(pair):
+            run.done = in_hand_from
 
     # Events from the consumer.
 
@@ -106,17 +106,17 @@ class Progress:
 
         If records of it are in hand, the new start takes effect when the application asks for more.
         """
-        course = self._courses.get(pair)
-        if course is not None and pair in self._in_hand:
+        run = self._runs.get(pair)
+        if run is not None and pair in self._in_hand:
             self._moved[pair] = None
             return
-        if course is not None:
-            committed = course.committed
-        self._courses[pair] = _Course(offset, offset if committed == offset else NOWHERE)
+        if run is not None:
+            committed = run.committed
+        self._runs[pair] = _Run(offset, offset if committed == offset else NOWHERE)
 
     def moved(self, pair: TopicPartition) -> None:
         """Note a seek. It takes effect for commits when the application next asks for records."""
-        if pair in self._courses:
+        if pair in self._runs:
             self._in_hand[pair] = self._moved[pair] = None
         self._taken_before.pop(pair, None)
 
@@ -124,7 +124,7 @@ class Progress:
         """Stop tracking a partition. Call this while its position is still known."""
         if self.is_in_hand(pair):
             self._lost_in_hand[pair] = None
-        for kept in (self._courses, self._in_hand, self._moved):
+        for kept in (self._runs, self._in_hand, self._moved):
             kept.pop(pair, None)
         if pair in self._taken:
             del self._taken[pair]
@@ -149,17 +149,17 @@ class Progress:
         """
         asking = self._asking
         if asking is None or asking.done() or asking is asyncio.current_task():
-            self._take_as_done([pair for pair in self._in_hand if not self._was_said(pair)])
+            self._take_as_done([pair for pair in self._in_hand if not self._was_stated(pair)])
 
     def _take_as_done(self, pairs: Iterable[TopicPartition]) -> None:
         for pair in pairs:
-            position, course = self._source.position_of(pair), self._courses.get(pair)
-            if position is None or course is None:
+            position, run = self._source.position_of(pair), self._runs.get(pair)
+            if position is None or run is None:
                 continue
             if pair in self._moved:
-                self._courses[pair] = _Course(position)
+                self._runs[pair] = _Run(position)
             else:
-                course.done, course.turns = position, course.turns + 1
+                run.done, run.turns = position, run.turns + 1
         self._in_hand.clear()
         self._moved.clear()
 
@@ -211,27 +211,27 @@ class Progress:
 
     def done(self, pair: TopicPartition) -> int | None:
         """Return the offset after the last record that the application has finished."""
-        course = self._courses.get(pair)
-        if course is None:
+        run = self._runs.get(pair)
+        if run is None:
             return None
-        if pair not in self._in_hand or self._was_said(pair):
-            return course.done
+        if pair not in self._in_hand or self._was_stated(pair):
+            return run.done
         in_hand_from = self._source.iterated_at(pair)
-        return course.done if in_hand_from is None else in_hand_from
+        return run.done if in_hand_from is None else in_hand_from
 
     def handed(self, pair: TopicPartition) -> int | None:
         """Return the offset after the last record that was returned to the application."""
-        course = self._courses.get(pair)
-        if course is None:
+        run = self._runs.get(pair)
+        if run is None:
             return None
-        return self._source.position_of(pair) if pair in self._in_hand else course.done
+        return self._source.position_of(pair) if pair in self._in_hand else run.done
 
-    def _was_said(self, pair: TopicPartition) -> bool:
+    def _was_stated(self, pair: TopicPartition) -> bool:
         """Return whether the application committed its progress and has read nothing since."""
-        course = self._courses.get(pair)
-        if course is None or course.said_at is None or pair in self._moved:
+        run = self._runs.get(pair)
+        if run is None or run.stated_at is None or pair in self._moved:
             return False
-        return course.said_at == self._source.position_of(pair)
+        return run.stated_at == self._source.position_of(pair)
 
     # Commits.
 
@@ -248,11 +248,11 @@ class Progress:
             offset = self.handed(pair) if handed else self.done(pair)
             if offset is None:
                 continue
-            course = self._courses[pair]
+            run = self._runs[pair]
             if handed:
-                is_news = offset != course.committed or course.on_the_way > 0
+                is_news = offset != run.committed or run.on_the_way > 0
             else:
-                is_news = offset > course.committed and offset >= course.floor
+                is_news = offset > run.committed and offset >= run.floor
             if is_news:
                 found[pair] = offset
         return found
@@ -260,16 +260,16 @@ class Progress:
     def unsent(self, pairs: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the done offsets that are neither committed nor in a pending commit."""
         found = self.uncommitted(pairs, handed=False)
-        return {pair: at for pair, at in found.items() if at > self._courses[pair].floor}
+        return {pair: at for pair, at in found.items() if at > self._runs[pair].floor}
 
     def sent(self, pair: TopicPartition, offset: int, *, by_application: bool) -> Sent | None:
         """Note a pending commit of this offset. The caller must report its outcome to `ended`."""
-        course = self._courses.get(pair)
-        if course is None:
+        run = self._runs.get(pair)
+        if run is None:
             return None
-        course.on_the_way += 1
-        course.floor = max(course.floor, offset, self.done(pair) or 0)
-        return Sent(course, offset, course.turns, self.handed(pair), by_application)
+        run.on_the_way += 1
+        run.floor = max(run.floor, offset, self.done(pair) or 0)
+        return Sent(run, offset, run.turns, self.handed(pair), by_application)
 
     def ended(
         self, pair: TopicPartition, sent: Sent | None, *, stored: bool, maybe: bool = False
@@ -277,22 +277,22 @@ class Progress:
         """Note the outcome of a commit. `maybe` means that the outcome is unknown."""
         if sent is None:
             return
-        course, handed = sent.course, sent.handed
-        course.on_the_way -= 1
-        if not course.on_the_way:
-            course.floor = NOWHERE
+        run, handed = sent.run, sent.handed
+        run.on_the_way -= 1
+        if not run.on_the_way:
+            run.floor = NOWHERE
         if maybe and handed is not None:
             # The commit may have been stored. Block automatic commits below it, but allow one that
             # covers the records returned so far.
-            course.floor = max(course.floor, min(sent.offset, handed) - 1)
+            run.floor = max(run.floor, min(sent.offset, handed) - 1)
         if not stored:
             return
-        course.committed = sent.offset
-        if not sent.by_application or handed is None or self._courses.get(pair) is not course:
+        run.committed = sent.offset
+        if not sent.by_application or handed is None or self._runs.get(pair) is not run:
             return
-        if (course.turns, self.handed(pair)) != (sent.turns, handed):
+        if (run.turns, self.handed(pair)) != (sent.turns, handed):
             return  # The application has read on meanwhile.
-        course.done, course.said_at = min(sent.offset, handed), handed
+        run.done, run.stated_at = min(sent.offset, handed), handed
         self._moved.pop(pair, None)
         if pair in self._in_hand:
             self.advanced.set()

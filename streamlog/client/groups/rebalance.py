@@ -108,7 +108,7 @@ class Rebalancer:
         self.unreached = error
         self._interrupt()
 
-    def _tell(self, error: BaseException) -> None:
+    def _report_error(self, error: BaseException) -> None:
         """Queue a callback's exception for the next read."""
         self.raised.append(error)
         self._interrupt()
@@ -207,7 +207,7 @@ class Rebalancer:
                 try:
                     self._placement.release(hold.pair)
                 except PositionUnknown as error:
-                    self._tell(error)
+                    self._report_error(error)
 
     def _ready_to_go(self) -> list[Hold]:
         """Return the revoked holds that have no records in hand, or whose deadline has come."""
@@ -272,7 +272,7 @@ class Rebalancer:
             error = own_error(raised)
             if error is None:
                 raise
-            self._tell(error)
+            self._report_error(error)
         finally:
             self._committing.in_callback = False
 

@@ -103,7 +103,7 @@ class DeadLetters:
         stamp_ms = None if may_be_refused(record.timestamp_ms) else record.timestamp_ms
         ended: asyncio.Future[ClientError | None] = asyncio.get_running_loop().create_future()
 
-        def told(_: RecordMetadata | None, error: ClientError | None) -> None:
+        def on_delivery(_: RecordMetadata | None, error: ClientError | None) -> None:
             if not ended.done():
                 ended.set_result(error)
 
@@ -115,7 +115,7 @@ class DeadLetters:
                     record.key,
                     timestamp_ms=stamp_ms,
                     headers=record.headers,
-                    on_delivery=told,
+                    on_delivery=on_delivery,
                 )
                 break
             except NotReady:

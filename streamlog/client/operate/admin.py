@@ -20,7 +20,7 @@ from streamlog.client.arguments import (
     texts,
     topic_partitions,
 )
-from streamlog.client.connections.backoff import Patience
+from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import (
     CallPolicy,
     ClusterMetadata,
@@ -750,8 +750,8 @@ class Admin(
             The damage and the problems. A node of an older version reports none.
         """
         answer = await self._stored(address, pb.DescribeReplicasRequest(damage_only=True))
-        node_id, told = answer.node_id, answer.security
-        security = view(NodeSecurity, told, listeners=dict(told.listeners))
+        node_id, reported = answer.node_id, answer.security
+        security = view(NodeSecurity, reported, listeners=dict(reported.listeners))
         return NodeDamage(
             node_id,
             answer.damaged_range_count,
@@ -764,7 +764,7 @@ class Admin(
         self, address: str, request: pb.DescribeReplicasRequest
     ) -> pb.DescribeReplicasResponse:
         policy = self._metadata.policy
-        patience = Patience(self._metadata.environment, policy.total_timeout_ms)
+        retries = RetryBudget(self._metadata.environment, policy.total_timeout_ms)
         while True:
             try:
                 return await self._to(address).unary(
@@ -775,7 +775,7 @@ class Admin(
                 )
             except ClientError as error:
                 throttled = error.reason == Reason.QUOTA_EXCEEDED.name
-                if not (throttled and await patience.pause(error.retry_after_ms)):
+                if not (throttled and await retries.pause(error.retry_after_ms)):
                     raise
 
     def _to(self, address: str) -> Connection:

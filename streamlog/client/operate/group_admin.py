@@ -19,7 +19,7 @@ from streamlog.client.arguments import (
     topic_partitions,
     whole_number,
 )
-from streamlog.client.connections.backoff import Patience
+from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.offset_lookup import OffsetLookup, RecordAt
 from streamlog.client.errors import ClientError, OffsetOutOfRange, PermissionDenied, TopicUnknown
@@ -68,7 +68,7 @@ class GroupOperations:
         Returns:
             A summary of each consumer group, sorted by name.
         """
-        patience = Patience(self._metadata.environment, self._metadata.policy.total_timeout_ms)
+        retries = RetryBudget(self._metadata.environment, self._metadata.policy.total_timeout_ms)
         while True:
             live = await live_nodes(self._metadata)
             answers = await asyncio.gather(
@@ -82,7 +82,7 @@ class GroupOperations:
                 if not isinstance(failure, ClientError) or not failure.retriable:
                     raise failure
                 pause_ms = max(pause_ms, failure.retry_after_ms)
-            if not await patience.pause(pause_ms):
+            if not await retries.pause(pause_ms):
                 raise failures[0]
         found: dict[str, GroupListing] = {}
         for answer in answers:
@@ -117,36 +117,38 @@ class GroupOperations:
             ```
         """
         check_text(name=name)
-        told = await self._described(name)
-        names = Names(told.topics)
+        described = await self._described(name)
+        names = Names(described.topics)
         owners: dict[TopicPartition, str] = {}
-        for each in told.members:
+        for each in described.members:
             for partition in (*each.assigned, *each.revoking):
                 owners[names.pair(partition)] = each.member_id
-        targets = [names.pair(p) for each in told.members for p in each.target]
-        commits = {names.pair(each): view(CommittedOffset, each) for each in told.offsets}
-        unowned = names.pairs(told.unowned)
+        targets = [names.pair(p) for each in described.members for p in each.target]
+        commits = {names.pair(each): view(CommittedOffset, each) for each in described.offsets}
+        unowned = names.pairs(described.unowned)
         pairs = sorted({**dict.fromkeys([*owners, *targets, *unowned]), **commits})
         look_up = partial(self._records_at, pairs, commits)
         records = await self._metadata.by_current_ids(look_up) if lag else {}
         wall_ms = self._metadata.environment.clock.wall_ms()
         return GroupDescription(
-            told.summary.group,
-            group_phase(told.summary.phase),
-            told.summary.group_epoch,
-            told.summary.assignor,
-            told.coordinator_node_id,
-            told.coordinator_term,
-            tuple(member(each, names) for each in told.members),
+            described.summary.group,
+            group_phase(described.summary.phase),
+            described.summary.group_epoch,
+            described.summary.assignor,
+            described.coordinator_node_id,
+            described.coordinator_term,
+            tuple(member(each, names) for each in described.members),
             tuple(
                 _with_lag(pair, owners.get(pair, ""), commits.get(pair), records.get(pair), wall_ms)
                 for pair in pairs
             ),
             unowned,
-            tuple(view(GroupRebalance, each, epoch=each.group_epoch) for each in told.rebalances),
-            tuple(finding(each, names) for each in told.findings),
-            told.empty_since_ms,
-            told.summary.protocol_type,
+            tuple(
+                view(GroupRebalance, each, epoch=each.group_epoch) for each in described.rebalances
+            ),
+            tuple(finding(each, names) for each in described.findings),
+            described.empty_since_ms,
+            described.summary.protocol_type,
         )
 
     async def group_offsets(self, name: str) -> dict[TopicPartition, CommittedOffset]:
@@ -162,8 +164,8 @@ class GroupOperations:
             GroupUnknown: The consumer group does not exist.
         """
         check_text(name=name)
-        told = await self._described(name)
-        names = Names(told.topics)
+        described = await self._described(name)
+        names = Names(described.topics)
         offsets = await self._all_offsets(name)
         found = {names.pair(each): view(CommittedOffset, each) for each in offsets}
         return {pair: found[pair] for pair in sorted(found)}

@@ -321,21 +321,21 @@ def group_phase(number: int) -> GroupPhase:
     return _GROUP_PHASES.get(number, GroupPhase.UNKNOWN)
 
 
-def member(told: pb.MemberDescription, names: Names) -> GroupMember:
+def member(message: pb.MemberDescription, names: Names) -> GroupMember:
     """Convert a member from protobuf."""
     return view(
         GroupMember,
-        told,
-        phase=_MEMBER_PHASES.get(told.phase, MemberPhase.UNKNOWN),
-        epoch=told.member_epoch,
-        assigned=names.pairs(told.assigned),
-        revoking=names.pairs(told.revoking),
-        target=names.pairs(told.target),
-        held=tuple(view(HeldRecords, each, topic=names[each.topic_id]) for each in told.held),
+        message,
+        phase=_MEMBER_PHASES.get(message.phase, MemberPhase.UNKNOWN),
+        epoch=message.member_epoch,
+        assigned=names.pairs(message.assigned),
+        revoking=names.pairs(message.revoking),
+        target=names.pairs(message.target),
+        held=tuple(view(HeldRecords, each, topic=names[each.topic_id]) for each in message.held),
     )
 
 
-def finding(told: pb.GroupFinding, names: Names) -> GroupFinding:
+def finding(message: pb.GroupFinding, names: Names) -> GroupFinding:
     """Convert a finding from protobuf."""
-    partition = names.pair(told.partition) if told.HasField("partition") else None
-    return view(GroupFinding, told, partition=partition)
+    partition = names.pair(message.partition) if message.HasField("partition") else None
+    return view(GroupFinding, message, partition=partition)

@@ -413,12 +413,12 @@ class ClusterOperations:
             each.leader_node_id for each in moves.values() if progress and not each.progress_known
         )
         live = await live_nodes(self._metadata) if any(leaders) else {}
-        for told in await asyncio.gather(
+        for reported in await asyncio.gather(
             *(self._moves_of(address) for address, node_id in live.items() if node_id in leaders)
         ):
             moves |= {
                 key: move
-                for move in told
+                for move in reported
                 if (key := (move.topic, move.partition)) in moves and move.progress_known
             }
         return [moves[key] for key in sorted(moves)]

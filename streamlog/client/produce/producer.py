@@ -218,7 +218,7 @@ class Producer:
             metadata=self._metadata,
             accumulator=self._accumulator,
             clock=environment.clock,
-            patience_ms=min(delivery_timeout_ms, self._metadata.policy.total_timeout_ms),
+            metadata_timeout_ms=min(delivery_timeout_ms, self._metadata.policy.total_timeout_ms),
             make_writer=self._make_writer,
             lose=self._sender.lose,
             on_defect=self._sender.on_defect,

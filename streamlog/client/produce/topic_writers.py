@@ -36,7 +36,7 @@ class TopicWriters:
         metadata: ClusterMetadata,
         accumulator: Accumulator,
         clock: Clock,
-        patience_ms: float,
+        metadata_timeout_ms: float,
         make_writer: Callable[[TopicView], TopicWriter],
         lose: Callable[[int, ClientError], None],
         on_defect: Callable[[BaseException], None],
@@ -47,7 +47,7 @@ class TopicWriters:
             metadata: The producer's view of the cluster.
             accumulator: The producer's accumulator.
             clock: The producer's clock.
-            patience_ms: How long a record waits for its topic's metadata.
+            metadata_timeout_ms: How long a record waits for its topic's metadata.
             make_writer: Creates the writer of a topic that has been loaded.
             lose: Counts failed records that have no callback.
             on_defect: Receives an unexpected exception of a loading task.
@@ -58,7 +58,7 @@ class TopicWriters:
         self._metadata = metadata
         self._accumulator = accumulator
         self._clock = clock
-        self._patience_ms = patience_ms
+        self._metadata_timeout_ms = metadata_timeout_ms
         self._make_writer, self._lose = make_writer, lose
         self._tasks = Tasks(on_defect)
         self._warned: dict[str, None] = {}
@@ -74,7 +74,7 @@ class TopicWriters:
                 metadata=self._metadata,
                 accumulator=self._accumulator,
                 clock=self._clock,
-                patience_ms=self._patience_ms,
+                metadata_timeout_ms=self._metadata_timeout_ms,
                 make_writer=self._make_writer,
                 lose=self._lose,
                 place_of=self._place_of,

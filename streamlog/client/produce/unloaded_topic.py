@@ -64,7 +64,7 @@ class UnloadedTopic:
         metadata: ClusterMetadata,
         accumulator: Accumulator,
         clock: Clock,
-        patience_ms: float,
+        metadata_timeout_ms: float,
         make_writer: Callable[[TopicView], TopicWriter],
         lose: Callable[[int, ClientError], None],
         place_of: Callable[[str], TopicWriter | UnloadedTopic],
@@ -76,7 +76,7 @@ class UnloadedTopic:
             metadata: The producer's view of the cluster.
             accumulator: The producer's accumulator.
             clock: The producer's clock.
-            patience_ms: How long a record waits for a cluster that does not answer.
+            metadata_timeout_ms: How long a record waits for a cluster that does not answer.
             make_writer: Creates the topic's writer once it is loaded.
             lose: Counts failed records that have no callback.
             place_of: Returns where records go after this holding area has ended.
@@ -90,7 +90,7 @@ class UnloadedTopic:
         self._metadata = metadata
         self._accumulator = accumulator
         self._clock = clock
-        self._patience_ms = patience_ms
+        self._metadata_timeout_ms = metadata_timeout_ms
         self._waiting: deque[_Waiting] = deque()
         self._partitions = 1
         """The partition count that the held records need. New partitions may not be known
@@ -158,7 +158,7 @@ class UnloadedTopic:
         if size_bytes + RECORD_OVERHEAD_BYTES < self._accumulator.buffer_bytes:
             size_bytes += RECORD_OVERHEAD_BYTES
         self._accumulator.take(size_bytes)
-        self._add(1, size_bytes, send, partial(self._tell, on_delivery))
+        self._add(1, size_bytes, send, partial(self._report_failure, on_delivery))
 
     async def loaded(self) -> TopicWriter:
         """Return the writer once it has all earlier records. Raises as `ClusterMetadata.topic`."""
@@ -191,7 +191,7 @@ class UnloadedTopic:
                     self.name,
                     partitions=self._partitions,
                     since_ms=self._waiting[0].since_ms,
-                    timeout_ms=self._patience_ms,
+                    timeout_ms=self._metadata_timeout_ms,
                 )
                 self.writer = self._make_writer(view)
             except ClientError as error:
@@ -205,7 +205,7 @@ class UnloadedTopic:
 
     def _fail_due(self, error: ClientError) -> None:
         """Fail the oldest held record, and all others that have waited long enough."""
-        wait_ms = self._patience_ms if error.retriable else 0.0
+        wait_ms = self._metadata_timeout_ms if error.retriable else 0.0
         if error.reason == Reason.UNKNOWN_TOPIC.name:
             wait_ms = self._metadata.policy.unknown_topic_wait_ms
         until_ms = max(self._waiting[0].since_ms, self._clock.monotonic_ms() - wait_ms)
@@ -249,7 +249,7 @@ class UnloadedTopic:
             waiting.ended.set_result(None)
         return waiting
 
-    def _tell(self, on_delivery: Delivery | None, error: ClientError) -> None:
+    def _report_failure(self, on_delivery: Delivery | None, error: ClientError) -> None:
         if on_delivery is None:
             self._lose(1, error)
         else:

@@ -206,7 +206,7 @@ class QueueOperations:
         with suppress(PermissionDenied):
             try:
                 await describe()
-            except TopicUnknown:  # This node may not have heard of a new topic yet.
+            except TopicUnknown:  # This node may not have learned of a new topic yet.
                 await asyncio.sleep(NEW_TOPIC_S)
                 await describe()
 
@@ -340,15 +340,15 @@ def _definition(
     )
 
 
-def _described(told: pb.QueueDescription) -> QueueDescription:
+def _described(message: pb.QueueDescription) -> QueueDescription:
     return view(
         QueueDescription,
-        told.status,
-        name=told.name,
-        bindings=tuple(map(from_message, told.definition.bindings)),
-        settings=dict(sorted(told.definition.settings.items())),
-        labels=dict(sorted(told.definition.labels.items())),
-        created_at_ms=told.created_at_ms,
-        owner=told.owner,
-        totals=view(QueueTotals, told.status.totals),
+        message.status,
+        name=message.name,
+        bindings=tuple(map(from_message, message.definition.bindings)),
+        settings=dict(sorted(message.definition.settings.items())),
+        labels=dict(sorted(message.definition.labels.items())),
+        created_at_ms=message.created_at_ms,
+        owner=message.owner,
+        totals=view(QueueTotals, message.status.totals),
     )

@@ -102,9 +102,9 @@ class Prefetcher:
         self._timer = loop.call_later(left_s / 2, self._release_prefetched)
         return None
 
-    def _message(self, told: pb.QueueMessage, lease_ms: int, leased_at_s: float) -> Message[Any]:
-        lease = told.deliveries, told.receipt, lease_ms, leased_at_s
-        return Message(*record_of(told), *lease, self._queue, is_last_delivery=told.last_delivery)
+    def _message(self, sent: pb.QueueMessage, lease_ms: int, leased_at_s: float) -> Message[Any]:
+        lease = sent.deliveries, sent.receipt, lease_ms, leased_at_s
+        return Message(*record_of(sent), *lease, self._queue, is_last_delivery=sent.last_delivery)
 
     def _has_messages(self) -> bool:
         """Return whether messages are prefetched, after releasing expired ones.

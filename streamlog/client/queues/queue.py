@@ -460,9 +460,9 @@ class Queue:
     ) -> list[pb.SettleResult]:
         results: list[pb.SettleResult] = []
         for outcome in self._send(messages, how, for_ms, error):
-            if isinstance(told := await outcome, ClientError):
-                raise told
-            results += told
+            if isinstance(settled := await outcome, ClientError):
+                raise settled
+            results += settled
         return results
 
     def _send(

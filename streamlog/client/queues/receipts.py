@@ -74,14 +74,14 @@ class Receipts:
         return [_OUTCOMES[each] for each in answer.results]
 
 
-def record_of(told: pb.QueueMessage) -> ConsumerRecord:
+def record_of(message: pb.QueueMessage) -> ConsumerRecord:
     """Convert a queue message to the record that a consumer would get."""
-    record = told.record
+    record = message.record
     return ConsumerRecord(
-        told.topic,
-        told.partition,
-        told.offset,
-        told.timestamp_ms,
+        message.topic,
+        message.partition,
+        message.offset,
+        message.timestamp_ms,
         record.key if record.HasField("key") else None,
         record.value if record.HasField("value") else None,
         tuple((h.name, h.value if h.HasField("value") else None) for h in record.headers),

@@ -260,15 +260,15 @@ def checked_bytes(name: str, data: bytes | None) -> bytes | None:
     return None if data is None else bytes(data)
 
 
-def _message(told: pb.ScheduledMessage) -> ScheduledMessage:
-    record = told.record
+def _message(message: pb.ScheduledMessage) -> ScheduledMessage:
+    record = message.record
     return ScheduledMessage(
-        told.id,
-        told.due_at_ms,
+        message.id,
+        message.due_at_ms,
         record.key if record.HasField("key") else None,
         record.value if record.HasField("value") else None,
         tuple((h.name, h.value if h.HasField("value") else None) for h in record.headers),
-        told.state == pb.SCHEDULE_STATE_SENDING,
-        told.owner,
-        told.held_reason,
+        message.state == pb.SCHEDULE_STATE_SENDING,
+        message.owner,
+        message.held_reason,
     )

@@ -40,7 +40,7 @@ class Settler:
         finally:
             self.sending = None
             while self._waiting:
-                self._tell(copy_of(error))
+                self._resolve_next(copy_of(error))
 
     async def _send(self) -> None:
         request, room = pb.SettleRequest(queue=self._queue), SETTLE_RECEIPTS_MAX
@@ -50,8 +50,8 @@ class Settler:
             request.settlements.append(settlement)
         results = iter((await call_queues(self._metadata, request, pb.SettleResponse)).results)
         for settlement in request.settlements:
-            self._tell(list(islice(results, len(settlement.receipts))))
+            self._resolve_next(list(islice(results, len(settlement.receipts))))
 
-    def _tell(self, result: list[pb.SettleResult] | ClientError) -> None:
+    def _resolve_next(self, result: list[pb.SettleResult] | ClientError) -> None:
         if not (outcome := self._waiting.popleft()[1]).done():
             outcome.set_result(result)

@@ -133,9 +133,9 @@ class Application:
             else:
                 response = exchange.response(await self._answer(exchange))
         except (AwsError, ClientError) as error:
-            if (told := as_aws_error(error)).name in _REFUSALS:
-                self._log_refusal(exchange, told)
-            response = exchange.response(told)
+            if (aws_error := as_aws_error(error)).name in _REFUSALS:
+                self._log_refusal(exchange, aws_error)
+            response = exchange.response(aws_error)
         except ClientDisconnect:
             return
         except Exception:

@@ -134,8 +134,8 @@ class Call:
         for id_ in entries:
             if isinstance(outcome := outcomes[id_], Failure):
                 error = as_aws_error(outcome)
-                told = {"Code": error.code(self.service), "Message": error.message}
-                failed.append({"Id": id_, "SenderFault": error.status < 500, **told})
+                details = {"Code": error.code(self.service), "Message": error.message}
+                failed.append({"Id": id_, "SenderFault": error.status < 500, **details})
             else:
                 successful.append({"Id": id_, **outcome})
         return {"Successful": successful, "Failed": failed}

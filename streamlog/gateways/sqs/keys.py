@@ -106,15 +106,15 @@ class Keys:
         """Reload the file periodically until cancelled. While it is invalid, keep the previous
         keys.
         """
-        told = ""
+        last_error = ""
         while self._path:
             await asyncio.sleep(LOOK_MS / 1_000)
             try:
-                self._secrets, told = await asyncio.to_thread(read_keys, self._path), ""
+                self._secrets, last_error = await asyncio.to_thread(read_keys, self._path), ""
             except ValueError as error:
-                if told != str(error):
+                if last_error != str(error):
                     print(f"warning: {error}; the keys stay as they were", file=sys.stderr)
-                told = str(error)
+                last_error = str(error)
             for secret in self._stores.keys() - self._secrets.values():
                 await self._stores.pop(secret).close()
 

@@ -88,8 +88,8 @@ class _Move:
             with share:
                 end = {"Status": await self._move_all()}
         except (AwsError, ClientError) as error:
-            told = as_aws_error(error)
-            end["FailureReason"] = f"{told.code(SQS)}: {told.message:.300}"
+            aws_error = as_aws_error(error)
+            end["FailureReason"] = f"{aws_error.code(SQS)}: {aws_error.message:.300}"
         finally:
             try:
                 async with asyncio.timeout(5 * REPORT_S):

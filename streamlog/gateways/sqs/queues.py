@@ -206,14 +206,14 @@ async def _not_due(call: Call, queue: Resource) -> int:
 
 async def _get_queue_attributes(call: Call) -> Result:
     queue, names = await call.queue(), call.parameters.texts("AttributeNames")
-    told, early = queue.description, await _not_due(call, queue)
+    described, early = queue.description, await _not_due(call, queue)
     found = {
         "QueueArn": call.arn(SQS, queue.name),
         "ApproximateNumberOfMessages": str(waiting(queue) - early),
-        "ApproximateNumberOfMessagesNotVisible": str(told.leased),
-        "CreatedTimestamp": str(told.created_at_ms // 1_000),
+        "ApproximateNumberOfMessagesNotVisible": str(described.leased),
+        "CreatedTimestamp": str(described.created_at_ms // 1_000),
         "LastModifiedTimestamp": str(
-            int(told.labels.get("modified_ms", told.created_at_ms)) // 1_000
+            int(described.labels.get("modified_ms", described.created_at_ms)) // 1_000
         ),
         **_attributes(call, queue),
     }
@@ -222,7 +222,7 @@ async def _get_queue_attributes(call: Call) -> Result:
             raise AwsError("InvalidAttributeName", f"Unknown Attribute {name:.300}.")
     if {"All", _DELAYED} & {*names}:
         try:
-            found[_DELAYED] = str(told.delayed + early + await call.store.delayed(queue))
+            found[_DELAYED] = str(described.delayed + early + await call.store.delayed(queue))
         except PermissionDenied:  # This needs READ on the topic, which a sender may lack.
             if _DELAYED in names:
                 raise

@@ -46,12 +46,12 @@ _FIELDS: Final = ("Protocol", "Endpoint", *attributes.SUBSCRIPTION)
 
 def _summary(call: Call, topic: Resource, subscription: Subscription) -> dict[str, str]:
     arn = call.arn(SNS, topic.name)
-    told = {key: subscription.fields[key] for key in ("Protocol", "Endpoint")}
+    destination = {key: subscription.fields[key] for key in ("Protocol", "Endpoint")}
     return {
         "SubscriptionArn": f"{arn}:{subscription.id}",
         "TopicArn": arn,
         "Owner": ACCOUNT,
-        **told,
+        **destination,
     }
 
 
@@ -180,16 +180,16 @@ async def _unsubscribe(call: Call) -> Result:
 
 async def _get_attributes(call: Call) -> Result:
     topic, subscription = await _named(call)
-    told = {**_summary(call, topic, subscription), **_attributes(subscription)}
-    told["PendingConfirmation"] = str(subscription.is_pending).lower()
-    told["ConfirmationWasAuthenticated"] = str(not subscription.is_pending).lower()
-    if "FilterPolicy" not in told:
-        del told["FilterPolicyScope"]
+    attributes = {**_summary(call, topic, subscription), **_attributes(subscription)}
+    attributes["PendingConfirmation"] = str(subscription.is_pending).lower()
+    attributes["ConfirmationWasAuthenticated"] = str(not subscription.is_pending).lower()
+    if "FilterPolicy" not in attributes:
+        del attributes["FilterPolicyScope"]
     if subscription.owner:
-        told["SubscriptionPrincipal"] = subscription.owner
+        attributes["SubscriptionPrincipal"] = subscription.owner
     if problem := await call.fan_out.problem_of(topic, subscription):
-        told["DeliveryProblem"] = problem
-    return {"Attributes": told}
+        attributes["DeliveryProblem"] = problem
+    return {"Attributes": attributes}
 
 
 async def _set_attributes(call: Call) -> Result:

@@ -150,7 +150,7 @@ class CommittedPositions(RuleBasedStateMachine):
             hold = self.member.by_pair.get(pair)
             grant = self.epoch if pair in committed or hold is None else hold.grant_epoch
             told.assigned.add(topic_id=7, topic="t", partition=pair.partition, grant_epoch=grant)
-        self.member.told(told, 0)
+        self.member.apply_assignment(told, 0)
         for pair, offset in committed.items():
             begin = 0 if offset is None else offset
             self.log.states[pair] = State("t", pair.partition, begin)

@@ -171,7 +171,9 @@ class MembersAndCoordinator:
             if response.HasField("heartbeat"):
                 process.member.confirmed(response.heartbeat.sequence)
             else:
-                self.change(process, process.member.told(response.assignment, self.now_ms))
+                self.change(
+                    process, process.member.apply_assignment(response.assignment, self.now_ms)
+                )
 
     def change(self, process: Process, change: Change) -> None:
         process.taken = [(hold, at) for hold, at in process.taken if hold not in change.lost]

@@ -159,7 +159,7 @@ def test_a_commit_that_nobody_waits_for_any_more() -> None:
 def test_the_queue_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Both by commits and by callers of one; nothing is dropped."""
     monkeypatch.setattr(module, "WAITING_MAX", 3)
-    monkeypatch.setattr(module, "TOLD_MAX", 2)
+    monkeypatch.setattr(module, "CALLBACKS_MAX", 2)
     queue = Queue()
     for number in range(2):
         queue.add(f"merged {number}", {A: number}, merges=1)

@@ -35,7 +35,7 @@ class Part:
         assignment = pb.MemberAssignment(member_epoch=1)
         for _, number in PAIRS:
             assignment.assigned.add(topic_id=7, topic="t", partition=number, grant_epoch=1)
-        self.member.told(assignment, 0)
+        self.member.apply_assignment(assignment, 0)
         self.commits = Commits()
         self.progress = Progress(cast("Any", None), lambda: True)
         for pair in PAIRS:
@@ -101,7 +101,7 @@ async def test_positions_of_a_revoked_partition_go_under_the_epoch_they_were_tak
     assignment = pb.MemberAssignment(member_epoch=6, revoking=[pb.GroupPartition(topic_id=7)])
     for _, number in PAIRS[1:]:
         assignment.assigned.add(topic_id=7, topic="t", partition=number, grant_epoch=1)
-    part.member.told(assignment, 1)
+    part.member.apply_assignment(assignment, 1)
     part.committing.commit_nowait(None, None)
     found = {}
     for _ in range(2):

@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 from jepsen_like.checkers.recording import Recording
 from jepsen_like.linearizability.operations import Outcome, Timed
 from streamlog.client import Admin, ClientError, ConditionFailed, Producer
-from streamlog.client.connections.connection import ADMIN_SERVICE, Connection, Connections
+from streamlog.client.connections.connection import Connection, Connections
 from streamlog.client.connections.real_environment import real_environment
 from streamlog.model.errors import Reason
 from streamlog.v1 import admin_service_pb2 as pb
@@ -209,24 +209,18 @@ class TopicClient:
         name = self._recording.name
         if what == "inspect":
             asked = pb.AlterTopicRequest(name=name, validate_only=True)
-            answer = await node.unary(
-                f"{ADMIN_SERVICE}AlterTopic", asked, pb.AlterTopicResponse, CALL_MS
-            )
+            answer = await node.unary(asked, pb.AlterTopicResponse, CALL_MS)
             return answer.config.get(SETTING, "")
         request: Message
         if what == "create":
             request = pb.CreateTopicRequest(
                 name=name, partition_count=1, replication_factor=1, config={SETTING: value}
             )
-            await node.unary(
-                f"{ADMIN_SERVICE}CreateTopic", request, pb.CreateTopicResponse, CALL_MS
-            )
+            await node.unary(request, pb.CreateTopicResponse, CALL_MS)
         elif what == "alter":
             request = pb.AlterTopicRequest(name=name, set={SETTING: value})
-            await node.unary(f"{ADMIN_SERVICE}AlterTopic", request, pb.AlterTopicResponse, CALL_MS)
+            await node.unary(request, pb.AlterTopicResponse, CALL_MS)
         else:
             request = pb.DeleteTopicRequest(name=name)
-            await node.unary(
-                f"{ADMIN_SERVICE}DeleteTopic", request, pb.DeleteTopicResponse, CALL_MS
-            )
+            await node.unary(request, pb.DeleteTopicResponse, CALL_MS)
         return value

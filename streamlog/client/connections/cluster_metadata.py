@@ -24,7 +24,6 @@ from google.protobuf.message import Message
 from streamlog.client.arguments import as_ms, check_range, texts, topic_name
 from streamlog.client.connections.backoff import RETRY_MS_FIRST, RETRY_MS_MAX, Backoff, RetryBudget
 from streamlog.client.connections.connection import (
-    LOG_SERVICE,
     Connection,
     Connections,
     ResponseT,
@@ -357,7 +356,6 @@ class ClusterMetadata:
         self._errors = {name: error for name, error in self._errors.items() if name in relevant}
         for first in range(0, max(1, len(names)), TOPICS_PER_QUESTION_MAX):
             answer = await self.call_any(
-                LOG_SERVICE + "GetMetadata",
                 GetMetadataRequest(topics=names[first : first + TOPICS_PER_QUESTION_MAX]),
                 GetMetadataResponse,
                 idempotent=True,
@@ -396,7 +394,6 @@ class ClusterMetadata:
 
     async def call_any(
         self,
-        method: str,
         request: Message,
         response: type[ResponseT],
         *,
@@ -425,7 +422,6 @@ class ClusterMetadata:
                     break
                 try:
                     answer = await connection.unary(
-                        method,
                         request,
                         response,
                         min(remaining_ms, node_timeout_ms, self.policy.request_timeout_ms)

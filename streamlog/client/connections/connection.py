@@ -31,7 +31,6 @@ PROTOCOL_VERSION_MIN: Final = 1
 PROTOCOL_VERSION_MAX: Final = 1
 CLIENT_SOFTWARE: Final = "streamlog-python/0.1.0"
 LOG_SERVICE: Final = "/streamlog.v1.LogService/"
-ADMIN_SERVICE: Final = "/streamlog.v1.AdminService/"
 HANDSHAKE_TIMEOUT_MS: Final = 5_000
 BATCH_BYTES_MAX_DEFAULT: Final = 1024 * 1024
 MESSAGE_BYTES_MAX_DEFAULT: Final = 4 * 1024 * 1024
@@ -74,14 +73,13 @@ class Connection:
 
     async def unary(
         self,
-        method: str,
         request: Message,
         response: type[ResponseT],
         timeout_ms: float,
         *,
         handshake: bool = True,
     ) -> ResponseT:
-        """Call a method, such as LOG_SERVICE + "GetMetadata". Raises ClientError.
+        """Call the method that takes this request. Raises ClientError.
 
         The timeout also applies to the handshake. Pass `handshake=False` for a node that has not
         joined its cluster, because it answers no handshake.
@@ -93,8 +91,7 @@ class Connection:
             except TimeoutError:
                 message = f"{self.address} did not answer within {timeout_ms:.0f} ms"
                 raise ConnectionLost(message, code=DEADLINE_EXCEEDED, retriable=True) from None
-        encoded = request.SerializeToString(deterministic=True)
-        return await self._call(method, encoded, response, timeout_ms)
+        return await self._call(request, response, timeout_ms)
 
     async def stream(self, method: str) -> ClientStream:
         """Open a stream after the handshake. Raises ClientError."""
@@ -106,10 +103,11 @@ class Connection:
         await self._channel.close()
 
     async def _call(
-        self, method: str, request: bytes, response: type[ResponseT], timeout_ms: float
+        self, request: Message, response: type[ResponseT], timeout_ms: float
     ) -> ResponseT:
+        method, encoded = method_of(request), request.SerializeToString(deterministic=True)
         try:
-            answer = await self._channel.unary(method, request, timeout_ms)
+            answer = await self._channel.unary(method, encoded, timeout_ms)
         except TransportError as failure:
             error = from_transport(failure, self.address)
             if isinstance(error, ConnectionLost):
@@ -127,11 +125,9 @@ class Connection:
             max_protocol_version=PROTOCOL_VERSION_MAX,
             client_software=CLIENT_SOFTWARE,
             client_id=self._pool.client_id,
-        ).SerializeToString(deterministic=True)
+        )
         try:
-            answer = await self._call(
-                LOG_SERVICE + "Handshake", request, HandshakeResponse, HANDSHAKE_TIMEOUT_MS
-            )
+            answer = await self._call(request, HandshakeResponse, HANDSHAKE_TIMEOUT_MS)
         except ClientError as error:
             error.indefinite = False  # The real request has not been sent yet.
             raise
@@ -183,6 +179,15 @@ class Connections:
         connections, self._by_address = list(self._by_address.values()), {}
         for connection in connections:
             await connection.close()
+
+
+def method_of(request: Message) -> str:
+    """Return the path of the unary method that takes this request.
+
+    Each proto file has one service, and the request of its method `X` is named `XRequest`.
+    """
+    (service,) = request.DESCRIPTOR.file.services_by_name.values()
+    return f"/{service.full_name}/{request.DESCRIPTOR.name.removesuffix('Request')}"
 
 
 async def received(

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from streamlog.client.connections.cluster_metadata import PartitionId
-from streamlog.client.connections.connection import LOG_SERVICE, Connection
+from streamlog.client.connections.connection import Connection
 from streamlog.client.connections.leader_calls import LeaderCalls
 from streamlog.v1.log_service_pb2 import (
     OFFSET_SPEC_EARLIEST,
@@ -101,10 +101,7 @@ async def _ask(
     leader: Connection, queries: Sequence[OffsetQuery], timeout_ms: float
 ) -> Sequence[OffsetAnswer]:
     response = await leader.unary(
-        LOG_SERVICE + "ListOffsets",
-        ListOffsetsRequest(queries=queries),
-        ListOffsetsResponse,
-        timeout_ms,
+        ListOffsetsRequest(queries=queries), ListOffsetsResponse, timeout_ms
     )
     return response.answers
 

@@ -45,9 +45,7 @@ class CommittedOffsets:
         found: dict[TopicPartition, OffsetAndMetadata] = {}
         from_start: list[TopicPartition] = []
         while names:
-            page = await self._calls.call(
-                self._group, "FetchOffsets", request, pb.FetchOffsetsResponse
-            )
+            page = await self._calls.call(self._group, request, pb.FetchOffsetsResponse)
             for at in page.offsets:
                 pair = names[at.topic_id, at.partition]
                 found[pair] = OffsetAndMetadata(at.offset, at.metadata)
@@ -61,7 +59,6 @@ class CommittedOffsets:
         """Commit as a non-member, which needs an empty consumer group. Raises ClientError."""
         await self._calls.call(
             self._group,
-            "CommitOffsets",
             pb.CommitOffsetsRequest(group=self._group, offsets=commit.message()),
             pb.CommitOffsetsResponse,
         )

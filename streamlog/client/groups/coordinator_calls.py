@@ -39,10 +39,7 @@ class CoordinatorCalls:
         address = self._known.get(group)
         if address is None:
             found = await self._metadata.call_any(
-                GROUP_SERVICE + "FindCoordinator",
-                FindCoordinatorRequest(group=group),
-                FindCoordinatorResponse,
-                idempotent=True,
+                FindCoordinatorRequest(group=group), FindCoordinatorResponse, idempotent=True
             )
             address = found.leader_address
             if not address:
@@ -62,15 +59,9 @@ class CoordinatorCalls:
             self._remember(group, error.metadata["leader_address"])
 
     async def call(
-        self,
-        group: str,
-        method: str,
-        request: Message,
-        response: type[ResponseT],
-        *,
-        idempotent: bool = True,
+        self, group: str, request: Message, response: type[ResponseT], *, idempotent: bool = True
     ) -> ResponseT:
-        """Call a method of GroupService, such as "DescribeGroup", until the total timeout.
+        """Send a request to the group's coordinator, and retry until the total timeout.
 
         With `idempotent=False`, a call that may have taken effect is not retried. Raises the
         coordinator's refusal, or the last failure to reach it.
@@ -81,10 +72,7 @@ class CoordinatorCalls:
             try:
                 connection = await self.find(group)
                 return await connection.unary(
-                    GROUP_SERVICE + method,
-                    request,
-                    response,
-                    min(max(retries.remaining_ms, 1), policy.request_timeout_ms),
+                    request, response, min(max(retries.remaining_ms, 1), policy.request_timeout_ms)
                 )
             except ClientError as error:
                 if not may_help(error) or (error.indefinite and not idempotent):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Final
 
 from streamlog.client.arguments import TimeMs, check_text, expiry_ms, several, texts
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
@@ -24,8 +23,6 @@ from streamlog.model.access.entries import (
     new_api_key,
 )
 from streamlog.v1 import access_service_pb2 as pb
-
-ACCESS_SERVICE: Final = "/streamlog.v1.AccessService/"
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +115,6 @@ class AccessOperations:
             ```
         """
         answer = await self._metadata.call_any(
-            f"{ACCESS_SERVICE}AlterAccess",
             pb.AlterAccessRequest(
                 put=_messages("put", put),
                 remove=_messages("remove", remove),
@@ -222,7 +218,6 @@ class AccessOperations:
         token = ""
         while True:
             answer = await self._metadata.call_any(
-                f"{ACCESS_SERVICE}DescribeAccess",
                 pb.DescribeAccessRequest(page_token=token),
                 pb.DescribeAccessResponse,
                 idempotent=True,
@@ -251,7 +246,6 @@ class AccessOperations:
             raise TypeError(f"resource_type is {resource_type!r}; give a ResourceType")
         kind = f"RESOURCE_TYPE_{resource_type.name}"
         answer = await self._metadata.call_any(
-            f"{ACCESS_SERVICE}CheckAccess",
             pb.CheckAccessRequest(user=user, resource_type=kind, name=name),
             pb.CheckAccessResponse,
             idempotent=True,
@@ -265,7 +259,7 @@ class AccessOperations:
             The client's principal, login mechanism and roles.
         """
         answer = await self._metadata.call_any(
-            f"{ACCESS_SERVICE}WhoAmI", pb.WhoAmIRequest(), pb.WhoAmIResponse, idempotent=True
+            pb.WhoAmIRequest(), pb.WhoAmIResponse, idempotent=True
         )
         return view(Identity, answer)
 

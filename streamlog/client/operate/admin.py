@@ -27,8 +27,6 @@ from streamlog.client.connections.cluster_metadata import (
     parse_bootstrap,
 )
 from streamlog.client.connections.connection import (
-    ADMIN_SERVICE,
-    LOG_SERVICE,
     Connection,
 )
 from streamlog.client.connections.leader_calls import LeaderCalls
@@ -486,7 +484,6 @@ class Admin(
         """
         check_text(name=name)
         answer = await self._metadata.call_any(
-            f"{ADMIN_SERVICE}CreateTopic",
             pb.CreateTopicRequest(
                 name=name,
                 partition_count=count("partitions", partitions),
@@ -528,7 +525,6 @@ class Admin(
         """
         check_text(name=name)
         answer = await self._metadata.call_any(
-            f"{ADMIN_SERVICE}AlterTopic",
             pb.AlterTopicRequest(
                 name=name,
                 set=settings(config),
@@ -558,7 +554,6 @@ class Admin(
         """
         check_text(name=name)
         answer = await self._metadata.call_any(
-            f"{ADMIN_SERVICE}AddPartitions",
             pb.AddPartitionsRequest(
                 name=name,
                 partition_count=count("partitions", partitions),
@@ -581,10 +576,7 @@ class Admin(
         check_text(name=name)
         self._created.pop(name, None)
         await self._metadata.call_any(
-            f"{ADMIN_SERVICE}DeleteTopic",
-            pb.DeleteTopicRequest(name=name),
-            pb.DeleteTopicResponse,
-            idempotent=False,
+            pb.DeleteTopicRequest(name=name), pb.DeleteTopicResponse, idempotent=False
         )
 
     async def list_topics(self) -> list[TopicListing]:
@@ -597,7 +589,6 @@ class Admin(
         token = ""
         while True:
             answer = await self._metadata.call_any(
-                f"{ADMIN_SERVICE}ListTopics",
                 pb.ListTopicsRequest(page_size=PAGE_SIZE, page_token=token),
                 pb.ListTopicsResponse,
                 idempotent=True,
@@ -624,10 +615,7 @@ class Admin(
         while True:
             try:
                 answer = await self._metadata.call_any(
-                    f"{ADMIN_SERVICE}DescribeTopic",
-                    pb.DescribeTopicRequest(name=name),
-                    pb.DescribeTopicResponse,
-                    idempotent=True,
+                    pb.DescribeTopicRequest(name=name), pb.DescribeTopicResponse, idempotent=True
                 )
                 break
             except TopicUnknown:
@@ -645,10 +633,7 @@ class Admin(
             The nodes, versions and counts, as the answering node sees them.
         """
         answer = await self._metadata.call_any(
-            f"{ADMIN_SERVICE}DescribeCluster",
-            pb.DescribeClusterRequest(),
-            pb.DescribeClusterResponse,
-            idempotent=True,
+            pb.DescribeClusterRequest(), pb.DescribeClusterResponse, idempotent=True
         )
         nodes = tuple(
             view(NodeDescription, node, condition=condition_from_wire(node.condition))
@@ -768,10 +753,7 @@ class Admin(
         while True:
             try:
                 return await self._to(address).unary(
-                    f"{ADMIN_SERVICE}DescribeReplicas",
-                    request,
-                    pb.DescribeReplicasResponse,
-                    policy.request_timeout_ms,
+                    request, pb.DescribeReplicasResponse, policy.request_timeout_ms
                 )
             except ClientError as error:
                 throttled = error.reason == Reason.QUOTA_EXCEEDED.name
@@ -840,7 +822,6 @@ class Admin(
         check_text(topic=topic, accept_data_loss=accept_data_loss)
         connection = self._to(address)
         answer = await connection.unary(
-            f"{ADMIN_SERVICE}ForceRecoverPartition",
             pb.ForceRecoverPartitionRequest(
                 topic=topic,
                 partition=count("partition", partition),
@@ -873,7 +854,6 @@ class Admin(
 
         async def call(request: pb.ForceRecoverMetadataRequest) -> pb.ForceRecoverResponse:
             return await connection.unary(
-                f"{ADMIN_SERVICE}ForceRecoverMetadata",
                 request,
                 pb.ForceRecoverResponse,
                 self._metadata.policy.request_timeout_ms,
@@ -906,7 +886,6 @@ async def _trim(
     leader: Connection, trims: Sequence[log_service_pb2.PartitionTrim], timeout_ms: float
 ) -> Sequence[log_service_pb2.PartitionTrimmed]:
     response = await leader.unary(
-        LOG_SERVICE + "TrimPartitions",
         log_service_pb2.TrimPartitionsRequest(trims=trims),
         log_service_pb2.TrimPartitionsResponse,
         timeout_ms,

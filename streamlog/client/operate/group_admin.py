@@ -23,7 +23,7 @@ from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.offset_lookup import OffsetLookup, RecordAt
 from streamlog.client.errors import ClientError, OffsetOutOfRange, PermissionDenied, TopicUnknown
-from streamlog.client.groups.coordinator_calls import GROUP_SERVICE, CoordinatorCalls
+from streamlog.client.groups.coordinator_calls import CoordinatorCalls
 from streamlog.client.operate.group_views import (
     CommittedOffset,
     GroupDescription,
@@ -220,7 +220,6 @@ class GroupOperations:
         try:
             answer = await self._coordinators.call(
                 name,
-                "ResetOffsets",
                 pb.ResetOffsetsRequest(group=name, offsets=wanted),
                 pb.ResetOffsetsResponse,
                 idempotent=False,
@@ -230,7 +229,6 @@ class GroupOperations:
                 raise
             await self._coordinators.call(
                 name,
-                "CommitOffsets",
                 pb.CommitOffsetsRequest(group=name, offsets=wanted),
                 pb.CommitOffsetsResponse,
                 idempotent=False,
@@ -258,7 +256,6 @@ class GroupOperations:
         ids = await self._metadata.partition_ids(topic_partitions(partitions))
         answer = await self._coordinators.call(
             name,
-            "DeleteOffsets",
             pb.DeleteOffsetsRequest(
                 group=name,
                 partitions=[pb.GroupPartition(topic_id=t, partition=p) for t, p in ids.values()],
@@ -283,11 +280,7 @@ class GroupOperations:
         """
         check_text(name=name)
         answer = await self._coordinators.call(
-            name,
-            "DeleteGroup",
-            pb.DeleteGroupRequest(group=name),
-            pb.DeleteGroupResponse,
-            idempotent=False,
+            name, pb.DeleteGroupRequest(group=name), pb.DeleteGroupResponse, idempotent=False
         )
         return answer.deleted_count
 
@@ -298,7 +291,6 @@ class GroupOperations:
         token = ""
         while True:
             answer = await self._metadata.connections.to(address).unary(
-                GROUP_SERVICE + "ListGroups",
                 pb.ListGroupsRequest(page_size=PAGE_SIZE, page_token=token),
                 pb.ListGroupsResponse,
                 self._metadata.policy.request_timeout_ms,
@@ -310,11 +302,7 @@ class GroupOperations:
 
     async def _described(self, name: str) -> pb.DescribeGroupResponse:
         return await self._coordinators.call(
-            name,
-            "DescribeGroup",
-            pb.DescribeGroupRequest(group=name),
-            pb.DescribeGroupResponse,
-            idempotent=True,
+            name, pb.DescribeGroupRequest(group=name), pb.DescribeGroupResponse, idempotent=True
         )
 
     async def _all_offsets(self, name: str) -> list[pb.GroupOffset]:
@@ -323,7 +311,6 @@ class GroupOperations:
         while True:
             answer = await self._coordinators.call(
                 name,
-                "FetchOffsets",
                 pb.FetchOffsetsRequest(group=name, page_size=PAGE_SIZE, page_token=token),
                 pb.FetchOffsetsResponse,
             )

@@ -9,7 +9,6 @@ from typing import Final
 
 from streamlog.client.arguments import check_text, topic_name
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import ADMIN_SERVICE
 from streamlog.client.errors import (
     AuthenticationFailed,
     ClientError,
@@ -140,10 +139,7 @@ class MetricOperations:
             try:
                 async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1_000):  # This includes a login.
                     answers[node_id] = await self._metadata.connections.to(address).unary(
-                        f"{ADMIN_SERVICE}GetMetricHistory",
-                        request,
-                        pb.GetMetricHistoryResponse,
-                        ANSWER_TIMEOUT_MS,
+                        request, pb.GetMetricHistoryResponse, ANSWER_TIMEOUT_MS
                     )
             except (AuthenticationFailed, PermissionDenied, TopicUnknown) as refusal:
                 refusals.append(refusal)

@@ -16,7 +16,6 @@ from typing import Final
 
 from streamlog.client.arguments import check_text, count, counts, several, topic_name
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import ADMIN_SERVICE, LOG_SERVICE
 from streamlog.client.errors import ClientError
 from streamlog.client.operate.views import view
 from streamlog.v1 import admin_service_pb2 as pb
@@ -161,7 +160,6 @@ class ClusterOperations:
             The number of replicas that are assigned to the node or not yet deleted from it.
         """
         answer = await self._metadata.call_any(
-            f"{ADMIN_SERVICE}SetNodeCondition",
             pb.SetNodeConditionRequest(
                 node_id=count("node_id", node_id),
                 condition=_TO_WIRE[_condition(condition)],
@@ -243,7 +241,6 @@ class ClusterOperations:
                 still votes on the metadata.
         """
         await self._metadata.call_any(
-            f"{ADMIN_SERVICE}RemoveNode",
             pb.RemoveNodeRequest(node_id=count("node_id", node_id), validate_only=validate_only),
             pb.RemoveNodeResponse,
             idempotent=True,
@@ -262,7 +259,6 @@ class ClusterOperations:
             validate_only: If True, check the request but change nothing.
         """
         await self._metadata.call_any(
-            f"{ADMIN_SERVICE}SetControllers",
             pb.SetControllersRequest(
                 node_ids=counts("node_ids", node_ids), validate_only=validate_only
             ),
@@ -284,7 +280,6 @@ class ClusterOperations:
             The cluster version after the change.
         """
         answer = await self._metadata.call_any(
-            f"{ADMIN_SERVICE}RaiseClusterVersion",
             pb.RaiseClusterVersionRequest(
                 version=count("version", version), validate_only=validate_only
             ),
@@ -317,7 +312,6 @@ class ClusterOperations:
             if not isinstance(each, PartitionAssignment):
                 raise TypeError(f"an assignment is {each!r}; give a PartitionAssignment")
         await self._metadata.call_any(
-            f"{ADMIN_SERVICE}MovePartitions",
             pb.MovePartitionsRequest(
                 assignments=[
                     pb.PartitionAssignment(
@@ -352,7 +346,6 @@ class ClusterOperations:
         """
         check_text(topic=topic)
         answer = await self._metadata.call_any(
-            f"{ADMIN_SERVICE}SetReplicationFactor",
             pb.SetReplicationFactorRequest(
                 topic=topic,
                 replication_factor=count("replication_factor", replication_factor),
@@ -380,7 +373,6 @@ class ClusterOperations:
                 balanced.
         """
         answer = await self._metadata.call_any(
-            f"{ADMIN_SERVICE}Rebalance",
             pb.RebalanceRequest(
                 moves_max=count("moves_max", moves_max), validate_only=validate_only
             ),
@@ -403,10 +395,7 @@ class ClusterOperations:
             The moves, sorted by topic and partition.
         """
         answer = await self._metadata.call_any(
-            f"{ADMIN_SERVICE}ListMoves",
-            pb.ListMovesRequest(),
-            pb.ListMovesResponse,
-            idempotent=True,
+            pb.ListMovesRequest(), pb.ListMovesResponse, idempotent=True
         )
         moves = {(each.topic, each.partition): _move(each) for each in answer.moves}
         leaders = dict.fromkeys(
@@ -427,10 +416,7 @@ class ClusterOperations:
         """Return the moves that one node knows, or none if it does not answer."""
         try:
             answer = await self._metadata.connections.to(address).unary(
-                f"{ADMIN_SERVICE}ListMoves",
-                pb.ListMovesRequest(),
-                pb.ListMovesResponse,
-                PROGRESS_TIMEOUT_MS,
+                pb.ListMovesRequest(), pb.ListMovesResponse, PROGRESS_TIMEOUT_MS
             )
         except ClientError:
             return []
@@ -443,7 +429,5 @@ def _move(move: pb.PartitionMove) -> PartitionMove:
 
 async def live_nodes(metadata: ClusterMetadata) -> dict[str, int]:
     """Return the ids of the live nodes by address. Any user may ask. Raises ClientError."""
-    cluster = await metadata.call_any(
-        f"{LOG_SERVICE}GetMetadata", GetMetadataRequest(), GetMetadataResponse, idempotent=True
-    )
+    cluster = await metadata.call_any(GetMetadataRequest(), GetMetadataResponse, idempotent=True)
     return {node.address: node.node_id for node in cluster.nodes if node.live}

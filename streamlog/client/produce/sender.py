@@ -14,7 +14,7 @@ from typing import Final
 
 from streamlog.client.callbacks import notify
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import LOG_SERVICE, NodeLimits
+from streamlog.client.connections.connection import NodeLimits
 from streamlog.client.errors import (
     ClientError,
     ConnectionLost,
@@ -438,10 +438,7 @@ class Sender:
             if self._identity is None:
                 try:
                     answer = await self._metadata.call_any(
-                        LOG_SERVICE + "InitProducer",
-                        InitProducerRequest(),
-                        InitProducerResponse,
-                        idempotent=True,
+                        InitProducerRequest(), InitProducerResponse, idempotent=True
                     )
                     self._identity = ProducerIdentity(answer.producer_id, answer.producer_epoch)
                 except ClientError as error:

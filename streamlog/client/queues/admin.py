@@ -196,13 +196,8 @@ class QueueOperations:
 
     async def _require_topic(self, name: str) -> None:
         """Raise TopicUnknown if the topic is missing and the user is allowed to know that."""
-        method, request = (
-            "/streamlog.v1.AdminService/DescribeTopic",
-            DescribeTopicRequest(name=name),
-        )
-        describe = partial(
-            self._metadata.call_any, method, request, DescribeTopicResponse, idempotent=True
-        )
+        request = DescribeTopicRequest(name=name)
+        describe = partial(self._metadata.call_any, request, DescribeTopicResponse, idempotent=True)
         with suppress(PermissionDenied):
             try:
                 await describe()
@@ -226,12 +221,11 @@ class QueueOperations:
     async def _create_missing_topic(
         self, name: str, partitions: int, config: dict[str, str], *, validate_only: bool = False
     ) -> None:
-        method = "/streamlog.v1.AdminService/CreateTopic"
         request = CreateTopicRequest(
             name=name, partition_count=partitions, config=config, validate_only=validate_only
         )
         with suppress(TopicExists):
-            await self._metadata.call_any(method, request, CreateTopicResponse, idempotent=True)
+            await self._metadata.call_any(request, CreateTopicResponse, idempotent=True)
 
     async def alter_queue(
         self,

@@ -21,9 +21,7 @@ async def call_queues(
 
     A Receive whose response is lost is repeated. Its messages return when their leases end.
     """
-    (service,) = request.DESCRIPTOR.file.services_by_name.values()
     return await metadata.call_any(
-        f"/{service.full_name}/" + request.DESCRIPTOR.name.removesuffix("Request"),
         request,
         response,
         idempotent=not isinstance(request, DeleteQueueRequest | PurgeQueueRequest),

@@ -84,10 +84,8 @@ class Batches:
 
     async def init_producer(self) -> None:
         """Get a producer id. Call this before any other method."""
-        method, request = LOG_SERVICE + "InitProducer", pb.InitProducerRequest()
-        response = await self._metadata.call_any(
-            method, request, pb.InitProducerResponse, idempotent=True
-        )
+        request = pb.InitProducerRequest()
+        response = await self._metadata.call_any(request, pb.InitProducerResponse, idempotent=True)
         self._producer_id, self._epoch = response.producer_id, response.producer_epoch
         self.cluster_id = self._metadata.connections.cluster_id
 

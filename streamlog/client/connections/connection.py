@@ -10,9 +10,9 @@ Invariant: all connections of a client lead to the cluster whose id the first ha
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
@@ -188,6 +188,15 @@ def method_of(request: Message) -> str:
     """
     (service,) = request.DESCRIPTOR.file.services_by_name.values()
     return f"/{service.full_name}/{request.DESCRIPTOR.name.removesuffix('Request')}"
+
+
+async def all_pages(request: Any, call: Callable[[], Awaitable[ResponseT]]) -> list[ResponseT]:
+    """Return every page of a listing. `call` sends `request`, whose `page_token` is advanced."""
+    pages: list[Any] = [await call()]
+    while token := pages[-1].next_page_token:
+        request.page_token = token
+        pages.append(await call())
+    return pages
 
 
 async def received(

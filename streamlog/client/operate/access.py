@@ -8,6 +8,7 @@ from functools import partial
 
 from streamlog.client.arguments import TimeMs, check_text, expiry_ms, several, texts
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.connections.connection import all_pages
 from streamlog.client.operate.views import view
 from streamlog.client.security import checked_password
 from streamlog.model.access import access_mapping as mapping
@@ -214,18 +215,10 @@ class AccessOperations:
         Returns:
             All users, API keys, role members, ACLs and quotas, without secrets.
         """
-        entries: list[AccessEntry] = []
-        token = ""
-        while True:
-            answer = await self._metadata.call_any(
-                pb.DescribeAccessRequest(page_token=token),
-                pb.DescribeAccessResponse,
-                idempotent=True,
-            )
-            entries += _entries(answer.entries)
-            token = answer.next_page_token
-            if not token:
-                return entries
+        request = pb.DescribeAccessRequest()
+        call = partial(self._metadata.call_any, request, pb.DescribeAccessResponse, idempotent=True)
+        pages = await all_pages(request, call)
+        return [entry for page in pages for entry in _entries(page.entries)]
 
     async def check_access(
         self, resource_type: ResourceType, name: str = ANY, *, user: str = ""

@@ -28,6 +28,7 @@ from streamlog.client.connections.cluster_metadata import (
 )
 from streamlog.client.connections.connection import (
     Connection,
+    all_pages,
 )
 from streamlog.client.connections.leader_calls import LeaderCalls
 from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetLookup, Position
@@ -585,18 +586,10 @@ class Admin(
         Returns:
             A summary of each topic, sorted by name.
         """
-        listed: list[TopicListing] = []
-        token = ""
-        while True:
-            answer = await self._metadata.call_any(
-                pb.ListTopicsRequest(page_size=PAGE_SIZE, page_token=token),
-                pb.ListTopicsResponse,
-                idempotent=True,
-            )
-            listed += [view(TopicListing, topic) for topic in answer.topics]
-            token = answer.next_page_token
-            if not token:
-                return listed
+        request = pb.ListTopicsRequest(page_size=PAGE_SIZE)
+        call = partial(self._metadata.call_any, request, pb.ListTopicsResponse, idempotent=True)
+        pages = await all_pages(request, call)
+        return [view(TopicListing, topic) for page in pages for topic in page.topics]
 
     async def describe_topic(self, name: str) -> TopicDescription:
         """Describe a topic.

@@ -21,6 +21,7 @@ from streamlog.client.arguments import (
 )
 from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.connections.connection import all_pages
 from streamlog.client.connections.offset_lookup import OffsetLookup, RecordAt
 from streamlog.client.errors import ClientError, OffsetOutOfRange, PermissionDenied, TopicUnknown
 from streamlog.client.groups.coordinator_calls import CoordinatorCalls
@@ -287,18 +288,12 @@ class GroupOperations:
     # How.
 
     async def _groups_of(self, address: str, node_id: int) -> list[GroupListing]:
-        found: list[GroupListing] = []
-        token = ""
-        while True:
-            answer = await self._metadata.connections.to(address).unary(
-                pb.ListGroupsRequest(page_size=PAGE_SIZE, page_token=token),
-                pb.ListGroupsResponse,
-                self._metadata.policy.request_timeout_ms,
-            )
-            found += [listing(summary, node_id) for summary in answer.groups]
-            token = answer.next_page_token
-            if not token:
-                return found
+        request = pb.ListGroupsRequest(page_size=PAGE_SIZE)
+        node = self._metadata.connections.to(address)
+        timeout_ms = self._metadata.policy.request_timeout_ms
+        call = partial(node.unary, request, pb.ListGroupsResponse, timeout_ms)
+        pages = await all_pages(request, call)
+        return [listing(summary, node_id) for page in pages for summary in page.groups]
 
     async def _described(self, name: str) -> pb.DescribeGroupResponse:
         return await self._coordinators.call(
@@ -306,18 +301,9 @@ class GroupOperations:
         )
 
     async def _all_offsets(self, name: str) -> list[pb.GroupOffset]:
-        found: list[pb.GroupOffset] = []
-        token = ""
-        while True:
-            answer = await self._coordinators.call(
-                name,
-                pb.FetchOffsetsRequest(group=name, page_size=PAGE_SIZE, page_token=token),
-                pb.FetchOffsetsResponse,
-            )
-            found += answer.offsets
-            token = answer.next_page_token
-            if not token:
-                return found
+        request = pb.FetchOffsetsRequest(group=name, page_size=PAGE_SIZE)
+        call = partial(self._coordinators.call, name, request, pb.FetchOffsetsResponse)
+        return [offset for page in await all_pages(request, call) for offset in page.offsets]
 
     async def _records_at(
         self, pairs: Sequence[TopicPartition], commits: Mapping[TopicPartition, CommittedOffset]

@@ -197,6 +197,14 @@ class LoopCalls:
             del self._waiting[future]
             future.cancel()
 
+    def call(self, function: Callable[[], ResultT]) -> ResultT:
+        """Call a plain function on the loop and return its result."""
+
+        async def work() -> ResultT:
+            return function()
+
+        return self.run(work())
+
     def run_worker(self, work: Coroutine[Any, Any, None], stop: Callable[[], None]) -> None:
         """Wait for a worker, and shut it down gracefully if the wait is interrupted.
 

@@ -159,12 +159,8 @@ class _Blocking:
 
     def _make(self, make: Callable[[], ResultT]) -> ResultT:
         """Create the counterpart on the event loop. An invalid argument leaves no thread behind."""
-
-        async def work() -> ResultT:
-            return make()
-
         try:
-            return self._worker.run(work())
+            return self._worker.call(make)
         except BaseException:
             self._worker.close()
             raise
@@ -194,10 +190,7 @@ def _hands_over(
     @documented_as(method)
     @wraps(method)
     def call(self: Any, /, *args: ParamsT.args, **kwargs: ParamsT.kwargs) -> ResultT:
-        async def work() -> ResultT:
-            return method(self._aio, *args, **kwargs)
-
-        return self._worker.run(work())  # type: ignore[no-any-return]
+        return self._worker.call(lambda: method(self._aio, *args, **kwargs))  # type: ignore[no-any-return]
 
     return call
 
@@ -348,11 +341,7 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
     @property
     def membership(self) -> MembershipView:
         """This consumer's view of its membership. Raises WrongUse if it has no `group`."""
-
-        async def work() -> MembershipView:
-            return self._aio.membership
-
-        return self._worker.run(work())
+        return self._worker.call(lambda: self._aio.membership)
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
         """Yield records one by one, forever."""
@@ -365,17 +354,10 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
                 continue
             for record in records:
                 if self._worker.now_s() >= lease.until_s:
-                    self._take_back(record)
+                    # The session has lapsed, so another member may own the partition.
+                    self._worker.call(partial(self._aio.take_back, record))
                     break
                 yield record
-
-    def _take_back(self, record: ConsumerRecord) -> None:
-        """Rewind to a record after the session lapsed, as another member may own its partition."""
-
-        async def work() -> None:
-            self._aio.take_back(record)
-
-        self._worker.run(work())
 
     @documented_as(aio_consumer.Consumer.close)
     def close(self, *, leave: bool = True) -> None:
@@ -434,11 +416,7 @@ class Producer(_Blocking, aio=aio_producer.Producer):
 
         The producer keeps retrying until the records are stored or `delivery_timeout_ms` ends.
         """
-
-        async def work() -> ClientError | None:
-            return self._aio.last_error
-
-        return self._worker.run(work())
+        return self._worker.call(lambda: self._aio.last_error)
 
     def send_nowait(
         self,

@@ -456,6 +456,13 @@ def naming_topic(error: ClientError, topic: str) -> ClientError:
     return PermissionDenied(message, reason=error.reason, code=error.code, metadata=metadata)
 
 
+def no_leader(message: str) -> ConnectionLost:
+    """Return the retriable error for a partition or a coordinator whose leader is unknown."""
+    return ConnectionLost(
+        message, reason=Reason.LEADER_NOT_AVAILABLE.name, code=UNAVAILABLE, retriable=True
+    )
+
+
 def closed(what: str) -> ClientClosed:
     """Return the error for a call on a closed object."""
     return ClientClosed(f"the {what} is closed", code=FAILED_PRECONDITION)

@@ -23,11 +23,7 @@ from google.protobuf.message import Message
 
 from streamlog.client.arguments import as_ms, check_range, texts, topic_name
 from streamlog.client.connections.backoff import RETRY_MS_FIRST, RETRY_MS_MAX, Backoff, RetryBudget
-from streamlog.client.connections.connection import (
-    Connection,
-    Connections,
-    ResponseT,
-)
+from streamlog.client.connections.connection import Connection, Connections, ResponseT
 from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.errors import (
     ClientError,

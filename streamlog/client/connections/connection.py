@@ -17,14 +17,20 @@ from typing import Any, Final, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from streamlog.client.arguments import check_text
-from streamlog.client.errors import ClientError, ConnectionLost, DataCorrupt, from_transport
+from streamlog.client.errors import (
+    ClientError,
+    ConnectionLost,
+    DataCorrupt,
+    from_transport,
+    rejected,
+)
 from streamlog.client.transport import (
     Channel,
     ClientStream,
     Environment,
     TransportError,
 )
-from streamlog.model.errors import DEADLINE_EXCEEDED, FAILED_PRECONDITION, UNAVAILABLE, Reason
+from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
 from streamlog.v1.log_service_pb2 import HandshakeRequest, HandshakeResponse
 
 PROTOCOL_VERSION_MIN: Final = 1
@@ -170,9 +176,7 @@ class Connections:
                 f"{address} belongs to cluster {cluster_id}, "
                 f"the other nodes to cluster {self.cluster_id}"
             )
-            raise ClientError(
-                message, reason=Reason.CLUSTER_MISMATCH.name, code=FAILED_PRECONDITION
-            )
+            raise rejected(Reason.CLUSTER_MISMATCH, message)
 
     async def close(self) -> None:
         """Close every connection."""

@@ -9,8 +9,7 @@ from typing import Protocol, TypeVar
 from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata, PartitionId
 from streamlog.client.connections.connection import Connection
-from streamlog.client.errors import ClientError, ConnectionLost, copy_of, from_wire, naming_topic
-from streamlog.model.errors import UNAVAILABLE, Reason
+from streamlog.client.errors import ClientError, copy_of, from_wire, naming_topic, no_leader
 from streamlog.v1.error_pb2 import Error
 
 
@@ -64,7 +63,7 @@ class LeaderCalls:
                     continue
                 address = self._metadata.leader_address(*partition)
                 if address is None:
-                    error = _no_leader(partition)
+                    error = no_leader(f"no leader of partition {partition[1]} is known")
                     continue
                 by_leader.setdefault(address, []).append(question)
             failures = await asyncio.gather(
@@ -112,12 +111,3 @@ class LeaderCalls:
             else:
                 found[answer.topic_id, answer.partition] = answer
         return retry
-
-
-def _no_leader(partition: PartitionId) -> ClientError:
-    return ConnectionLost(
-        f"no leader of partition {partition[1]} is known",
-        reason=Reason.LEADER_NOT_AVAILABLE.name,
-        code=UNAVAILABLE,
-        retriable=True,
-    )

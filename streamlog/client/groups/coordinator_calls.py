@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import Connection, ResponseT
-from streamlog.client.errors import ClientError, ConnectionLost
+from streamlog.client.errors import ClientError, ConnectionLost, no_leader
 from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
 from streamlog.v1.group_service_pb2 import FindCoordinatorRequest, FindCoordinatorResponse
 
@@ -43,12 +43,7 @@ class CoordinatorCalls:
             )
             address = found.leader_address
             if not address:
-                raise ConnectionLost(
-                    f"no coordinator of group {group} is known now",
-                    reason=Reason.LEADER_NOT_AVAILABLE.name,
-                    code=UNAVAILABLE,
-                    retriable=True,
-                )
+                raise no_leader(f"no coordinator of group {group} is known now")
             self._remember(group, address)
         return self._metadata.connections.to(address)
 

@@ -26,10 +26,7 @@ from streamlog.client.connections.cluster_metadata import (
     ClusterMetadata,
     parse_bootstrap,
 )
-from streamlog.client.connections.connection import (
-    Connection,
-    all_pages,
-)
+from streamlog.client.connections.connection import Connection, all_pages
 from streamlog.client.connections.leader_calls import LeaderCalls
 from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetLookup, Position
 from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown

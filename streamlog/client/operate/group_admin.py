@@ -23,7 +23,7 @@ from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import all_pages
 from streamlog.client.connections.offset_lookup import OffsetLookup, RecordAt
-from streamlog.client.errors import ClientError, OffsetOutOfRange, PermissionDenied, TopicUnknown
+from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown, rejected
 from streamlog.client.groups.coordinator_calls import CoordinatorCalls
 from streamlog.client.operate.group_views import (
     CommittedOffset,
@@ -339,11 +339,10 @@ class GroupOperations:
         ends = await self._lookup.find(list(ids.values()), "latest")
         for pair, offset, start, end in zip(ids, offsets.values(), starts, ends, strict=True):
             if not start.offset <= offset <= end.offset:
-                raise OffsetOutOfRange(
+                raise rejected(
+                    Reason.OFFSET_OUT_OF_RANGE,
                     f"offset {offset} of {pair.topic}/{pair.partition} is out of range:"
                     f" {start.offset} to {end.offset}",
-                    reason=Reason.OFFSET_OUT_OF_RANGE.name,
-                    code=Reason.OFFSET_OUT_OF_RANGE.info.code,
                     metadata={
                         "topic": pair.topic,
                         "partition": str(pair.partition),

@@ -15,10 +15,10 @@ from streamlog.client.arguments import check_text, several, texts
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import (
     PermissionDenied,
-    QueueExists,
     QueueUnknown,
     TopicExists,
     TopicUnknown,
+    rejected,
 )
 from streamlog.client.operate.views import view
 from streamlog.client.queues.bindings import Binding, from_message, to_message
@@ -212,8 +212,7 @@ class QueueOperations:
             existing = await self.describe_queue(request.queue)
             if {each.topic for each in existing.bindings} != set(topics):
                 why = f"queue {request.queue!r} exists already, and reads other topics"
-                reason = Reason.QUEUE_EXISTS
-                raise QueueExists(why, reason=reason.name, code=reason.value.code)
+                raise rejected(Reason.QUEUE_EXISTS, why)
         for validate_only in (True, False):
             for each in topics:
                 await self._create_missing_topic(each, partitions, {}, validate_only=validate_only)

@@ -322,7 +322,7 @@ class Worker:
                 await self._consumer.commit(offsets)
         except ClientError as error:
             # The next owner starts at the previous commit, and handles these records again.
-            _tell_of(error)
+            _log_commit_failure(error)
         finally:
             self.lost(partitions)
 
@@ -464,7 +464,7 @@ class Worker:
         A record is done when it was handled, skipped, or stored as a dead letter.
         """
         if job.failure is not None:
-            return await self._bury(job, 1, job.failure)
+            return await self._dead_letter(job, 1, job.failure)
         job.taken.is_begun = True
         retry_ms, attempts = RETRY_MS_FIRST, 0
         while True:
@@ -482,7 +482,7 @@ class Worker:
                 if verdict == "skip":
                     return True
                 if verdict == "dead_letter":
-                    return await self._bury(job, attempts, error)
+                    return await self._dead_letter(job, attempts, error)
                 if verdict == "stop":
                     record = job.record
                     place = f"{record.topic}/{record.partition} at offset {record.offset}"
@@ -506,7 +506,7 @@ class Worker:
             raise ValueError("on_error returned 'dead_letter'; give the worker a dead_letter_topic")
         return verdict
 
-    async def _bury(self, job: _Job, attempts: int, error: Exception) -> bool:
+    async def _dead_letter(self, job: _Job, attempts: int, error: Exception) -> bool:
         """Store the record as a dead letter, and return whether that succeeded."""
         assert self._dead_letters is not None
         pause = partial(_within, job.share.leaving)
@@ -538,7 +538,7 @@ class Worker:
                 self.stop()
                 return
             except ClientError as error:  # Too many commits are pending, so retry with the next.
-                _tell_of(error)
+                _log_commit_failure(error)
                 self._moved = moved | self._moved
 
     def _on_commit(
@@ -548,7 +548,7 @@ class Worker:
 
         def committed(error: ClientError | None, _: object) -> None:
             if error is not None:
-                _tell_of(error)
+                _log_commit_failure(error)
             for pair, offset in offsets.items():
                 share = shares[TopicPartition(*pair)]
                 if error is None:
@@ -593,8 +593,8 @@ class Worker:
             raise raised
         self._fail(error or raised)
 
-    async def _until(self, is_so: Callable[[], bool]) -> None:
-        while not is_so():
+    async def _until(self, condition: Callable[[], bool]) -> None:
+        while not condition():
             self._changed.clear()
             await self._changed.wait()
 
@@ -608,7 +608,7 @@ def _uncommitted(shares: Iterable[_Share]) -> dict[tuple[str, int], int]:
     }
 
 
-def _tell_of(error: ClientError) -> None:
+def _log_commit_failure(error: ClientError) -> None:
     """Log a failed commit. Its records are committed later or handled again."""
     _LOG.warning(
         "group_worker_commit_failed", extra={"reason": error.reason, "error": error.message}

@@ -144,23 +144,23 @@ class Rebalancer:
         self._closing = True
         self._wake.set()
         async with self._one_at_a_time:
-            await self._tell_lost()
+            await self._notify_lost()
             holds = [hold for hold in self._member.holds.values() if hold.announced]
             now_ms = self._clock.monotonic_ms()
             for hold in holds:
                 self._stop(hold)
             if self._member.is_fenced(now_ms):
                 self._lose(holds)
-                await self._tell_lost()
+                await self._notify_lost()
             elif holds:
-                await self._tell_revoked(_pairs(holds), None)
+                await self._notify_revoked(_pairs(holds), None)
 
     # The steps, which run one at a time.
 
     async def _step(self) -> bool:
         """Do the next pending step, and return False if there is none."""
         if self._lost:
-            await self._tell_lost()
+            await self._notify_lost()
             return True
         if self._new:
             await self._begin()
@@ -185,11 +185,13 @@ class Rebalancer:
         except TimeoutError:
             pass
 
-    async def _tell_lost(self) -> None:
+    async def _notify_lost(self) -> None:
         lost, self._lost = self._lost, []
         await self._call(self._options.on_lost, lost)
 
-    async def _tell_revoked(self, pairs: Sequence[TopicPartition], until_ms: float | None) -> None:
+    async def _notify_revoked(
+        self, pairs: Sequence[TopicPartition], until_ms: float | None
+    ) -> None:
         if self.listener is not None:
             await self._call(self.listener.revoked, pairs, until_ms)
         await self._call(self._options.on_revoked, pairs, until_ms)
@@ -226,7 +228,7 @@ class Rebalancer:
     async def _revoke(self, holds: Sequence[Hold]) -> None:
         announced = [hold for hold in holds if hold.announced]
         if announced:
-            await self._tell_revoked(_pairs(announced), self._until(announced, CALLBACK_MARGINS))
+            await self._notify_revoked(_pairs(announced), self._until(announced, CALLBACK_MARGINS))
             left = [hold for hold in announced if self._member.has(hold)]
             await self._committing.finish(_pairs(left), self._until(announced, COMMIT_MARGINS))
         for hold in holds:

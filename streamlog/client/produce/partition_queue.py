@@ -96,7 +96,7 @@ class Batch:
     """The size of `content` when the payload was built."""
     reserved_bytes: int = 0
     deliveries: list[tuple[int, int, Delivery]] | None = None
-    all_told: bool = False
+    all_reported: bool = False
     """Whether the `deliveries` report for all records, and not only for their own."""
     waiters: list[Callable[[], None]] | None = None
     expected_end_offset: int | None = None

@@ -645,7 +645,7 @@ class Producer:
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
         deliver = partial(_deliver, future)
         batch.deliveries = [(0, batch.first_timestamp_ms, deliver)]
-        batch.all_told = True
+        batch.all_reported = True
         size_bytes = len(batch.content)
         if size_bytes > BATCH_CONTENT_BYTES_MAX:
             raise too_large(len(records), size_bytes)

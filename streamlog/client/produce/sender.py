@@ -517,7 +517,7 @@ class Sender:
         batch.resolved = True
         self.accumulator.release(batch)
         deliveries = batch.deliveries or []
-        if error is not None and not batch.all_told and len(deliveries) < batch.count:
+        if error is not None and not batch.all_reported and len(deliveries) < batch.count:
             self.lose(batch.count - len(deliveries), error)
         queue = batch.queue
         for index, timestamp_ms, deliver in deliveries:

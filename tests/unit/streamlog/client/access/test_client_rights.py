@@ -211,5 +211,5 @@ def test_the_table_has_every_method_and_every_call() -> None:
     methods = {name for name, _ in inspect.getmembers(Admin, inspect.isfunction) if name[0] != "_"}
     assert methods - {"close"} == OF_ADMIN.keys()
     source = "".join(map(Path.read_text, Path(streamlog.client.__file__).parent.rglob("*.py")))
-    used = {name for name in RULE if re.search(rf'["}}/]{name}"|pb\.{name}Request\(', source)}
+    used = {name for name in RULE if re.search(rf'["}}/]{name}"|\b{name}Request\(', source)}
     assert used == {call for calls in CALLS.values() for call in calls}

@@ -32,7 +32,7 @@ Place = tuple[int, int, int]
 
 
 class Unread(NamedTuple):
-    """What a group has not read of a partition."""
+    """The part of a partition that a consumer group has not read yet."""
 
     records: int
     """Offsets from the oldest unread record to the committed end."""

@@ -38,7 +38,7 @@ _LEFT_OUT: Final = frozenset({"metadata", "labels", "key", "all_of", "any_of", "
 async def collect(
     connection: Mapping[str, Any], now: str, report: Callable[[list[Finding]], str]
 ) -> dict[str, Any]:
-    """By the name in the file."""
+    """Return the contents of the bundle, keyed by their names in its file."""
     async with Client(**connection) as client:
         async with Survey.of(client) as survey:
             facts = await survey.everything()

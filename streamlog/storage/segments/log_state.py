@@ -67,7 +67,7 @@ class ProducerState(NamedTuple):
 
 
 class ProducerUndo(NamedTuple):
-    """What a batch changed in the producer table."""
+    """The change that a batch made to the producer table, kept so that it can be undone."""
 
     producer_id: int
     before: ProducerState | None
@@ -75,7 +75,7 @@ class ProducerUndo(NamedTuple):
 
 
 class StateUndo(NamedTuple):
-    """What `apply` changed."""
+    """The changes that `apply` made, kept so that a truncation can undo them."""
 
     data_end: int
     producer: ProducerUndo | None

@@ -67,7 +67,8 @@ def test_the_page_is_what_the_table_says() -> None:
 
 def test_every_reason_in_the_code_is_in_the_table_and_the_other_way_round() -> None:
     """A name that the table lacks would fail only when it is raised; one nobody raises misleads."""
-    used = {name for path in NODE_SOURCES for name in reasons_named(tree_of(path))} - {
+    sources = [*NODE_SOURCES, *GROUP_SOURCES]
+    used = {name for path in sources for name in reasons_named(tree_of(path))} - {
         "name",
         "info",
     }

@@ -230,7 +230,7 @@ def test_the_largest_records_come_one_to_a_page(world):
 def test_bad_requests_are_refused(world):
     cases: dict[str, dict[str, object]] = {
         "no topic": {"topic": "none"},
-        "cluster's own": {"topic": "__schedules"},
+        "is reserved": {"topic": "__schedules"},
         "id is ''": {"id": ""},
         "128 bytes": {"id": "ü" * 65},
         "printable": {"id": "\x1b"},

@@ -51,8 +51,9 @@ EXAMPLES = {
 PAGES = sorted(
     path
     for path in [*ROOT.glob("docs/**/*.md"), ROOT / "CONTRIBUTING.md", ROOT / "ARCHITECTURE.md"]
-    if "```python\n" in path.read_text()
+    if "```python\n" in path.read_text() and path.parent.name != "tutorials"
 )
+"""test_tutorials.py and test_readme_tour.py run the tutorials, together with their commands."""
 NOT_RUN = "# not run: "
 EVERYWHERE = "127.0.0.1:9092"
 TIMEOUT_S = 120

@@ -318,8 +318,8 @@ for module in pkgutil.walk_packages(streamlog.__path__, "streamlog."):
     try:
         importlib.import_module(module.name)
     except ModuleNotFoundError as error:
-        assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn"), error
-        assert {"analytics", "arrow", "spark", "imports", "outbox", "sqs", "console", "web"} & {*module.name.split(".")}, module.name
+        assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn", "pytest"), error
+        assert {"analytics", "arrow", "spark", "imports", "kafka_import", "outbox", "sqs", "console", "asgi_server", "plugin"} & {*module.name.split(".")}, module.name
 assert replication.OWNER == consumer_groups.OWNER == "user"
 """
     done = run(server, "-c", code)

@@ -233,6 +233,7 @@ def test_members_and_their_bytes_are_bounded(bench, monkeypatch):
         bench.join(A, data=bytes(6), name="other")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 def test_no_order_of_requests_strands_a_group_or_revives_a_generation(bench, seed):
     random, newest = Random(seed), 2

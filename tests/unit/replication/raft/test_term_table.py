@@ -83,6 +83,7 @@ def two_logs(draw: st.DrawFn) -> tuple[Entries, Entries]:
     return logs[0], logs[1]
 
 
+@pytest.mark.long
 @given(two_logs())
 def test_a_leader_finds_the_greatest_common_point(logs: tuple[Entries, Entries]) -> None:
     """From any logs: what is asked is always an entry's boundary of the leader's log, the answers

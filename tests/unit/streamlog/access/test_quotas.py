@@ -24,6 +24,7 @@ def seconds(world, work):
     return world.scheduler.now - began
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["Produce", "PublishStream"])
 def test_a_writer_over_its_quota_is_slowed_and_others_are_not(world, method):
     """More streams get it no more."""
@@ -79,6 +80,7 @@ def test_a_reader_over_its_quota_is_slowed_until_that_is_lifted(world, method):
     assert values(slow) == 30
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("quota", "rate", "method", "fields"),
     [

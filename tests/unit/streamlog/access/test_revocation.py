@@ -72,6 +72,7 @@ def test_an_api_key_expires(world):
     assert stream.end == world.outcome("WhoAmI", token) == "AUTHENTICATION_FAILED"
 
 
+@pytest.mark.long
 def test_a_change_is_in_force_on_every_node_when_it_is_answered(make_world):
     world = make_world(nodes=5)
     for change in ({"put": [User("a")]}, {"remove": [User("a")]}) * 3:

@@ -97,6 +97,7 @@ def test_a_user_who_holds_a_whole_budget_holds_up_only_itself(make, name):
     assert (len(of_ann), budget.used) == (1, 0)
 
 
+@pytest.mark.long
 def test_records_that_wait_for_a_lost_partition_do_not_block_other_publishers(make):
     world = make(nodes=3, publish_buffer_bytes=1 << 20)
     lost = [{"partition": 0, "node_ids": [3]}]
@@ -121,6 +122,7 @@ def test_records_that_wait_for_a_lost_partition_do_not_block_other_publishers(ma
     assert not stream.responses
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", ["PARTITION_IDS_MAX", "NODE_IDS_MAX"])
 def test_a_user_who_has_all_record_ids_leaves_room_for_others(make, monkeypatch, limit):
     monkeypatch.setattr(record_ids, limit, 8)

@@ -79,6 +79,7 @@ async def test_unknown_key_ids_ask_the_provider_once(provider: Provider) -> None
     assert provider.asked == [KEYS_PATH] * 2
 
 
+@pytest.mark.long
 async def test_keys_outlast_an_outage_but_not_for_ever(
     provider: Provider, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

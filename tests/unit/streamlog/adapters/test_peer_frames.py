@@ -33,6 +33,7 @@ def message(payload: bytes) -> bytes:
     return frame_header(FrameType.MESSAGE, len(payload)) + payload
 
 
+@pytest.mark.long
 @given(
     sizes=st.lists(_SIZES, max_size=8),
     cuts=st.lists(st.integers(0, 100_000), max_size=30),

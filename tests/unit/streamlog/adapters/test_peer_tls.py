@@ -430,6 +430,7 @@ async def test_certificates_and_cas_change_without_a_restart(world: World) -> No
     assert (await one.call(two), await two.call(one)) == ("Node:1", "Node:2")
 
 
+@pytest.mark.long
 async def test_a_connection_ends_with_its_certificate(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -352,6 +352,7 @@ async def test_free_space_keeps_the_reserve_back(tmp_path: Path) -> None:
         await disk.close()
 
 
+@pytest.mark.long
 async def test_one_process_has_the_directory(disk: RealDisk, tmp_path: Path) -> None:
     """A second process gets EAGAIN and the directory's name; closing gives the lock back."""
     await disk.lock()

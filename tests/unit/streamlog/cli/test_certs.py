@@ -119,6 +119,7 @@ def test_rotation_keeps_neighbouring_steps_talking_and_revokes_old_keys():
         handshake(NODE / "peer", Path("before-reissue/node-1/peer"), "peer-ca.crt")
 
 
+@pytest.mark.long
 def test_an_interrupted_step_is_repeated_and_not_skipped(monkeypatch):
     """Ctrl-C before each file in turn."""
 

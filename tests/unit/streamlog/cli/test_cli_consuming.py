@@ -149,6 +149,7 @@ offsets = st.lists(st.integers(3, 40), unique=True, max_size=20).map(sorted)
 edges = st.integers(0, 45)
 
 
+@pytest.mark.long
 @given(
     logs=st.lists(offsets, min_size=1, max_size=3),
     start=st.one_of(

@@ -63,6 +63,7 @@ def test_numbers_and_other_text_stay(value):
     assert csv_cell(value) == value
 
 
+@pytest.mark.long
 @given(st.lists(st.text("=+-@\uff0b \t\r\n1.ea'", max_size=4), min_size=1))
 def test_an_export_marks_whole_columns_alike(texts):
     written = encode(pa.record_batch({"text": texts}), "csv", is_first=False).decode()

@@ -114,6 +114,7 @@ def test_whoever_talks_to_a_cluster_takes_its_name(path: tuple[str, ...]) -> Non
     assert ("--profile" in options) == ("--bootstrap" in options and not of_a_node)
 
 
+@pytest.mark.long
 def test_the_documents_name_only_commands_that_exist() -> None:
     """`streamlog x y` in README, docs and examples is a command, and its options exist."""
     for page in [

@@ -305,6 +305,7 @@ def test_an_unknown_key_of_a_file_is_refused_with_its_neighbours(tmp_path: Path)
     assert "election.timeout.ms" in done.stderr
 
 
+@pytest.mark.long
 def test_too_few_descriptors(tmp_path: Path) -> None:
     """A hard limit below what the settings need is refused with both numbers."""
     command = f"ulimit -n 300; exec {sys.executable} -m streamlog.cli.main server"
@@ -320,6 +321,7 @@ def test_too_few_descriptors(tmp_path: Path) -> None:
     assert "lower open.files by 468" in done.stderr
 
 
+@pytest.mark.long
 def test_the_help_is_quick_to_load() -> None:
     """Neither gRPC nor the node is imported to show the help or to refuse a setting."""
     done = subprocess.run(

@@ -748,6 +748,7 @@ async def _subscribe(node: Node, changes: list[int]) -> None:
     node.cluster.on_replicas_changed(lambda: changes.append(1))
 
 
+@pytest.mark.long
 def test_many_partitions_are_created_together(world: World) -> None:
     """600 partitions share flushes: many creations at a time, one write of the mark."""
     nodes = world.three()

@@ -53,6 +53,7 @@ def replaced(world: World, node: Node, topic: Topic) -> None:
     assert not node.failures
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("world", [1, 2], indirect=True)
 def test_replicas_of_an_old_copy_are_replaced(world: World) -> None:
     """That of the metadata included, and those of a topic that is younger than the copy."""
@@ -70,6 +71,7 @@ def test_replicas_of_an_old_copy_are_replaced(world: World) -> None:
     assert values_of(node, node.host.groups[topic.partitions[0].group_id]) == [b"before", *values]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("world", [3], indirect=True)
 def test_it_is_replaced_once(world: World) -> None:
     """Neither a restart nor another old copy of the directory as it is now is taken for the first."""
@@ -86,6 +88,7 @@ def test_it_is_replaced_once(world: World) -> None:
     assert not any(group.log.lost for group in world.nodes[3].host.groups.values())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("world", [4], indirect=True)
 def test_who_restarted_since_remembers(world: World) -> None:
     """What was heard of a node's journal is in the checkpoints of the others."""

@@ -193,6 +193,7 @@ def world() -> Iterator[CounterWorld]:
         made.dispose()
 
 
+@pytest.mark.long
 def test_a_new_leader_has_what_was_acknowledged(world: CounterWorld) -> None:
     """Through snapshots, the death of the leader, and its return."""
     for number in range(1, 26):

@@ -75,6 +75,7 @@ def test_every_reason_in_the_code_is_in_the_table_and_the_other_way_round() -> N
     assert used == set(Reason.__members__)
 
 
+@pytest.mark.long
 def test_documented_metadata_is_what_the_code_gives() -> None:
     """No key that the page lacks, no key on the page that no error carries."""
     given = {

@@ -39,12 +39,14 @@ def test_a_user_who_has_overdrawn_the_limit_leaves_the_reserve_to_others():
     assert (shares.room("large"), shares.room("small")) == (0, 32)
 
 
+@pytest.mark.long
 def test_a_limit_within_a_maximum_leaves_room_for_its_reserve():
     for maximum in range(1_000):
         shares = Shares(limit_within(maximum))
         assert sum(fill(shares, user) for user in "abcdefghijkl") <= maximum
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(-60, 60))))
 def test_the_total_stays_below_the_ceiling(steps):
     shares = Shares(100)

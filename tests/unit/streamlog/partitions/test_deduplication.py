@@ -122,6 +122,7 @@ def test_a_repeat_gets_the_first_offset_until_the_window_ends(make):
     assert b"".join(each.value for each in world.stored().values()) == b"-ab-c--da"
 
 
+@pytest.mark.long
 def test_many_ids_share_batches_and_outlast_a_restart_and_retention(make):
     world, words = make(window="1d", retention_ms="1s", segment_ms="1s"), [*map(str, range(2_500))]
     world.complete(world.producer.send("t", b"old", timestamp_ms=-5))
@@ -167,6 +168,7 @@ def test_ids_are_stored_once_whatever_fails(make, seed):
     assert of_one == sorted(of_one)
 
 
+@pytest.mark.long
 def test_a_repeat_is_not_told_before_its_original_is_committed(make):
     world = make(nodes=3)
     world.send("a")

@@ -120,6 +120,7 @@ def world():
         made.dispose()
 
 
+@pytest.mark.long
 def test_readers_of_both_protocols_are_served_in_their_rack_and_others_by_the_leader(world):
     told = world.fetch(1, max_wait_ms=60_000)
     assert (told.error_code, told.preferred_read_replica, told.records) == (0, 2, b"")
@@ -139,6 +140,7 @@ def test_leaders_serve_before_the_cluster_version_is_raised(world):
     assert world.fetch(1).records
 
 
+@pytest.mark.long
 def test_a_follower_serves_nothing_uncommitted(world, monkeypatch):
     world.consume()
     monkeypatch.setattr(world.partition(1).group, "receive", lambda *_: None)
@@ -148,6 +150,7 @@ def test_a_follower_serves_nothing_uncommitted(world, monkeypatch):
     assert len(read_batches(world.fetch(2).records)) == len(world.read) == 1
 
 
+@pytest.mark.long
 def test_a_follower_that_is_behind_tells_the_leaders_end_and_nothing_is_out_of_range(
     world, monkeypatch
 ):
@@ -169,6 +172,7 @@ def test_a_follower_that_is_behind_tells_the_leaders_end_and_nothing_is_out_of_r
     ]
 
 
+@pytest.mark.long
 def test_a_follower_asks_its_leader_before_it_answers(world, monkeypatch):
     monkeypatch.setattr(watermarks, "INTERVAL_S", 60)
     world.starve(monkeypatch)
@@ -185,6 +189,7 @@ def test_a_follower_asks_its_leader_before_it_answers(world, monkeypatch):
     assert world.fetch(2).error_code == GO_BACK
 
 
+@pytest.mark.long
 def test_only_the_leader_says_what_is_out_of_range(world, monkeypatch):
     world.starve(monkeypatch)
     world.trim()
@@ -227,6 +232,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", tiered(FAULTS, quick=1))
 def test_readers_go_back_to_the_leader_and_return_later(world, monkeypatch, fault):
     begin, heal = FAULTS[fault]
@@ -244,6 +250,7 @@ def test_readers_go_back_to_the_leader_and_return_later(world, monkeypatch, faul
     assert not world.errors
 
 
+@pytest.mark.long
 def test_a_follower_whose_leader_does_not_answer_it_serves_nobody(world, monkeypatch):
     world.consume()
     world.cluster.pause(world.node(1))
@@ -289,6 +296,7 @@ def test_readers_stay_in_their_rack_when_the_leader_changes(world):
     assert world.served(3) < world.served(2)
 
 
+@pytest.mark.long
 def test_readers_return_to_their_rack_after_a_failover(world, monkeypatch):
     world.consume()
     monkeypatch.setattr(world.partition(2).group, "begin_election", lambda: None)
@@ -300,12 +308,14 @@ def test_readers_return_to_their_rack_after_a_failover(world, monkeypatch):
     assert world.served(3) == before
 
 
+@pytest.mark.long
 def test_a_follower_does_not_tell_of_its_damage(world, monkeypatch):
     damage(world, monkeypatch)
     native, wanted = world.open("Fetch", world.token, node=2), [{"topic_id": world.topic_id}]
     assert native.ask(partitions=wanted, credit_bytes=1, rack="r2").error.reason == "NOT_LEADER"
 
 
+@pytest.mark.long
 def test_a_topic_made_anew_is_noticed(world):
     world.consume()
     world.call("DeleteTopic", world.admin, name="t")
@@ -314,6 +324,7 @@ def test_a_topic_made_anew_is_noticed(world):
     assert (world.read, world.errors) == ([b"v"], [TopicUnknown])
 
 
+@pytest.mark.long
 def test_a_follower_checks_rights(world):
     world.consume()
     world.alter(remove=[acl("reader", "READ topic t")])
@@ -349,6 +360,7 @@ def test_what_a_forced_recovery_lost_is_not_served(world, monkeypatch):
     assert len(read_batches(world.fetch(2).records)) == 1
 
 
+@pytest.mark.long
 def test_a_seek_that_crosses_the_redirect_stays_in_the_rack(world, monkeypatch):
     take = FetchStream._take
 
@@ -374,6 +386,7 @@ def test_nobody_is_sent_to_a_node_that_is_down_or_lacks_the_listener(world):
     assert world.fetch(1).records
 
 
+@pytest.mark.long
 def test_idle_partitions_run_no_code_and_the_stream_ends_after_the_last_reader(world, monkeypatch):
     world.consume()
     with monkeypatch.context() as patch:

@@ -93,6 +93,7 @@ def test_what_was_trimmed_before_the_queue_existed_is_in_no_count(world):
     assert (counted(world), world.status().totals.deleted) == (1, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", tiered(range(12), quick=2))
 def test_the_counts_add_up_whatever_happens(world, seed):
     """A trim takes an offset itself, and only those offsets may be counted too much."""

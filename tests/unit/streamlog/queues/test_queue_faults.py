@@ -91,6 +91,7 @@ def test_a_recovered_coordinator_repeats_neither_batch_nor_receipt(make_world):
     assert values(world.dead_letters()) == [b"a", b"a", b"b"]
 
 
+@pytest.mark.long
 def test_a_clock_that_is_ahead_ends_no_delay_early(make_world):
     world = make_world(nodes=3)
     world.create()
@@ -141,6 +142,7 @@ def test_a_problem_ends_with_the_dead_letters_that_had_it(world):
     assert not world.status().problems
 
 
+@pytest.mark.long
 def test_one_worker_that_dies_trips_no_breaker(world):
     world.create(lease_ms="1s")
     world.send(*[b"a"] * 100)
@@ -153,6 +155,7 @@ def test_one_worker_that_dies_trips_no_breaker(world):
     assert world.status().paused
 
 
+@pytest.mark.long
 def test_a_disputed_time_expires_neither_messages_nor_record_ids(make_world):
     world = make_world(nodes=3)
     world.call(

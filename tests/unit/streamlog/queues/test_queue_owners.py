@@ -203,6 +203,7 @@ def test_one_user_cannot_take_all_queues_of_a_coordinator(world, monkeypatch):
     assert create(world, bob) == "OK"
 
 
+@pytest.mark.long
 def test_one_user_cannot_take_all_memory_for_open_messages(make_world, monkeypatch):
     monkeypatch.setattr("streamlog.queues.allowance.OPEN_MESSAGES_MAX", 2_000)
     world = make_world()

@@ -163,6 +163,7 @@ def test_records_that_left_the_cache_are_read_again(world, monkeypatch):
     assert values(world.receive()) == numbers(5)
 
 
+@pytest.mark.long
 def test_a_failover_keeps_leases_acknowledgements_and_delays(make_world):
     world = make_world(nodes=3, partitions=3)
     world.create(lease_ms="20s")

@@ -26,6 +26,7 @@ def redrive(world, of, **changed):
     return world.ask("ResolveDeadLetters", redrive=True, **fields | changed).resolved
 
 
+@pytest.mark.long
 def test_a_redrive_outlasts_its_coordinator_and_acts_once(make_world):
     world = make_world(nodes=3)
     letters, lost = die(world, b"a", b"b"), world.status().coordinator

@@ -76,6 +76,7 @@ def test_they_come_by_due_time_then_as_scheduled_and_are_listed_so(world, monkey
     assert values(stored(world)) == b"moved d b a".split()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("failover", [False, True])
 def test_they_are_on_time_in_the_partitions_of_their_keys(make_world, failover):
     world = make_world(nodes=3, partitions=2)
@@ -217,6 +218,7 @@ def test_a_deleted_topic_drops_its_schedule(world):
     assert (values(stored(world)), coordinator(world).state) == ([b"v"], {})
 
 
+@pytest.mark.long
 def test_the_largest_records_come_one_to_a_page(world):
     world.call("AlterTopic", world.admin, name="t", set={"max.batch.bytes": "4MiB"})
     value = Random(1).randbytes((2 << 20) - 4)

@@ -289,6 +289,7 @@ def test_a_whole_log_needs_no_snapshot(how: str) -> None:
     run(work())
 
 
+@pytest.mark.long
 def test_a_corrupt_header_is_not_taken_for_a_newer_format() -> None:
     """Whichever byte of a frame's header is corrupted, the node starts: a version is believed only of bytes
     that are sound."""

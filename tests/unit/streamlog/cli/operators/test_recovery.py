@@ -152,6 +152,7 @@ def test_the_commands_refuse_a_worse_replica(admin: FakeAdmin, command: tuple[st
     assert (passed.exit_code, admin.forced) == (0, ["n4:1", "n3:1"])
 
 
+@pytest.mark.long
 def test_a_dry_run_lists_the_best_first(admin: FakeAdmin) -> None:
     """Whichever node was asked, and without a refusal."""
     told = invoke("partition", "force-recover", "t", "0", "--node", "n3:1", "--dry-run")

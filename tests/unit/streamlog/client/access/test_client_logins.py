@@ -34,6 +34,7 @@ async def flow(client: Client, seconds: int) -> None:
             await asyncio.sleep(1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mechanism", scram.MECHANISMS)
 @simulated
 async def test_callers_share_a_login_that_is_renewed_early(
@@ -139,6 +140,7 @@ async def test_a_secret_is_rotated_under_running_clients(
     await flowing
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_async", [False, True])
 @simulated
 async def test_a_function_is_asked_when_its_token_expires(

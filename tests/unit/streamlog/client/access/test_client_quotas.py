@@ -63,6 +63,7 @@ def exhaust_calls(world):
     world.parts(1).access.quotas.charge("alice", Usage.CALL, 1_000)
 
 
+@pytest.mark.long
 @simulated
 async def test_a_member_that_may_make_no_call_commits_and_hands_a_partition_over(world):
     await limit(world, calls_per_second=1)
@@ -84,6 +85,7 @@ async def test_a_member_that_may_make_no_call_commits_and_hands_a_partition_over
     assert world.calls["Membership"] == 1
 
 
+@pytest.mark.long
 @simulated
 async def test_a_worker_that_may_make_no_call_acknowledges_and_keeps_polling(world):
     await limit(world, calls_per_second=1)

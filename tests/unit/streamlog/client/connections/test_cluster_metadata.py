@@ -39,6 +39,7 @@ async def test_one_more_topic_is_asked_for_alone() -> None:
     assert cluster.nodes["one:1"].asked == [["t0"], ["t1"], ["t2"], ["t0", "t1", "t2"]]
 
 
+@pytest.mark.long
 async def test_many_topics_are_asked_for_in_portions() -> None:
     """A node refuses a request for more than 10,000 as a whole."""
     cluster = FakeCluster("one:1")

@@ -96,6 +96,7 @@ def dead(world: ConsumerWorld) -> list[ConsumerRecord]:
     return found
 
 
+@pytest.mark.long
 def test_bad_records_become_dead_letters_as_they_were(world: ConsumerWorld) -> None:
     """One that a handler fails with, after so many attempts, and one that is no JSON; the others
     are handled, and all are committed."""
@@ -179,6 +180,7 @@ def test_nothing_is_done_before_its_dead_letter_is_stored(world: ConsumerWorld) 
     working.stop()
 
 
+@pytest.mark.long
 def test_a_topic_that_is_not_there_is_told_at_once(world: ConsumerWorld) -> None:
     """And not with the first record that needs it."""
     working = Working(world, dead_letter_topic="nothing")
@@ -202,6 +204,7 @@ def test_without_a_topic_the_attempts_are_bounded_all_the_same(world: ConsumerWo
     reader.close()
 
 
+@pytest.mark.long
 def test_a_dead_letter_that_is_refused_ends_the_work(world: ConsumerWorld) -> None:
     """To try it again could not help."""
     many = [(f"h{number}", b"") for number in range(252)]

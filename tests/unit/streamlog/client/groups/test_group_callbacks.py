@@ -91,6 +91,7 @@ def test_the_last_callbacks_errors_are_logged(
     assert [r.getMessage() for r in caplog.records if r.exc_info] == ["callback_failed"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("topics", [["orders"], []], ids=["member", "committer"])
 def test_the_end_waits_for_nobody_when_the_loop_ends(
     world: ConsumerWorld, topics: list[str]

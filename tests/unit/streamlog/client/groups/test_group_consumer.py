@@ -39,6 +39,7 @@ def places(records: list[ConsumerRecord]) -> list[tuple[int, bytes]]:
     return sorted((record.partition, record.value) for record in records)
 
 
+@pytest.mark.long
 def test_a_member_reads_commits_and_leaves(world: ConsumerWorld) -> None:
     """Alone it reads everything; what it committed is where the next one goes on."""
     fill_all(world, "a", "b", "c")
@@ -56,6 +57,7 @@ def test_a_member_reads_commits_and_leaves(world: ConsumerWorld) -> None:
     second.close()
 
 
+@pytest.mark.long
 def test_two_share_and_one_leaves(world: ConsumerWorld) -> None:
     """The first gives up half, at the positions it has reached; when the second leaves, the first
     goes on where that one stopped. Nobody reads a record twice."""
@@ -212,6 +214,7 @@ def test_a_frozen_member_hands_out_nothing_and_commits_nothing(
     other.close()
 
 
+@pytest.mark.long
 def test_a_short_pause_changes_nothing(world: ConsumerWorld) -> None:
     """Half a session without any step: the member is confirmed again, and loses nothing."""
     fill_all(world, "a", "b")
@@ -246,6 +249,7 @@ def test_positions_that_operators_reset_are_taken(world: ConsumerWorld) -> None:
     reader.close()
 
 
+@pytest.mark.long
 def test_a_coordinator_that_moves_is_followed(world: ConsumerWorld) -> None:
     """The node that coordinates crashes: the member stays the same, keeps reading meanwhile, loses
     nothing, and what was committed is there."""
@@ -269,6 +273,7 @@ def test_a_coordinator_that_moves_is_followed(world: ConsumerWorld) -> None:
     reader.close()
 
 
+@pytest.mark.long
 def test_who_leaves_while_the_coordinator_moves_is_heard(world: ConsumerWorld) -> None:
     """A close right after the coordinator crashed waits for the next one: what is done is committed,
     and nobody has to wait for a session to end."""
@@ -289,6 +294,7 @@ def test_who_leaves_while_the_coordinator_moves_is_heard(world: ConsumerWorld) -
     assert all(after[each.partition] >= each.offset + 1 for each in taken)
 
 
+@pytest.mark.long
 def test_a_static_member_comes_back_to_what_it_had(world: ConsumerWorld) -> None:
     """Closed without leaving and made again with the same instance id, it has the same partitions,
     and the other member was not asked to move."""
@@ -307,6 +313,7 @@ def test_a_static_member_comes_back_to_what_it_had(world: ConsumerWorld) -> None
     other.close()
 
 
+@pytest.mark.long
 def test_a_new_topic_of_a_pattern_is_read_and_a_deleted_one_is_not(world: ConsumerWorld) -> None:
     """A topic that is made after its pattern is given out; one that is deleted is lost, and the
     others are read on; partitions that are added come too."""
@@ -389,6 +396,7 @@ def test_what_is_subscribed_to_can_be_changed(world: ConsumerWorld) -> None:
     reader.close()
 
 
+@pytest.mark.long
 def test_a_listener_says_when_it_is_done(world: ConsumerWorld) -> None:
     """Whoever works on records beside the calls that read is asked before the application, and the
     revocation waits for it, not for the next call; what it raises is told, and holds up nothing."""
@@ -436,6 +444,7 @@ class Listening:
         raise AssertionError(partitions)
 
 
+@pytest.mark.long
 def test_a_session_ends_while_the_machine_sleeps(world):
     """A closed laptop: others have its partitions, and it hands out nothing until it knows."""
     fill_all(world, "a", "b")

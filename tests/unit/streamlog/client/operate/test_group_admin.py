@@ -130,6 +130,7 @@ def test_groups_of_all_coordinators_are_listed(desk: Desk) -> None:
     assert listed[3].assignor == "sticky"
 
 
+@pytest.mark.long
 def test_a_node_that_is_down_is_not_asked_for_ever(desk: Desk) -> None:
     """Its groups are told by those that lead after it."""
     desk.store({0: 0})
@@ -200,6 +201,7 @@ def test_long_notes_do_not_fill_a_description(desk: Desk, monkeypatch: pytest.Mo
     assert [each.metadata for each in offsets.values()] == ["half"] * 3
 
 
+@pytest.mark.long
 def test_a_member_that_stands_still_is_a_finding(desk: Desk) -> None:
     """Its heartbeats come and its count does not move; as soon as it does, nothing is found. It
     stays in the group."""
@@ -218,6 +220,7 @@ def test_a_member_that_stands_still_is_a_finding(desk: Desk) -> None:
     assert not member.closed
 
 
+@pytest.mark.long
 def test_a_partition_that_nobody_owns_is_a_finding(desk: Desk) -> None:
     """While a member does not give up what another shall own, that one waits, and nothing is
     unowned; a topic that only a member with something to give up reads is."""

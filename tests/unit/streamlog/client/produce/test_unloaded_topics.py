@@ -142,6 +142,7 @@ def test_close_accounts_for_every_record_once(timeout_ms: int | None) -> None:
     run(work())
 
 
+@pytest.mark.long
 def test_first_records_wait_for_their_topic_in_order() -> None:
     """Before, the first `send_nowait` of a topic took nothing. What comes while they move stays
     behind them, and a flush covers them all."""

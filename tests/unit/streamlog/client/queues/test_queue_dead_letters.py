@@ -60,6 +60,7 @@ async def test_filters_choose_and_leave_the_others(world):
     assert await keys(world) == []
 
 
+@pytest.mark.long
 @simulated
 async def test_a_redrive_keeps_its_rate_and_to_max_open_and_can_be_taken_up(world):
     queue = (await die(world, 8))[0].queue

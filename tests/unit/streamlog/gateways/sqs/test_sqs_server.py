@@ -196,6 +196,7 @@ PARTS = st.sampled_from(
 )
 
 
+@pytest.mark.long
 @given(st.lists(st.lists(PARTS, min_size=1, max_size=5).map(".".join)))
 def test_any_form_is_decoded_or_refused(names):
     with suppress(AwsError):

@@ -92,6 +92,7 @@ def fetched(response):
     return response.responses[0].partitions[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", [3, 9])
 def test_producers_that_pause_as_told_are_answered_at_once_and_share_the_rate(world, version):
     clients = [world.slow(produce_bytes_per_second=RATE), world.slow()]
@@ -116,6 +117,7 @@ def test_a_producer_that_does_not_pause_is_held_to_the_rate(world):
     assert 8 < took_s < 10
 
 
+@pytest.mark.long
 def test_pipelined_requests_are_refused_before_they_time_out_and_keep_their_order(world):
     """The client behaves as librdkafka does: it sends all that it has, and repeats what fails."""
     client, left = world.slow(produce_bytes_per_second=RATE), [*range(5)]
@@ -149,6 +151,7 @@ def test_a_new_connection_does_not_escape_the_quota(world):
     assert world.stored() == [0, 2]
 
 
+@pytest.mark.long
 def test_requests_without_acknowledgement_wait_and_are_never_refused(world):
     client = world.slow(produce_bytes_per_second=RATE)
     for number in range(4):

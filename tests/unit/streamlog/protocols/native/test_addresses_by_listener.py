@@ -165,6 +165,7 @@ def test_who_recovers_without_a_majority_is_told_where_the_others_are(world: Wor
     assert others == {2: outside_of(2), 3: world.node(3).address}
 
 
+@pytest.mark.long
 def test_listeners_are_told_from_a_cluster_version_on(monkeypatch: pytest.MonkeyPatch) -> None:
     """An older release that leads the metadata, or writes a snapshot of it, would lose them. Once the
     version is raised, nodes register again by themselves."""

@@ -117,6 +117,7 @@ async def test_an_owner_of_many_full_queues_does_not_push_out_the_queue_of_anoth
     assert list(await sampler.sample()) == ["a9", "b0", "a8"]
 
 
+@pytest.mark.long
 @simulated
 async def test_a_node_that_hangs_or_refuses_is_left_out(world):
     await world.admin.metric_history()

@@ -28,6 +28,7 @@ def indented(data: bytes) -> str:
     return "".join(text for _, text in values.as_json(data) or ())
 
 
+@pytest.mark.long
 @given(JSON, st.sampled_from([None, 1]))
 def test_json_is_indented_as_the_standard_library_does_it(value, indent):
     assert indented(json.dumps(value, indent=indent).encode()) == json.dumps(value, indent=2)

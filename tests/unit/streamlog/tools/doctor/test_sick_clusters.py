@@ -27,6 +27,7 @@ SLOW = {"heartbeat_interval_ms": 1_000, "election_timeout_ms": 5_000}
 """Minutes pass cheaply."""
 
 
+@pytest.mark.long
 def test_a_healthy_cluster_at_work_has_no_finding_and_is_not_changed(cluster_of):
     world = cluster_of(3)
     world.finds()
@@ -56,6 +57,7 @@ def test_a_node_is_down(cluster_of):
     world.finds()
 
 
+@pytest.mark.long
 @proves("no_majority", "cluster force-recover")
 @proves("partitions_without_leader", "cluster partitions")
 def test_no_majority(cluster_of):
@@ -114,6 +116,7 @@ def filled_disk(cluster_of, free_bytes):
     return world, last
 
 
+@pytest.mark.long
 @proves("disk_low", "topic list", "topic trim")
 def test_a_disk_runs_low(cluster_of):
     world, last = filled_disk(cluster_of, 254 << 20)
@@ -124,6 +127,7 @@ def test_a_disk_runs_low(cluster_of):
     world.finds()
 
 
+@pytest.mark.long
 @proves("disk_full", "topic list", "topic trim")
 def test_a_disk_fills(cluster_of):
     world, last = filled_disk(cluster_of, RESERVE_BYTES)
@@ -166,6 +170,7 @@ def test_data_is_damaged(cluster_of):
     world.finds()
 
 
+@pytest.mark.long
 @proves("single_replica", "topic alter")
 def test_a_topic_has_one_replica(cluster_of):
     """Its name looks like an option."""
@@ -176,6 +181,7 @@ def test_a_topic_has_one_replica(cluster_of):
     world.finds()
 
 
+@pytest.mark.long
 def test_the_offsets_of_groups_have_one_replica(cluster_of):
     """As in a cluster that grew from one node."""
     world = cluster_of(3)
@@ -186,6 +192,7 @@ def test_the_offsets_of_groups_have_one_replica(cluster_of):
     world.finds()
 
 
+@pytest.mark.long
 @proves("node_out_of_service", "node maintenance")
 def test_a_node_is_left_in_maintenance(cluster_of):
     world = cluster_of(3)
@@ -198,6 +205,7 @@ def test_a_node_is_left_in_maintenance(cluster_of):
     world.finds()
 
 
+@pytest.mark.long
 @proves("few_controllers", "cluster controllers")
 def test_three_nodes_have_one_controller(cluster_of):
     world = cluster_of(3)
@@ -229,6 +237,7 @@ def test_the_cluster_version_was_not_raised(cluster_of, monkeypatch):
     assert next_step().startswith("restart node 1")
 
 
+@pytest.mark.long
 @proves("group_without_members", "group delete")
 def test_a_group_has_no_members(cluster_of):
     world = cluster_of(1, **SLOW)

@@ -2,12 +2,15 @@
 
 import json
 
+import pytest
+
 from streamlog.client import Client, Security
 from streamlog.tools.doctor import diagnose
 from tests.support.doctor_commands import proves
 from tests.support.simulated.closed_world import PASSWORD, acl
 
 
+@pytest.mark.long
 @proves("queue_near_retention", "queue alter")
 def test_a_queue_is_near_its_retention(cluster_of):
     world = cluster_of(1, retention_check_ms=500)

@@ -59,6 +59,7 @@ def test_the_held_record_is_named_and_not_an_older_one_that_waits(cluster_of, wo
     assert [(each["partition"], each["start_offset"]) for each in member["held"]] == [(0, poison)]
 
 
+@pytest.mark.long
 def test_skipping_is_not_offered_while_earlier_records_are_uncommitted(cluster_of):
     world = cluster_of(1, **ALARM)
     first, _ = world.write(2)
@@ -71,6 +72,7 @@ def test_skipping_is_not_offered_while_earlier_records_are_uncommitted(cluster_o
     assert world.type(stuck.command) == "poison\n"
 
 
+@pytest.mark.long
 def test_no_single_record_of_a_batch_is_blamed(cluster_of):
     world = cluster_of(1, **ALARM)
 
@@ -111,6 +113,7 @@ def test_records_of_two_partitions_that_were_taken_together_are_not_blamed(clust
     assert stuck.problem.endswith(NOT_KNOWN)
 
 
+@pytest.mark.long
 @proves("group_stuck", "group describe")
 def test_a_member_that_hangs_between_records_gets_no_record_blamed(cluster_of):
     world = cluster_of(1, **ALARM)

@@ -116,6 +116,7 @@ def test_a_bad_object_is_named_with_its_line(content, stored, words, block_bytes
     assert len(loaded.records) == stored
 
 
+@pytest.mark.long
 def test_an_array_on_one_line_is_read_in_bounded_memory():
     reader = JsonInput(RecordFields(), print)
     block = b'{"a": "%s"},' % (b"x" * 1_000) * 50

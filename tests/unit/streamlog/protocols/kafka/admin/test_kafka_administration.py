@@ -151,6 +151,7 @@ def test_each_api_needs_its_right_and_no_other(world):
     assert sum(each["principal"] == "User:ann" for each in world.events("change")) == 9
 
 
+@pytest.mark.long
 def test_any_values_in_any_version_are_answered(world):
     rng = Random(1)
     for _, request in RIGHTS:
@@ -267,6 +268,7 @@ def test_assignments_moves_and_a_dead_node(start):
     assert world.partitions("new")[0].isr_nodes == [1]
 
 
+@pytest.mark.long
 def test_automatic_creation_needs_the_setting_the_client_and_the_right(start):
     world = start(nodes=3, auto_create_topics=True, default_partitions=7)
     ask = world.kafka(token=world.user("ann", "WRITE topic *", "CREATE topic new*")).ask

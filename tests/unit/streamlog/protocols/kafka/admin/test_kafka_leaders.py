@@ -29,6 +29,7 @@ def electing(*numbers, **fields):
     return ElectLeadersRequest(topic_partitions=[TopicPartitions("new", numbers)], **fields)
 
 
+@pytest.mark.long
 def test_any_node_has_the_preferred_leader_elected_and_audits_it(world):
     ask = world.kafka(1, world.admin).ask
     ask(creating(on=[[2, 3, 1]]))
@@ -46,6 +47,7 @@ def test_any_node_has_the_preferred_leader_elected_and_audits_it(world):
     assert change["request"] == {"assignments": [{"topic": "new", "node_ids": [2]}]}
 
 
+@pytest.mark.long
 def test_elections_that_cannot_be_held_say_why(world):
     ask = world.kafka(1, world.admin).ask
     ask(creating(on=[[3, 2, 1]]))
@@ -65,6 +67,7 @@ def test_elections_that_cannot_be_held_say_why(world):
     assert [each.is_fenced for each in brokers] == [False, False, True]
 
 
+@pytest.mark.long
 def test_every_node_describes_the_quorum_and_a_dead_voter_lags(world):
     def quorum(node):
         answer = world.kafka(node, world.admin).ask(QUORUM)
@@ -83,6 +86,7 @@ def test_every_node_describes_the_quorum_and_a_dead_voter_lags(world):
     assert [quorum(node)[1] for node in (1, 2)] == [[1, 2]] * 2
 
 
+@pytest.mark.long
 def test_pages_have_each_partition_that_the_user_may_see_once(world):
     admin = world.kafka(1, world.admin).ask
     for name, count in (("a", 5), ("a2", 1), ("secret", 2), ("b", 3)):

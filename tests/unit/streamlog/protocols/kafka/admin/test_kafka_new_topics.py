@@ -39,6 +39,7 @@ def test_every_node_names_the_leaders_of_new_partitions(world):
             assert all(min(leaders(ask(asking(f"t{number}")))) > 0 for ask in others)
 
 
+@pytest.mark.long
 def test_a_new_topic_whose_election_fails_has_an_error_of_its_own(world):
     ask, view = world.kafka(1).ask, world.parts(1).cluster.view
     world.cluster.kill(world.node(3), power_cut=False)
@@ -53,6 +54,7 @@ def test_a_new_topic_whose_election_fails_has_an_error_of_its_own(world):
         assert errors(paged) == ["LEADER_NOT_AVAILABLE"]
 
 
+@pytest.mark.long
 def test_a_failover_neither_hides_the_topic_nor_shows_it_without_a_leader(world):
     """Java's consumers would rebalance after an error of the whole topic."""
     ask = world.kafka(1).ask

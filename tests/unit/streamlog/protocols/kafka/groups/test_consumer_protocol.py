@@ -57,6 +57,7 @@ def world():
         yield made
 
 
+@pytest.mark.long
 def test_a_hand_over_waits_for_its_report_through_a_failover():
     with kafka_group_world(3) as world:
         a = Member(world, "a+/")

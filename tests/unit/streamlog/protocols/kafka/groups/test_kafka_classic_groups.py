@@ -225,6 +225,7 @@ def test_another_coordinator_goes_on_in_every_phase():
         assert committed(a.client) == [("t", 0, 1, "")]
 
 
+@pytest.mark.long
 def test_a_coordinator_without_a_majority_confirms_nothing():
     with kafka_group_world(3) as world:
         a, b = stable(world)

@@ -24,6 +24,7 @@ def world():
         yield made
 
 
+@pytest.mark.long
 def test_any_node_names_the_coordinator_and_only_that_answers():
     with kafka_group_world(3) as world:
         other = world.kafka(world.coordinator % 3 + 1, world.admin)

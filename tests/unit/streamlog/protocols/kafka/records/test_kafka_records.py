@@ -325,6 +325,7 @@ def test_look_ups_and_trims_inside_of_a_batch(world):
     assert (answer.offset, answer.timestamp_ms) == (base + 1, BASE_MS - 70)
 
 
+@pytest.mark.long
 def test_native_readers_get_a_large_batch_within_their_credit(world):
     values = [b"%d" % n for n in range(16_400)]
     base = world.produce(batch([Event(value) for value in values], "gzip")).base_offset

@@ -106,6 +106,7 @@ def test_the_first_member_makes_the_queue_and_it_begins_at_the_end(world):
     assert (a.beat(), a.epoch, world.topics()) == ([2, 1], 2, ["t", "later"])
 
 
+@pytest.mark.long
 def test_a_quota_holds_back_new_records_and_never_an_acknowledgement(world):
     a = Member(world)
     a.beat("t")
@@ -173,6 +174,7 @@ def test_a_lease_excludes_other_members_and_native_workers_until_it_ends(world):
     assert world.status().totals.acknowledged == 1
 
 
+@pytest.mark.long
 def test_a_session_gets_its_partitions_only_and_waits_for_no_backlog_of_others(world):
     world.create()
     for _ in range(2 * READ_AHEAD // 500):

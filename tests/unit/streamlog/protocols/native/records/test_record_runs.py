@@ -36,6 +36,7 @@ async def runs_of(
     return found
 
 
+@pytest.mark.long
 @given(
     sizes=st.lists(st.sampled_from([0, 1, 9, 120, 126, 127, 128, 300, 20_000]), min_size=1),
     run_bytes=st.integers(16, 1_000),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import gc
 import signal
+import socket
 from pathlib import Path
 
 import pytest
@@ -54,6 +55,18 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     assign_tier(item)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def reruns_are_recorded_without_delay(pytestconfig: pytest.Config) -> None:
+    """Turn off Nagle's algorithm on the socket over which a worker records reruns.
+
+    pytest-rerunfailures sends two small messages in a row for each test. The second would wait
+    40 ms for an acknowledgement, which is longer than most tests take.
+    """
+    connection = getattr(getattr(pytestconfig, "failures_db", None), "sock", None)
+    if connection is not None:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
 @pytest.fixture(scope="session", autouse=True)

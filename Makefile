@@ -103,6 +103,8 @@ LONG = $(PYTEST) -m "long and not exhaustive"
 # These need no port and no clock, so CI runs them in the background.
 SIMULATED := $(patsubst %,tests/integration/test_%.py,simulation planted_bugs crash_states) tests/properties
 
+# The smoke tests wait for real processes, so three workers fit on two cores.
+test: JOBS = 3
 test: install  ## Run the quick tests, in under five minutes. Needs only Python and make.
 	$(PYTEST) -m "not long and not exhaustive"
 

@@ -30,6 +30,7 @@ EXCLUDED = {
 COMPLAINTS = {
     "TestGroupETL": "to have offset 0, got",
     "Test848RegexBrokerResolves": "__consumer_offsets is not assigned",
+    "TestConsumeRegex": "is missing __consumer_offsets",
 }
 """These fail for a difference of ours, and check all else."""
 

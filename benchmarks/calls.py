@@ -1,0 +1,240 @@
+"""This module counts the Python calls that three simulated nodes make for one record or message.
+
+    python -m benchmarks.calls               # the counts, beside the recorded ones
+    python -m benchmarks.calls kafka queue   # the counts of these cases, by function
+    python -m benchmarks.calls --record      # replace the recorded counts
+
+A quick test fails when a count exceeds the recorded one by more than MARGIN. The counts do not
+depend on the machine: time is virtual, the compiled codec is off, and only the project's own
+functions count. Each resumption of a coroutine or generator is a call. Comprehensions are not,
+because Python 3.12 inlines them.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import sys
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+from itertools import count
+from pathlib import Path
+from types import CodeType, FrameType
+from typing import Final
+from unittest.mock import patch
+
+from jepsen_like.kafka_wire import batch_of
+from jepsen_like.sim.clients.workload import TOPIC, Client
+from jepsen_like.sim.kafka.client import KafkaClient, expect
+from jepsen_like.sim.options import draw_options
+from jepsen_like.sim.ports.disk import DiskLatency
+from jepsen_like.sim.ports.scheduler import silence
+from jepsen_like.sim.simulation import Simulation
+from streamlog.client import Admin, Producer, Queue, compiled
+from streamlog.node.node import build_node
+from streamlog.protocols.kafka.messages.init_producer_id import InitProducerIdRequest
+from streamlog.protocols.kafka.messages.produce import (
+    PartitionProduceData,
+    ProduceRequest,
+    TopicProduceData,
+)
+
+ROOT: Final = Path(__file__).resolve().parents[1]
+PACKAGES: Final = ("streamlog/", "replication/", "consumer_groups/")
+INLINED: Final = ("<listcomp>", "<setcomp>", "<dictcomp>")
+RECORDED: Final = Path(__file__).with_suffix(".json")
+MARGIN: Final = 0.05
+VALUE: Final = bytes(166)
+PARTITIONS: Final = 3
+"""Each node leads one partition, so the counts do not depend on which node is a coordinator."""
+WORKERS: Final = 6
+PREFETCH: Final = 10
+PAUSE_S: Final = 0.005
+HOP_MS: Final = 0.05
+FSYNC_MS: Final = 0.3
+WITHIN_S: Final = 60.0
+OPTIONS: Final = replace(
+    draw_options(1),
+    nodes=3,
+    controllers=3,
+    partitions=PARTITIONS,
+    replication_factor=3,
+    kafka=True,
+    group_partitions=1,
+    segment_bytes=0,
+    retention_bytes=0,
+    timestamps="create",
+    drift=0.0,
+    spike_probability=0.0,
+    cold_read_probability=0.0,
+    keepalive_ms=10_000.0,
+    journal_direct_bytes=256 << 10,
+    # Background work is made rare, so that it adds little to the counts.
+    heartbeat_interval_ms=1_000,
+    election_timeout_ms=3_000,
+    checkpoint_interval_ms=600_000,
+    snapshot_records=100_000,
+    snapshot_bytes=16 << 20,
+    scrub_ms=0,
+)
+
+Case = Callable[[Simulation, Client], AsyncIterator[int]]
+"""A case yields when it has warmed up, and then yields the number of records that it handled."""
+
+
+async def _native(simulation: Simulation, client: Client) -> AsyncIterator[int]:
+    """One native producer sends one record at a time."""
+    producer = Producer(simulation.cluster.addresses, linger_ms=0, environment=client.environment)
+    for records in 6, 30:
+        for number in range(records):
+            await producer.send(TOPIC, VALUE, partition=number % PARTITIONS)
+        yield records
+
+
+async def _kafka(simulation: Simulation, client: Client, producers: int) -> AsyncIterator[int]:
+    """Idempotent Kafka producers each send one record at a time."""
+    kafka = KafkaClient(client.network, OPTIONS, "", simulation.scheduler.random("kafka"))
+    known = asyncio.Event()
+    watching = asyncio.create_task(kafka.watch_metadata(known.set))
+    await known.wait()
+    watching.cancel()
+
+    async def sender(number: int) -> Callable[[], Awaitable[None]]:
+        partition, sequences = number % PARTITIONS, count()
+        connection = kafka.connection(kafka.leaders[partition], str(number))
+        given = await connection.send(InitProducerIdRequest(), WITHIN_S)
+
+        async def send() -> None:
+            now_ms = int(client.environment.clock.wall_ms())
+            batch = batch_of([VALUE], "none", now_ms, (given.producer_id, 0, next(sequences)))
+            data = [TopicProduceData(TOPIC, [PartitionProduceData(partition, batch)])]
+            answer = await connection.send(ProduceRequest(None, -1, 30_000, data), WITHIN_S, 9)
+            expect(answer.responses[0].partition_responses[0].error_code, "Produce")
+
+        return send
+
+    async def repeat(send: Callable[[], Awaitable[None]], times: int) -> None:
+        for _ in range(times):
+            await send()
+
+    senders = [await sender(number) for number in range(producers)]
+    for times in 1, max(5, 30 // producers):
+        await asyncio.gather(*(repeat(send, times) for send in senders))
+        yield times * producers
+
+
+async def _queue(simulation: Simulation, client: Client, *, paced: bool) -> AsyncIterator[int]:
+    """Workers receive and acknowledge messages, which are published one by one or all at once."""
+    addresses, environment = simulation.cluster.addresses, client.environment
+    async with Admin(addresses, environment=environment) as admin:
+        await admin.create_queue(TOPIC, topic=TOPIC)
+    acknowledged = asyncio.Semaphore(0)
+
+    async def work() -> None:
+        queue = Queue(addresses, TOPIC, prefetch=PREFETCH, environment=environment)
+        while True:
+            messages = await queue.receive(PREFETCH)
+            await queue.ack(messages)
+            for _ in messages:
+                acknowledged.release()
+
+    workers = [asyncio.create_task(work()) for _ in range(WORKERS)]
+    producer = Producer(addresses, linger_ms=0, environment=environment)
+    for messages in (12, 36) if paced else (60, 600):
+        for number in range(messages):
+            producer.send_nowait(TOPIC, VALUE, partition=number % PARTITIONS)
+            if paced:
+                await asyncio.sleep(PAUSE_S)
+        for _ in range(messages):
+            await acknowledged.acquire()
+        yield messages
+    for worker in workers:
+        worker.cancel()
+
+
+CASES: Final[dict[str, Case]] = {
+    "native": _native,
+    "kafka": partial(_kafka, producers=1),
+    "kafka-crowd": partial(_kafka, producers=30),
+    "queue": partial(_queue, paced=True),
+    "queue-backlog": partial(_queue, paced=False),
+}
+
+
+def count_calls(case: str) -> dict[str, float]:
+    """Return the calls per record or message that all nodes make together, by function."""
+    with silence(), patch.object(compiled, "codec", None):
+        simulation = Simulation(OPTIONS, build_node)
+        try:
+            return _count(simulation, CASES[case])
+        finally:
+            simulation.dispose()
+            del simulation
+
+
+def _count(simulation: Simulation, case: Case) -> dict[str, float]:
+    scheduler, client = simulation.scheduler, simulation.workload.client("client")
+    scheduler.after_turn = None  # The checks of invariants call the nodes' code.
+    simulation.fabric.conditions.delay_ms = HOP_MS, HOP_MS
+    for node in simulation.cluster.nodes.values():
+        node.disk.latency = DiskLatency(sync_ms=(FSYNC_MS, FSYNC_MS))
+        simulation.cluster.start(node)
+    scheduler.complete(simulation.workload.create_topic(), WITHIN_S)
+    scheduler.run(scheduler.now + OPTIONS.election_timeout_ms / 1_000)
+    steps = case(simulation, client)
+    calls: Counter[CodeType] = Counter()
+
+    async def step() -> int:
+        return await anext(steps)
+
+    def note(frame: FrameType, _event: str, _argument: object) -> None:
+        if asyncio._get_running_loop() is not client.loop:  # noqa: SLF001 - it may be None
+            calls[frame.f_code] += 1
+
+    scheduler.complete(client.loop.create_task(step()), WITHIN_S)
+    tracer = sys.gettrace()
+    sys.settrace(note)
+    try:
+        records = scheduler.complete(client.loop.create_task(step()), WITHIN_S)
+    finally:
+        sys.settrace(tracer)
+    by_function: Counter[str] = Counter()
+    for code, number in calls.items():
+        file = code.co_filename.removeprefix(f"{ROOT}/")
+        if file.startswith(PACKAGES) and code.co_name not in INLINED:
+            by_function[f"{file}:{code.co_qualname}"] += number
+    return {function: number / records for function, number in by_function.most_common()}
+
+
+def recorded() -> dict[str, float]:
+    """Return the recorded calls per record or message, by case."""
+    return dict(json.loads(RECORDED.read_text()))
+
+
+def main() -> None:
+    """Print the counts, and record them if the command line asks for that."""
+    parser = argparse.ArgumentParser(
+        "python -m benchmarks.calls",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("cases", nargs="*", help=f"List the functions of {', '.join(CASES)}.")
+    parser.add_argument("--record", action="store_true", help="Replace the recorded counts.")
+    arguments, totals = parser.parse_args(), recorded()
+    if unknown := set(arguments.cases) - CASES.keys():
+        parser.error(f"There is no case {min(unknown)!r}. Choose from {', '.join(CASES)}.")
+    for case in arguments.cases or CASES:
+        calls = count_calls(case)
+        before, totals[case] = totals.get(case), round(sum(calls.values()), 1)
+        print(f"{case}: {totals[case]} calls (recorded: {before})")
+        if arguments.cases:
+            print(*(f"{number:9.2f}  {function}" for function, number in calls.items()), sep="\n")
+    if arguments.record:
+        RECORDED.write_text(json.dumps(totals, indent=2) + "\n")
+
+
+if __name__ == "__main__":
+    main()

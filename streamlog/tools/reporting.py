@@ -15,6 +15,10 @@ class Meter(Protocol):
     records: int
     size_bytes: int
 
+    @property
+    def seconds(self) -> float:
+        """The time since the work began."""
+
 
 class Status(Protocol):
     """A status is a line of text that the next one replaces."""

@@ -30,7 +30,6 @@ from streamlog.cli.records.input_options import (
     TimeZone,
 )
 from streamlog.cli.records.positions import parse_time
-from streamlog.cli.records.producing import Production
 from streamlog.cli.records.report import ProduceReport
 from streamlog.cli.remote import policy, run
 from streamlog.cli.target import Target
@@ -232,6 +231,7 @@ def produce(
 
     async def work() -> None:
         from streamlog.client import Producer
+        from streamlog.tools.records.producing import Interrupted, Production
 
         logging.getLogger("streamlog.client").addHandler(OldRecords())
         progress = Progress(shown=shown)
@@ -259,8 +259,13 @@ def produce(
                 start=("object", from_object) if from_object > 1 else ("line", from_line),
                 pacer=pacer,
                 report=ProduceReport(topic, output, each=report),
+                note=note,
             )
-            await production.send_all(read_lines(source, splitter))
+            try:
+                await production.send_all(read_lines(source, splitter))
+            except Interrupted as end:
+                echo(end.message, err=True)
+                raise typer.Exit(end.exit_code) from None
         echo(production.outcome() + _speed(progress), err=True)
 
     run(work(), target)

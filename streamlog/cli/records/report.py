@@ -1,90 +1,35 @@
-"""Tracks where each produced record was stored, or why it failed."""
+"""Prints where each produced record was stored, or why it failed."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import sys
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from streamlog.cli.output import Output
+from streamlog.cli.output import Output, echo
 
 if TYPE_CHECKING:
     from streamlog.client import ClientError, RecordMetadata
 
 
-Delivery = Callable[["RecordMetadata | None", "ClientError | None"], None]
-"""A callback that receives a record's location or its error. The offset is -1 if it is no longer
-known.
-"""
-
-
 class ProduceReport:
-    """Collects acknowledgements, and prints each one or a JSON summary if the user asked for it.
-
-    Invariant: every record that has a `delivery` callback is counted once, as stored or as failed.
-    """
+    """A report prints each acknowledgement, or a JSON summary, if the user asked for it."""
 
     def __init__(self, topic: str, output: Output, *, each: bool) -> None:
         self._topic, self._output, self._each = topic, output, each
-        self.failed = 0
-        self.first_line = 0
-        """The number of the first line whose record failed, or 0 if none has."""
-        self.first_error: ClientError | None = None
-        self.only_rejections = True
-        """Whether all failures so far were rejections of single records, so that others can
-        succeed.
-        """
-        self.stop: Callable[[], None] | None = None
-        """A callback that stops the reading of input. It is called at most once."""
-        self._stored = 0
+        self.wants_deliveries = each or output is Output.JSON
+        self._stored = self._failed = 0
         self._ranges: dict[int, tuple[int, int, int]] = {}
         """The record count, first offset and last offset of each partition."""
         self._lines: list[str] = []
         self._reader_gone = False
-        self.delivery = self._deliveries()
 
-    def _deliveries(self) -> Callable[[int], Delivery]:
-        """Return a factory that makes the delivery callback for a line number.
-
-        The callback is a callable int, because creating a closure per record would cost a third as
-        much as sending it.
-        """
-        failed, printed = self._add_failure, self._add_printed
-        prints = self._each or self._output is Output.JSON
-
-        class Line(int):
-            __slots__ = ()
-
-            def __call__(self, metadata: RecordMetadata | None, error: ClientError | None) -> None:
-                if error is not None:
-                    failed(self, error)
-                if prints:
-                    printed(self, metadata, error)
-
-        return Line
-
-    def _add_failure(self, line: int, error: ClientError) -> None:
-        from streamlog.client import RecordRejected
-
-        self.failed += 1
-        if not self.first_line or line < self.first_line:
-            self.first_line, self.first_error = line, error
-        if self.only_rejections and not isinstance(error, RecordRejected):
-            self.only_rejections = False
-            self.stop_now()
-
-    def stop_now(self) -> None:
-        """Stop reading input, because further records would be lost or are not wanted."""
-        stop, self.stop = self.stop, None
-        if stop is not None:
-            stop()
-
-    def _add_printed(
-        self, number: int, metadata: RecordMetadata | None, error: ClientError | None
-    ) -> None:
-        if metadata is not None:
+    def add(self, number: int, metadata: RecordMetadata | None, error: ClientError | None) -> None:
+        """Take the result of the record of a line. Its offset is -1 if it is no longer known."""
+        if metadata is None:
+            self._failed += 1
+        else:
             self._stored += 1
             offset = metadata.offset
             records, first, last = self._ranges.get(metadata.partition, (0, offset, offset))
@@ -129,6 +74,10 @@ class ProduceReport:
         if self._reader_gone:
             raise BrokenPipeError
 
+    def waiting(self) -> None:
+        """Explain why the command has not ended after Ctrl-C."""
+        echo("waiting for the sent records to be stored; Ctrl-C gives up", err=True)
+
     def finish(self, size_bytes: int, seconds: float) -> None:
         """Print the summary after the last acknowledgement. Raises BrokenPipeError."""
         self.check()
@@ -137,7 +86,7 @@ class ProduceReport:
         content = {
             "topic": self._topic,
             "records": self._stored,
-            "failed": self.failed,
+            "failed": self._failed,
             "bytes": size_bytes,
             "seconds": round(seconds, 3),
             "partitions": [

@@ -11,7 +11,7 @@ import pytest
 
 from streamlog.cli.output import Output
 from streamlog.cli.records.report import ProduceReport
-from streamlog.client import DeliveryTimedOut, RecordMetadata, RecordRejected
+from streamlog.client import RecordMetadata, RecordRejected
 
 
 def stored(partition: int, offset: int) -> RecordMetadata:
@@ -30,13 +30,14 @@ def test_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
     for number, place in enumerate(
         [stored(1, 7), stored(0, -1), stored(1, 6), stored(1, 9), stored(0, 3), stored(2, -1)], 1
     ):
-        report.delivery(number)(place, None)
+        report.add(number, place, None)
+    report.add(7, None, RecordRejected("too large"))
     report.finish(60, 1.23456)
     assert lines(capsys) == [
         {
             "topic": "t",
             "records": 6,
-            "failed": 0,
+            "failed": 1,
             "bytes": 60,
             "seconds": 1.235,
             "partitions": [
@@ -49,10 +50,10 @@ def test_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 async def test_each_record(capsys: pytest.CaptureFixture[str]) -> None:
-    """A line each as they come, failures too, which are counted."""
+    """A line each as they come, failures too."""
     report = ProduceReport("t", Output.JSON, each=True)
-    report.delivery(1)(stored(0, 3), None)
-    report.delivery(2)(None, RecordRejected("too large", reason="BATCH_TOO_LARGE"))
+    report.add(1, stored(0, 3), None)
+    report.add(2, None, RecordRejected("too large", reason="BATCH_TOO_LARGE"))
     assert capsys.readouterr().out == ""
     await asyncio.sleep(0)
     assert lines(capsys) == [
@@ -60,29 +61,10 @@ async def test_each_record(capsys: pytest.CaptureFixture[str]) -> None:
         {"record": 2, "topic": "t", "error": "BATCH_TOO_LARGE: too large"},
     ]
     report.finish(0, 1)
-    assert (report.failed, report.first_line) == (1, 2)
     table = ProduceReport("t", Output.TABLE, each=True)
-    table.delivery(7)(stored(2, 9), None)
+    table.add(7, stored(2, 9), None)
     table.finish(0, 1)
     assert capsys.readouterr().out == "record 7: t/2 offset 9\n"
-
-
-def test_failures(capsys: pytest.CaptureFixture[str]) -> None:
-    """The first line by its number, whatever comes first; what is wrong with a record alone does
-    not keep others from being sent. Nothing is printed unless somebody asked for it."""
-    report = ProduceReport("t", Output.TABLE, each=False)
-    stops: list[bool] = []
-    report.stop = lambda: stops.append(True)
-    report.delivery(3)(stored(0, 1), None)
-    assert report.failed == 0
-    report.delivery(9)(None, RecordRejected("too large"))
-    assert (report.first_line, report.only_rejections, stops) == (9, True, [])
-    report.delivery(8)(None, DeliveryTimedOut("late"))
-    report.delivery(12)(None, DeliveryTimedOut("later"))
-    assert (report.failed, report.first_line, str(report.first_error)) == (3, 8, "late")
-    assert (report.only_rejections, stops) == (False, [True])
-    report.finish(0, 1)
-    assert capsys.readouterr().out == ""
 
 
 async def test_nobody_reads_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -94,8 +76,15 @@ async def test_nobody_reads_it(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(sys, "stdout", Closed())
     report = ProduceReport("t", Output.TABLE, each=True)
-    report.delivery(1)(stored(0, 3), None)
+    report.add(1, stored(0, 3), None)
     await asyncio.sleep(0)
     for _ in range(2):
         with pytest.raises(BrokenPipeError):
             report.check()
+
+
+def test_nothing_is_printed_unless_it_was_asked_for(capsys: pytest.CaptureFixture[str]) -> None:
+    report = ProduceReport("t", Output.TABLE, each=False)
+    report.finish(0, 1)
+    assert not report.wants_deliveries
+    assert capsys.readouterr().out == ""

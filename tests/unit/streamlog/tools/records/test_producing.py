@@ -7,11 +7,11 @@ import pytest
 
 from streamlog.cli.output import Output
 from streamlog.cli.progress import Progress
-from streamlog.cli.records import producing
 from streamlog.cli.records.input_options import InputOptions
 from streamlog.cli.records.report import ProduceReport
 from streamlog.client import ClientError
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.records import producing
 
 
 async def test_lines_without_a_record_are_not_counted_as_stored(monkeypatch):
@@ -40,6 +40,7 @@ async def test_lines_without_a_record_are_not_counted_as_stored(monkeypatch):
         start=("line", 1),
         pacer=None,
         report=ProduceReport("t", Output.TABLE, each=False),
+        note=print,
     )
     with pytest.raises(CommandFailed) as caught:
         await production.send_all(source())

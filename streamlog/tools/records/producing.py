@@ -9,26 +9,50 @@ import signal
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
-import typer
-
-from streamlog.cli.output import counted, echo, note
-from streamlog.model.command_failure import EXIT_INTERRUPTED, EXIT_USAGE, CommandFailed
+from streamlog.client import ClientError, NotReady, Producer, RecordMetadata, RecordRejected
+from streamlog.client.produce.topic_writer import TopicWriter
+from streamlog.model.command_failure import (
+    EXIT_CLOSED_PIPE,
+    EXIT_INTERRUPTED,
+    EXIT_USAGE,
+    CommandFailed,
+)
+from streamlog.model.text import counted
+from streamlog.tools.pacing import Pacer
+from streamlog.tools.record_formats.input_lines import Input
 from streamlog.tools.record_formats.parser import LineUnreadable, Parser
-
-if TYPE_CHECKING:
-    from streamlog.cli.progress import Progress
-    from streamlog.cli.records.report import ProduceReport
-    from streamlog.client import Producer
-    from streamlog.client.produce.topic_writer import TopicWriter
-    from streamlog.tools.pacing import Pacer
-    from streamlog.tools.record_formats.input_lines import Input
+from streamlog.tools.records.deliveries import Deliveries
+from streamlog.tools.reporting import Meter, Note
 
 QUIET_S: Final = 1.0
 """If the command is still waiting this long after Ctrl-C, it prints why."""
 BLANKS_KEPT: Final = 1_000_000
 """The numbers of this many lines without a record are kept, to count records after a failure."""
+
+
+class Interrupted(CommandFailed):
+    """A signal or a closed pipe ended the run. The message says which records are stored."""
+
+
+class Report(Protocol):
+    """A report shows the user what became of the records."""
+
+    wants_deliveries: bool
+    """Whether `add` should be called. It costs time for every record."""
+
+    def add(self, number: int, metadata: RecordMetadata | None, error: ClientError | None) -> None:
+        """Take the result of the record of a line."""
+
+    def check(self) -> None:
+        """Raise BrokenPipeError if nobody reads the report any more."""
+
+    def waiting(self) -> None:
+        """Say that the run was interrupted and still waits for acknowledgements."""
+
+    def finish(self, size_bytes: int, seconds: float) -> None:
+        """End the report after the last acknowledgement."""
 
 
 class Production:
@@ -43,12 +67,13 @@ class Production:
         writer: TopicWriter,
         splitter: Input,
         parse: Parser,
-        progress: Progress,
+        progress: Meter,
         *,
         separator: bytes | None,
         start: tuple[str, int],
         pacer: Pacer | None,
-        report: ProduceReport,
+        report: Report,
+        note: Note,
     ) -> None:
         """`separator` is what every line should have, so that its record has a key. `start` is the
         unit and the number of the first item to send, as `--from-line` or `--from-object` gave it."""
@@ -61,7 +86,8 @@ class Production:
         self._from_unit, self._from_line = start
         self._blanks: deque[int] = deque(maxlen=BLANKS_KEPT)
         self._pacer = pacer
-        self._report = report
+        self._report, self._note = report, note
+        self._deliveries = Deliveries(report.add if report.wants_deliveries else None)
         self._number = 0
         """The number of the last line that was sent or skipped."""
         self._interrupted = False
@@ -73,12 +99,10 @@ class Production:
     async def send_all(self, source: AsyncIterator[list[bytes]]) -> None:
         """Send the input until it ends or a signal arrives, and wait for the acknowledgements.
 
-        If the run ends early, it reports how many records are stored.
-
         Raises:
             CommandFailed: A line is not a valid record, or records were not stored.
-            typer.Exit: The user sent SIGINT or SIGTERM.
-            BrokenPipeError: The reader of the report closed the pipe.
+            Interrupted: The user sent SIGINT or SIGTERM, or closed the report's pipe.
+            BrokenPipeError: The report's pipe was closed after the input had ended.
             ClientError: The producer failed.
         """
         # Hundreds of thousands of records may await acknowledgement, and none is garbage. Scanning
@@ -89,30 +113,30 @@ class Production:
         for number in (signal.SIGINT, signal.SIGTERM):
             asyncio.get_running_loop().add_signal_handler(number, self._interrupt, number)
         why = ""
-        end: Exception | None = None
+        closed_pipe = False
         try:
             await self._send_lines(source)
         except LineUnreadable as error:
             why = f"{self._input.place(self._number + 1)} is not a valid record: {error}; "
-        except BrokenPipeError as error:
-            self._interrupted, end = True, error
+        except BrokenPipeError:
+            self._interrupted = closed_pipe = True
         await self._settle()
         if self._interrupted:
-            echo(f"interrupted: {self.outcome()}", err=True)
-            raise end or typer.Exit(self._exit_code)
+            code = EXIT_CLOSED_PIPE if closed_pipe else self._exit_code
+            raise Interrupted(f"interrupted: {self.outcome()}", code)
         self._report.finish(self._progress.size_bytes, self._progress.seconds)
         if self._number < self._from_line - 1 and not why:
             lines = counted(self._number, self._input.unit)
             why = f"--from-{self._from_unit} {self._from_line}: the input has {lines}; "
-        if why or self._report.failed:
+        if why or self._deliveries.failed:
             raise CommandFailed(why + self.outcome())
 
     async def _send_lines(self, source: AsyncIterator[list[bytes]]) -> None:
-        """Send lines until the input ends or `_report.stop` is called."""
+        """Send lines until the input ends or `_deliveries.stop` is called."""
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(None) as reading:
-                self._report.stop = lambda: reading.reschedule(loop.time())
+                self._deliveries.stop = lambda: reading.reschedule(loop.time())
                 async for lines in source:
                     self._check_unit()
                     passed = min(max(0, self._from_line - 1 - self._number), len(lines))
@@ -123,7 +147,7 @@ class Production:
         except TimeoutError:
             pass
         finally:
-            self._report.stop = None
+            self._deliveries.stop = None
 
     def _check_unit(self) -> None:
         if self._from_line > 1 and self._from_unit != (unit := self._input.unit):
@@ -139,12 +163,12 @@ class Production:
         if self._interrupted:
             self._gives_up.set()
         self._interrupted = True
-        self._report.stop_now()
+        self._deliveries.stop_now()
 
     async def _settle(self) -> None:
         """Wait until the sent records are acknowledged.
 
-        Raises typer.Exit if a second signal ends the wait, or ClientError.
+        Raises Interrupted if a second signal ends the wait, or ClientError.
         """
         waits = [
             asyncio.ensure_future(self._producer.flush()),
@@ -156,35 +180,34 @@ class Production:
                 (await asyncio.wait(waits, timeout=QUIET_S, return_when=asyncio.FIRST_COMPLETED))[0]
             )
             if self._interrupted and not done and not notified:
-                echo("waiting for the sent records to be stored; Ctrl-C gives up", err=True)
+                self._report.waiting()
                 notified = True
         if not waits[0].done():
             waits[0].cancel()
             sent = counted(self._progress.records, "record")
-            echo(f"gave up after sending {sent}; the last ones may not be stored", err=True)
-            raise typer.Exit(self._exit_code)
+            raise Interrupted(
+                f"gave up after sending {sent}; the last ones may not be stored", self._exit_code
+            )
         waits[1].cancel()
         waits[0].result()
 
     def outcome(self) -> str:
         """Describe how many records are stored or failed, and where to resume. Flush first."""
-        report = self._report
-        records = self._progress.records - report.failed
+        sent = self._deliveries
+        records = self._progress.records - sent.failed
         text = f"{counted(records, 'record')} {'is' if records == 1 else 'are'} stored"
-        if report.first_error is not None:
-            perhaps = ", but perhaps stored" if report.first_error.indefinite else ""
+        if sent.first_error is not None:
+            perhaps = ", but perhaps stored" if sent.first_error.indefinite else ""
             text = (
-                f"{counted(report.failed, 'record')} not acknowledged{perhaps}; the first, of"
-                f" {self._input.unit} {report.first_line}: {report.first_error}; {text}"
+                f"{counted(sent.failed, 'record')} not acknowledged{perhaps}; the first, of"
+                f" {self._input.unit} {sent.first_line}: {sent.first_error}; {text}"
             )
-        next_line = self._number + 1 if report.only_rejections else report.first_line
-        if next_line <= self._from_line or (self._at_end and report.only_rejections):
+        next_line = self._number + 1 if sent.only_rejections else sent.first_line
+        if next_line <= self._from_line or (self._at_end and sent.only_rejections):
             return text
         text += f"; resume with --from-{self._input.unit} {next_line}"
         blanks = sum(number >= next_line for number in self._blanks)
-        again = (
-            0 if report.only_rejections else self._number + 1 - next_line - blanks - report.failed
-        )
+        again = 0 if sent.only_rejections else self._number + 1 - next_line - blanks - sent.failed
         return text + (f", which stores {again} of them again" if again > 0 else "")
 
     async def _send(self, lines: list[bytes]) -> None:
@@ -201,9 +224,7 @@ class Production:
 
     def _send_some(self, lines: Iterator[bytes]) -> int:
         """Send lines while the producer has room, and return how many. Raises LineUnreadable."""
-        from streamlog.client import NotReady, RecordRejected
-
-        send, parse, delivery = self._writer.send_nowait, self._parse, self._report.delivery
+        send, parse, delivery = self._writer.send_nowait, self._parse, self._deliveries.of_line
         first = self._number + 1
         number, blank, size_bytes = self._number, 0, 0
         try:
@@ -249,7 +270,7 @@ class Production:
             return  # The line has a separator, and its key is null.
         shown = repr(os.fsdecode(self._separator))[1:-1]
         self._separator = None
-        note(
+        self._note(
             f"line {number} has no '{shown}', so its record has no key; -f "
             f"'%k{shown}%v\\n' stops at such lines"
         )

@@ -1,0 +1,62 @@
+"""Tracks which of the produced records failed, and stops the input if more would fail."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from streamlog.client import ClientError, RecordMetadata, RecordRejected
+
+Delivery = Callable[[RecordMetadata | None, ClientError | None], None]
+"""A callback that receives a record's location or its error."""
+Observer = Callable[[int, RecordMetadata | None, ClientError | None], None]
+"""A callback that receives a line's number, and its record's location or error."""
+
+
+class Deliveries:
+    """This class makes the delivery callbacks of one run, and counts the failures among them."""
+
+    def __init__(self, observer: Observer | None) -> None:
+        self.failed = 0
+        self.first_line = 0
+        """The number of the first line whose record failed, or 0 if none has."""
+        self.first_error: ClientError | None = None
+        self.only_rejections = True
+        """Whether all failures so far were rejections of single records, so that others can
+        succeed.
+        """
+        self.stop: Callable[[], None] | None = None
+        """A callback that stops the reading of input. It is called at most once."""
+        self.of_line = self._callbacks(observer)
+
+    def _callbacks(self, observer: Observer | None) -> Callable[[int], Delivery]:
+        """Return a factory that makes the delivery callback for a line number.
+
+        The callback is a callable int, because creating a closure per record would cost a third as
+        much as sending it.
+        """
+        failed = self._add_failure
+
+        class Line(int):
+            __slots__ = ()
+
+            def __call__(self, metadata: RecordMetadata | None, error: ClientError | None) -> None:
+                if error is not None:
+                    failed(self, error)
+                if observer is not None:
+                    observer(self, metadata, error)
+
+        return Line
+
+    def _add_failure(self, line: int, error: ClientError) -> None:
+        self.failed += 1
+        if not self.first_line or line < self.first_line:
+            self.first_line, self.first_error = line, error
+        if self.only_rejections and not isinstance(error, RecordRejected):
+            self.only_rejections = False
+            self.stop_now()
+
+    def stop_now(self) -> None:
+        """Stop reading input, because further records would be lost or are not wanted."""
+        stop, self.stop = self.stop, None
+        if stop is not None:
+            stop()

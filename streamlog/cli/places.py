@@ -71,24 +71,6 @@ def _no_choice(text: str) -> CommandFailed:
     )
 
 
-async def pairs_of(admin: Admin, choices: Iterable[TopicChoice]) -> list[Pair]:
-    """Return the selected partitions, with the topics in the given order.
-
-    Raises CommandFailed if a partition does not exist, or ClientError.
-    """
-    pairs: list[Pair] = []
-    for choice in choices:
-        described = await admin.describe_topic(choice.topic)
-        there = {partition.partition: None for partition in described.partitions}
-        for number in choice.numbers or ():
-            if number not in there:
-                raise CommandFailed(
-                    f"{choice.topic} has partitions 0 to {len(there) - 1}, not {number}", EXIT_USAGE
-                )
-        pairs += [(choice.topic, number) for number in choice.numbers or there]
-    return pairs
-
-
 async def bounds_of(admin: Admin, pairs: Sequence[Pair]) -> Bounds:
     """Return each partition's current start and end. Raises ClientError or ValueError."""
     from streamlog.client.operate import places

@@ -9,9 +9,10 @@ from streamlog.cli.confirm import confirm
 from streamlog.cli.operators.waiting import advised
 from streamlog.cli.options import DryRun, Yes
 from streamlog.cli.output import Output, OutputOption, counted, say
-from streamlog.cli.places import Topics, pairs_of, parse_topics
+from streamlog.cli.places import Topics, parse_topics
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.records.selection import pairs_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin

@@ -21,7 +21,6 @@ from streamlog.cli.places import (
     Topics,
     bounds_of,
     offsets_at,
-    pairs_of,
     parse_topics,
 )
 from streamlog.cli.records.positions import parse_place
@@ -29,6 +28,7 @@ from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import OFFSET_MAX, PLACES, clipped
 from streamlog.model.text import first_of
+from streamlog.tools.records.selection import pairs_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, GroupPartitionLag

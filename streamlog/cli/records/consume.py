@@ -6,19 +6,19 @@ import os
 import sys
 from enum import StrEnum
 from functools import partial
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_groups, complete_topics
 from streamlog.cli.options import Partitions, fields, number_option
-from streamlog.cli.records.consuming import RangeConsumption, note_reset
-from streamlog.cli.records.group_consuming import GroupConsumption, first_position, note_assignment
-from streamlog.cli.records.positions import parse_range
+from streamlog.cli.output import note, partitions_text
+from streamlog.cli.records.positions import first_position, parse_range
 from streamlog.cli.records.printer import (
     LETTERS,
     Printer,
+    StandardOutput,
     for_output,
     json_printer,
     raw_printer,
@@ -28,6 +28,9 @@ from streamlog.cli.remote import admin_of, policy, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import PLACES, Place, Range, TopicChoice
+
+if TYPE_CHECKING:
+    from streamlog.client import PositionReset, TopicPartition
 
 DEFAULT_TEMPLATE = r"%v\n"
 
@@ -138,12 +141,13 @@ def consume(
     no_position = first_position(wanted) if group is not None else "earliest"
     if exit_at_end and wanted.until is None:
         wanted = Range(wanted.start, Place("end"))
-    printer = _printer_of(output, template)
+    sink = StandardOutput(_printer_of(output, template))
     numbers = tuple(dict.fromkeys(partitions or ())) or None
     choices = [TopicChoice(name, numbers) for name in names]
 
     async def read_range() -> int:
         from streamlog.client import Consumer
+        from streamlog.tools.records.consuming import RangeConsumption
 
         async with (
             Consumer(
@@ -156,16 +160,17 @@ def consume(
             ) as consumer,
             admin_of(target) as admin,
         ):
-            reading = RangeConsumption(consumer, admin, target, choices)
-            await reading.begin(wanted)
+            reading = RangeConsumption(consumer, admin, choices)
+            await reading.begin(wanted, lambda: Consumer(**target.connection(), policy=policy()))
             if wanted.until is None and wanted.start == Place("end") and sys.stdout.isatty():
                 typer.echo(
                     "waiting for new records (--from start shows the existing ones)", err=True
                 )
-            return await reading.print(printer, count)
+            return await reading.copy_to(sink, count)
 
     async def read_as_member() -> int:
         from streamlog.client import Consumer
+        from streamlog.tools.records.group_consuming import GroupConsumption
 
         async with Consumer(
             **target.connection(),
@@ -182,7 +187,9 @@ def consume(
             client_id=f"streamlog consume (pid {os.getpid()})",
             policy=policy(),
         ) as consumer:
-            return await GroupConsumption(consumer, exit_at_end=exit_at_end).print(printer, count)
+            return await GroupConsumption(consumer, note, exit_at_end=exit_at_end).copy_to(
+                sink, count
+            )
 
     printed = run(read_range() if group is None else read_as_member(), target)
     if not printed and sys.stderr.isatty():
@@ -207,6 +214,21 @@ def _printer_of(output: Form, template: str | None) -> Printer:
             return for_output(raw_printer)
         case Form.TEXT:
             return template_printer(DEFAULT_TEMPLATE if template is None else template)
+
+
+def note_reset(reset: PositionReset) -> None:
+    """Report that records were deleted before they could be printed."""
+    note(
+        f"{reset.topic}/{reset.partition} now begins at offset {reset.to_offset}; "
+        f"the records from offset {reset.from_offset} up to there were deleted before "
+        "they could be read"
+    )
+
+
+def note_assignment(what: str, pairs: list[TopicPartition]) -> None:
+    """Report a change of assignment on a terminal, to explain the pause during a rebalance."""
+    if pairs and sys.stderr.isatty():
+        note(f"this member {what} {partitions_text(sorted(pairs))}")
 
 
 COMMAND = Command(

@@ -10,13 +10,16 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable
-from datetime import datetime
-from typing import Final, TypeVar
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import typer
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import AGO, WORDS, Place, Range, Zoned, read_place, read_time
+
+if TYPE_CHECKING:
+    from streamlog.client.consume.starting import Policy
 
 _Read = TypeVar("_Read")
 _UNTIL: Final = re.compile(
@@ -46,6 +49,30 @@ def parse_place(option: str, text: str, now_ms: int | None = None) -> Place:
 def parse_time(option: str, text: str, now_ms: int | None = None) -> int:
     """Parse a time into Unix milliseconds. Raises CommandFailed."""
     return _parsed(read_time, option, text, now_ms)
+
+
+def first_position(wanted: Range) -> Policy:
+    """Return where to start in partitions that have no committed offset.
+
+    Raises CommandFailed for a position that a consumer group cannot use.
+    """
+    place, now_ms = wanted.start, time.time_ns() // 1_000_000
+    if wanted.until is None:
+        match place.kind:
+            case "start":
+                return "earliest"
+            case "end":
+                return "latest"
+            case "time" if place.number <= now_ms:
+                return timedelta(milliseconds=now_ms - place.number)
+            case _:
+                pass
+    raise CommandFailed(
+        "with --group, --from applies only to partitions without a committed offset, and "
+        "must be start, end or a past time such as -1h; use 'streamlog group reset' to "
+        "move a group",
+        EXIT_USAGE,
+    )
 
 
 def _parsed(

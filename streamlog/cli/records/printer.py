@@ -5,8 +5,9 @@ from __future__ import annotations
 import base64
 import json
 import os
+import select
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime, timedelta
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -187,3 +188,24 @@ class _Header(NamedTuple):
 
     key: bytes
     value: bytes | None
+
+
+class StandardOutput:
+    """This is the `Sink` that prints records on standard output."""
+
+    def __init__(self, printer: Printer) -> None:
+        self._printer = printer
+
+    def write(self, records: Iterable[ConsumerRecord]) -> None:
+        """Format the records into the output's buffer."""
+        sys.stdout.buffer.write(b"".join(map(self._printer, records)))
+
+    def flush(self) -> None:
+        """Write the buffer out."""
+        sys.stdout.buffer.flush()
+
+    def is_closed(self) -> bool:
+        """Return whether the reader has closed the pipe."""
+        poll = select.poll()
+        poll.register(sys.stdout.fileno(), 0)
+        return any(event & select.POLLERR for _, event in poll.poll(0))

@@ -10,12 +10,13 @@ from streamlog.cli.completion import TopicName
 from streamlog.cli.confirm import confirm
 from streamlog.cli.options import DryRun, Partitions, Yes
 from streamlog.cli.output import Output, OutputOption, counted, say, table
-from streamlog.cli.places import Bounds, Offsets, bounds_of, offsets_at, pairs_of
+from streamlog.cli.places import Bounds, Offsets, bounds_of, offsets_at
 from streamlog.cli.records.positions import parse_place
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.places import PLACES, Place, TopicChoice, clipped
 from streamlog.model.text import first_of
+from streamlog.tools.records.selection import pairs_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin

@@ -9,13 +9,14 @@ from typing import Any, cast
 import pytest
 
 from streamlog.cli.groups.reset import parse_shift, refuse_outside, shifted
-from streamlog.cli.places import Pair, bounds_of, offsets_at, pairs_of, parse_topics
+from streamlog.cli.places import Pair, bounds_of, offsets_at, parse_topics
 from streamlog.cli.records.positions import parse_place
 from streamlog.cli.target import Target
 from streamlog.client import Admin, OffsetAtTime, TopicPartition
 from streamlog.client.operate.places import planned
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import OFFSET_MAX, Place, TopicChoice
+from streamlog.tools.records.selection import pairs_of
 from tests.support.fakes.described_group import partition
 
 NOW_MS = 1_800_000_000_000

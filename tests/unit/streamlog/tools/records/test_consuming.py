@@ -2,30 +2,26 @@
 
 from __future__ import annotations
 
-import io
-import sys
 from collections.abc import Iterable, Mapping
 from contextlib import nullcontext
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.records.consuming import RangeConsumption, note_reset
 from streamlog.cli.records.positions import parse_range
-from streamlog.cli.records.printer import template_printer
-from streamlog.cli.target import Target
 from streamlog.client import (
     ConsumerRecord,
     OffsetAtTime,
     PartitionDescription,
-    PositionReset,
     TopicDescription,
     TopicPartition,
 )
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.places import TopicChoice
+from streamlog.tools.records.consuming import RangeConsumption
 
 Logs = dict[TopicPartition, list[int]]
 """Offsets of the records of each partition; their times are ten times as much."""
@@ -109,19 +105,6 @@ class FakeCluster:
         )
 
 
-class Output:
-    """Standard output without a file below it."""
-
-    def __init__(self) -> None:
-        self.buffer = io.BytesIO()
-
-    def flush(self) -> None:
-        """Nothing waits."""
-
-
-PRINTER = template_printer(r"%p %o\n")
-
-
 async def consume(
     cluster: FakeCluster,
     place: str,
@@ -130,19 +113,12 @@ async def consume(
 ) -> list[tuple[int, int]]:
     """Partitions and offsets, as they were printed."""
     fake: Any = cluster
-    with pytest.MonkeyPatch.context() as patch:
-        output = Output()
-        patch.setattr(sys, "stdout", output)
-        patch.setattr("streamlog.cli.records.consuming.output_is_closed", lambda: False)
-        patch.setattr("streamlog.client.Consumer", lambda **_: nullcontext(fake))
-        reading = RangeConsumption(
-            fake, fake, Target(("nowhere:1",), "a test"), [TopicChoice("t", partitions)]
-        )
-        await reading.begin(parse_range("--from", place))
-        printed = await reading.print(PRINTER, count)
-    lines = output.buffer.getvalue().decode().splitlines()
-    assert len(lines) == printed
-    return [(int(a), int(b)) for a, b in (line.split() for line in lines)]
+    written: list[ConsumerRecord] = []
+    sink: Any = SimpleNamespace(write=written.extend, flush=int, is_closed=bool)
+    reading = RangeConsumption(fake, fake, [TopicChoice("t", partitions)])
+    await reading.begin(parse_range("--from", place), lambda: nullcontext(fake))
+    assert await reading.copy_to(sink, count) == len(written)
+    return [(record.partition, record.offset) for record in written]
 
 
 offsets = st.lists(st.integers(3, 40), unique=True, max_size=20).map(sorted)
@@ -225,7 +201,7 @@ async def test_some_partitions() -> None:
 
 async def test_partitions_that_are_added(monkeypatch: pytest.MonkeyPatch) -> None:
     """Are read from their start by whoever follows all of them."""
-    monkeypatch.setattr("streamlog.cli.records.consuming.GROWTH_CHECK_S", -1.0)
+    monkeypatch.setattr("streamlog.tools.records.consuming.GROWTH_CHECK_S", -1.0)
     first, second = TopicPartition("t", 0), TopicPartition("t", 1)
 
     class Growing(FakeCluster):
@@ -240,12 +216,3 @@ async def test_partitions_that_are_added(monkeypatch: pytest.MonkeyPatch) -> Non
     assert (0, 5) not in printed
     alone = await consume(Growing({first: [5]}, starts, 10), "end", 6, partitions=(0,))
     assert {partition for partition, _ in alone} == {0}
-
-
-def test_records_that_were_deleted_are_told(capsys: pytest.CaptureFixture[str]) -> None:
-    """With the range."""
-    note_reset(PositionReset("t", 3, 10, 20, "below_start"))
-    assert capsys.readouterr().err == (
-        "note: t/3 now begins at offset 20; the records from offset 10 up to there were deleted"
-        " before they could be read\n"
-    )

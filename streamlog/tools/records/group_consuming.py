@@ -8,49 +8,16 @@ batch is not committed, so another member or the next run prints it again.
 from __future__ import annotations
 
 import asyncio
-import sys
-import time
-from datetime import timedelta
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from streamlog.cli.output import note, partitions_text
-from streamlog.cli.records.consuming import Consumption
-from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import Range
-
-if TYPE_CHECKING:
-    from streamlog.cli.records.printer import Printer
-    from streamlog.client import Consumer, TopicPartition
-    from streamlog.client.consume.starting import Policy
+from streamlog.client import ClientError, Consumer, TopicPartition
+from streamlog.tools.records.consuming import Consumption, Sink
+from streamlog.tools.reporting import Note
 
 NOTHING_ASSIGNED_S: Final = 10.0
 """With `--exit`, a member stops if it is assigned no partitions for this long."""
 COMMIT_TIMEOUT_S: Final = 5.0
 """How long the final commit may take."""
-
-
-def first_position(wanted: Range) -> Policy:
-    """Return where to start in partitions that have no committed offset.
-
-    Raises CommandFailed for a position that a consumer group cannot use.
-    """
-    place, now_ms = wanted.start, time.time_ns() // 1_000_000
-    if wanted.until is None:
-        match place.kind:
-            case "start":
-                return "earliest"
-            case "end":
-                return "latest"
-            case "time" if place.number <= now_ms:
-                return timedelta(milliseconds=now_ms - place.number)
-            case _:
-                pass
-    raise CommandFailed(
-        "with --group, --from applies only to partitions without a committed offset, and "
-        "must be start, end or a past time such as -1h; use 'streamlog group reset' to "
-        "move a group",
-        EXIT_USAGE,
-    )
 
 
 class GroupConsumption(Consumption):
@@ -59,31 +26,29 @@ class GroupConsumption(Consumption):
     Invariant: a record that was not printed is never committed.
     """
 
-    def __init__(self, consumer: Consumer, *, exit_at_end: bool) -> None:
+    def __init__(self, consumer: Consumer, note: Note, *, exit_at_end: bool) -> None:
         super().__init__(consumer)
-        self._exit_at_end = exit_at_end
+        self._note, self._exit_at_end = note, exit_at_end
         self._ends: dict[TopicPartition, int] = {}
         """The end offset of each partition at the time when it was assigned to this member."""
         self._idle_since_s: float | None = None
 
-    async def print(self, printer: Printer, count: int | None) -> int:
-        """Print records like the base class, and then commit them."""
+    async def copy_to(self, sink: Sink, count: int | None) -> int:
+        """Write records like the base class, and then commit them."""
         try:
-            return await super().print(printer, count)
+            return await super().copy_to(sink, count)
         finally:
-            if self._all_printed:
+            if self._all_written:
                 await self._commit()
 
     async def _commit(self) -> None:
         """Commit the last printed records, so that the next run does not print them again."""
-        from streamlog.client import ClientError
-
         try:
             async with asyncio.timeout(COMMIT_TIMEOUT_S):
                 await self._consumer.commit()
         except (ClientError, TimeoutError) as error:
             why = f"not within {COMMIT_TIMEOUT_S:.0f} s" if not str(error) else str(error)
-            note(f"the last records were not committed, and will be printed again: {why}")
+            self._note(f"the last records were not committed, and will be printed again: {why}")
 
     async def _at_end(self) -> bool:
         """Return whether `exit_at_end` is set and each partition has reached its recorded end."""
@@ -110,9 +75,3 @@ class GroupConsumption(Consumption):
             return await self._consumer.position(pair)
         except ValueError:
             return -1
-
-
-def note_assignment(what: str, pairs: list[TopicPartition]) -> None:
-    """Report a change of assignment on a terminal, to explain the pause during a rebalance."""
-    if pairs and sys.stderr.isatty():
-        note(f"this member {what} {partitions_text(sorted(pairs))}")

@@ -7,19 +7,18 @@ import io
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from datetime import timedelta
-from typing import Any, cast
+from typing import cast
 
 import pytest
 
-from streamlog.cli.records import consuming, group_consuming
-from streamlog.cli.records.group_consuming import GroupConsumption, first_position, note_assignment
-from streamlog.cli.records.positions import parse_range
-from streamlog.cli.records.printer import raw_printer
+from streamlog.cli.output import note
+from streamlog.cli.records.printer import StandardOutput, raw_printer
 from streamlog.client import ClientError, Consumer, ConsumerRecord, TopicPartition
-from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.records import group_consuming
+from streamlog.tools.records.group_consuming import GroupConsumption
 
 PAIR, OTHER = TopicPartition("t", 0), TopicPartition("t", 1)
+SINK = StandardOutput(raw_printer)
 
 
 @dataclass
@@ -79,19 +78,19 @@ def opened(monkeypatch: pytest.MonkeyPatch, *, nobody: bool = False) -> io.Bytes
     """Standard output from now on; `nobody` reads it."""
     written = io.BytesIO()
     monkeypatch.setattr(sys, "stdout", type("Out", (), {"buffer": written}))
-    monkeypatch.setattr(consuming, "output_is_closed", lambda: nobody)
+    monkeypatch.setattr(SINK, "is_closed", lambda: nobody)
     return written
 
 
 def reading(consumer: FakeConsumer, *, exit_at_end: bool = False) -> GroupConsumption:
-    return GroupConsumption(cast("Consumer", consumer), exit_at_end=exit_at_end)
+    return GroupConsumption(cast("Consumer", consumer), note, exit_at_end=exit_at_end)
 
 
 async def test_so_many(monkeypatch: pytest.MonkeyPatch) -> None:
     """No record more than asked for is taken, and these are committed."""
     out = opened(monkeypatch)
     consumer = FakeConsumer([2, 0, 5])
-    assert await reading(consumer).print(raw_printer, 4) == 4
+    assert await reading(consumer).copy_to(SINK, 4) == 4
     assert out.getvalue() == b"0123"
     assert consumer.committed == [4]
 
@@ -101,7 +100,7 @@ async def test_ctrl_c(monkeypatch: pytest.MonkeyPatch) -> None:
     out = opened(monkeypatch)
     consumer = FakeConsumer([3, 0])
     with pytest.raises(asyncio.CancelledError):
-        await reading(consumer).print(raw_printer, None)
+        await reading(consumer).copy_to(SINK, None)
     assert out.getvalue() == b"012"
     assert consumer.committed == [3]
 
@@ -111,7 +110,7 @@ async def test_what_can_not_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdout", type("Out", (), {"buffer": Full()}))
     consumer = FakeConsumer([3])
     with pytest.raises(OSError, match="no space"):
-        await reading(consumer).print(raw_printer, None)
+        await reading(consumer).copy_to(SINK, None)
     assert consumer.committed == []
 
 
@@ -119,7 +118,7 @@ async def test_nobody_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     """A pipe that was closed at its other end ends the membership."""
     opened(monkeypatch, nobody=True)
     with pytest.raises(BrokenPipeError):
-        await reading(FakeConsumer([0])).print(raw_printer, None)
+        await reading(FakeConsumer([0])).copy_to(SINK, None)
 
 
 async def test_the_end_is_that_of_the_beginning(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -128,7 +127,7 @@ async def test_the_end_is_that_of_the_beginning(monkeypatch: pytest.MonkeyPatch)
     consumer = FakeConsumer([3, 0, 3, 3])
     consumer.membership.assigned = ()
     consumer.membership.phase = "joining"
-    task = asyncio.create_task(reading(consumer, exit_at_end=True).print(raw_printer, None))
+    task = asyncio.create_task(reading(consumer, exit_at_end=True).copy_to(SINK, None))
     await asyncio.sleep(0)
     consumer.membership.phase, consumer.membership.assigned = "stable", (PAIR,)
     assert await task == 6
@@ -141,11 +140,11 @@ async def test_a_member_that_is_given_nothing(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(group_consuming, "NOTHING_ASSIGNED_S", 0.0)
     consumer = FakeConsumer([0] * 3)
     consumer.membership.assigned = ()
-    assert await reading(consumer, exit_at_end=True).print(raw_printer, None) == 0
+    assert await reading(consumer, exit_at_end=True).copy_to(SINK, None) == 0
     lost = FakeConsumer([6, 0])
     lost.membership.assigned = (PAIR, OTHER)
     with pytest.raises(asyncio.CancelledError):
-        await reading(lost, exit_at_end=True).print(raw_printer, None)
+        await reading(lost, exit_at_end=True).copy_to(SINK, None)
 
 
 async def test_a_last_commit_that_is_refused(
@@ -154,31 +153,5 @@ async def test_a_last_commit_that_is_refused(
     """Is a note: the records are printed, and somebody else may print them again."""
     opened(monkeypatch)
     consumer = FakeConsumer([2], refusal=ClientError("another owns it"))
-    assert await reading(consumer).print(raw_printer, 2) == 2
+    assert await reading(consumer).copy_to(SINK, 2) == 2
     assert "not committed, and will be printed again: another owns it" in capsys.readouterr().err
-
-
-def test_where_a_group_begins() -> None:
-    """Places that make sense for partitions that have no position yet."""
-    assert first_position(parse_range("--from", "start")) == "earliest"
-    assert first_position(parse_range("--from", "end")) == "latest"
-    ago = first_position(parse_range("--from", "@-1h"))
-    assert isinstance(ago, timedelta)
-    assert timedelta(hours=1) <= ago < timedelta(hours=2)
-    for text in ("5", "-5", "start:end", "@2999-01-01", "@-2h:@-1h"):
-        with pytest.raises(CommandFailed) as caught:
-            first_position(parse_range("--from", text))
-        assert caught.value.exit_code == EXIT_USAGE
-
-
-def test_only_a_terminal_is_told_of_partitions(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Scripts read errors there."""
-    told: Any = sys.stderr
-    note_assignment("reads", [PAIR])
-    assert capsys.readouterr().err == ""
-    monkeypatch.setattr(told, "isatty", lambda: True)
-    note_assignment("reads", [OTHER, PAIR])
-    note_assignment("reads", [])
-    assert capsys.readouterr().err == "note: this member reads t:0,1\n"

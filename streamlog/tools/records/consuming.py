@@ -1,0 +1,130 @@
+"""Copies the records that a consumer returns to an output, and reads ranges of partitions."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, Protocol
+
+from streamlog.client import Admin, ClientError, Consumer, ConsumerRecord, TopicPartition
+from streamlog.client.consume.last_records import BoundedReading
+from streamlog.client.operate.places import bounds_of, offsets_at
+from streamlog.model.places import Place, Range, TopicChoice, clipped, refuse_outside
+from streamlog.tools.records.selection import pairs_of
+
+POLL_MS: Final = 500
+RECORDS_AT_ONCE: Final = 5_000
+GROWTH_CHECK_S: Final = 3.0
+"""How often an unbounded read checks for new partitions."""
+
+
+class Sink(Protocol):
+    """A sink is the output for the records. Its methods raise OSError if it fails."""
+
+    def write(self, records: Iterable[ConsumerRecord]) -> None:
+        """Take some records of one partition."""
+
+    def flush(self) -> None:
+        """Return when all records so far have been written."""
+
+    def is_closed(self) -> bool:
+        """Return whether nobody reads the output any more."""
+
+
+class Consumption(ABC):
+    """A consumption polls a consumer and writes its records to a sink. Subclasses decide when it ends."""
+
+    def __init__(self, consumer: Consumer) -> None:
+        self._consumer = consumer
+        self._all_written = True
+        """Whether every record that the consumer returned has been written."""
+
+    @abstractmethod
+    async def _at_end(self) -> bool:
+        """Return whether there is nothing more to write. Raises ClientError."""
+
+    def _wanted(self, _pair: TopicPartition, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
+        """Return the records of a partition that should be written."""
+        return records
+
+    async def copy_to(self, sink: Sink, count: int | None) -> int:
+        """Write records until the end or until `count` is reached, and return their number.
+
+        Raises BrokenPipeError if the output is closed, or ClientError.
+        """
+        written = 0
+        while (count is None or written < count) and not await self._at_end():
+            most = RECORDS_AT_ONCE if count is None else min(count - written, RECORDS_AT_ONCE)
+            polled = await self._consumer.getmany(max_records=most, timeout_ms=POLL_MS)
+            if not polled and sink.is_closed():
+                raise BrokenPipeError
+            self._all_written = False
+            for pair, handed_out in polled.items():
+                records = self._wanted(pair, handed_out)
+                sink.write(records)
+                written += len(records)
+            sink.flush()
+            self._all_written = True
+        return written
+
+
+class RangeConsumption(Consumption):
+    """Reads partitions from a start position to an optional end position.
+
+    Invariant: no record at or after the end is written, and reading stops when every partition has
+    reached its end.
+    """
+
+    def __init__(self, consumer: Consumer, admin: Admin, choices: Sequence[TopicChoice]) -> None:
+        """Read `choices`. An unbounded read of a whole topic includes partitions added later."""
+        super().__init__(consumer)
+        self._admin, self._choices = admin, choices
+        self._reading: BoundedReading | None = None
+        """The state of a read that has an end, or None for an unbounded read."""
+        self._looked_s = asyncio.get_running_loop().time()
+        """When the last check for new partitions happened."""
+
+    async def begin(self, wanted: Range, new_consumer: Callable[[], Consumer]) -> None:
+        """Assign the partitions and seek to the start of the range.
+
+        A second consumer, from `new_consumer`, counts the last records if the range needs that.
+        Raises CommandFailed if a partition or offset does not exist, or ClientError.
+        """
+        bounds = await bounds_of(self._admin, await pairs_of(self._admin, self._choices))
+        refuse_outside(wanted.start, bounds)
+
+        async def offsets(place: Place) -> dict[TopicPartition, int]:
+            found = await offsets_at(self._admin, new_consumer, place, bounds)
+            return {TopicPartition(*pair): clipped(at, bounds[pair]) for pair, at in found.items()}
+
+        starts = await offsets(wanted.start)
+        if wanted.until is not None:
+            self._reading = BoundedReading(self._consumer, await offsets(wanted.until))
+        self._consumer.assign(list(starts))
+        for pair, offset in starts.items():
+            await self._consumer.seek(pair, offset)
+
+    def _wanted(self, pair: TopicPartition, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
+        return records if self._reading is None else self._reading.within(pair, records)
+
+    async def _at_end(self) -> bool:
+        if self._reading is not None:
+            return await self._reading.is_read()
+        now_s = asyncio.get_running_loop().time()
+        if now_s - self._looked_s > GROWTH_CHECK_S:
+            await self._take_new_partitions()
+            self._looked_s = now_s
+        return False
+
+    async def _take_new_partitions(self) -> None:
+        """Read partitions that were added, from their beginning. Raises ClientError."""
+        try:
+            # The consumer itself could take up to a minute to notice them.
+            pairs = await pairs_of(self._admin, self._choices)
+        except ClientError as error:
+            if not error.retriable:
+                raise
+            return  # The next check tries again.
+        if len(pairs) > len(self._consumer.assignment):
+            self._consumer.assign(pairs, start="earliest")

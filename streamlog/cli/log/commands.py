@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
 from streamlog.cli.command import Command, Group
-from streamlog.cli.output import Output, OutputOption
+from streamlog.cli.escaping import printable
+from streamlog.cli.output import Output, OutputOption, echo
 
 
 def dump(
@@ -28,10 +30,28 @@ def dump(
 
     Each batch is validated. The command exits with code 1 at the first damaged one.
     """
-    from streamlog.cli.log.dump import dump_file, segment_files
+    from streamlog.tools.log_inspection.dump import dump_file, segment_files
 
+    as_json = as_json or output is Output.JSON
     for path in segment_files(paths):
-        dump_file(path, records=records, as_json=as_json or output is Output.JSON)
+        for part in dump_file(path, records=records):
+            if isinstance(part, dict):
+                echo(json.dumps({"file": str(path)} | part) if as_json else _text(part))
+            elif not as_json:
+                echo(
+                    f"{path}: group {part.identity.group_id}, topic {part.identity.topic_id}, "
+                    f"partition {part.identity.partition}, from offset {part.base_offset}"
+                )
+
+
+def _text(line: dict[str, Any]) -> str:
+    values = line.pop("values", None)
+    head = "  ".join(f"{name} {value}" for name, value in line.items())
+    if values is None:
+        return head
+    return "\n".join(
+        [head, *(printable(f"    {v['offset']}  {v['key']}  {v['value']}") for v in values)]
+    )
 
 
 def verify(

@@ -8,6 +8,7 @@
 | `journal_files` | Checks the journal. |
 | `log_files` | Checks the segments, indexes and state files of one log. |
 | `segment_batches` | Reads and validates the batches of a segment file. |
+| `dump` | Describes those batches and their records, without secrets. |
 | `overlay_disk` | Presents a directory whose changes stay in memory. |
 | `finding` | Defines the verdicts and the advice. |
 

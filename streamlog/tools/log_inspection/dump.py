@@ -1,22 +1,21 @@
-"""Prints the batches of segment files for `streamlog log dump`."""
+"""Describes the batches of segment files, for `streamlog log dump`."""
 
 from __future__ import annotations
 
-import json
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from google.protobuf.message import DecodeError, Message
 
 from replication.types import METADATA_GROUP
-from streamlog.cli.escaping import printable
-from streamlog.cli.output import echo
 from streamlog.cluster.v1.metadata_pb2 import MetadataRecord
 from streamlog.model.batch import KAFKA_FORMAT_VERSION, BatchHeader
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.kafka_records import records_of
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.text import text_of
+from streamlog.storage.segments.segment_file import SegmentInfo
 from streamlog.tools.log_inspection.segment_batches import DamagedSegment, SegmentBatches
 
 
@@ -43,16 +42,15 @@ def segment_files(paths: list[Path]) -> list[Path]:
     return files
 
 
-def dump_file(path: Path, *, records: bool, as_json: bool) -> None:
-    """Print one segment file. Raises CommandFailed at the first damage."""
+def dump_file(path: Path, *, records: bool) -> Iterator[SegmentInfo | dict[str, Any]]:
+    """Yield a segment file's header, and then each batch in its JSON form.
+
+    Raises CommandFailed at the first damage.
+    """
     try:
         segment = SegmentBatches(path)
         info = segment.info
-        if not as_json:
-            echo(
-                f"{path}: group {info.identity.group_id}, topic {info.identity.topic_id}, "
-                f"partition {info.identity.partition}, from offset {info.base_offset}"
-            )
+        yield info
         for batch in segment.batches():
             header = batch.header
             line: dict[str, Any] = {
@@ -77,11 +75,9 @@ def dump_file(path: Path, *, records: bool, as_json: bool) -> None:
                 line["values"] = _values(
                     header, batch.payload, info.identity.group_id == METADATA_GROUP
                 )
-            echo(json.dumps({"file": str(path)} | line) if as_json else _text(line))
+            yield line
     except DamagedSegment as error:
         raise CommandFailed(f"{path}: {error}") from error
-    except BrokenPipeError:
-        raise  # The output was closed, which is not a problem with the file.
     except OSError as error:
         raise CommandFailed(f"{path}: {error.strerror}") from error
 
@@ -125,13 +121,3 @@ def _clear_bytes(message: Message) -> None:
         elif field.type == field.TYPE_MESSAGE:
             for part in [content] if isinstance(content, Message) else content:
                 _clear_bytes(part)
-
-
-def _text(line: dict[str, Any]) -> str:
-    values = line.pop("values", None)
-    head = "  ".join(f"{name} {value}" for name, value in line.items())
-    if values is None:
-        return head
-    return "\n".join(
-        [head, *(printable(f"    {v['offset']}  {v['key']}  {v['value']}") for v in values)]
-    )

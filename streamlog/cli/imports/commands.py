@@ -128,28 +128,25 @@ def kafka(
         security = security_settings(from_config) if from_config else {}
     except ValueError as error:
         raise CommandFailed(str(error), EXIT_USAGE) from None
-    from streamlog.cli.imports.running import run_import
+    from streamlog.cli.imports.report import run_import
     from streamlog.tools.kafka_import.partition_copy import Tolerance
+    from streamlog.tools.kafka_import.session import ImportRequest
 
     @lru_cache(NOTES_REMEMBERED)
     def note(text: str) -> None:
         erase_progress = "\r\x1b[K" if sys.stderr.isatty() else ""
         typer.echo(f"{erase_progress}note: {printable_lines(text)}", err=True)
 
-    work = run_import(
+    request = ImportRequest(
         addresses,
         security,
-        target,
         topics=sorted(set(topics)),
         groups=sorted(set(groups or ())),
         settings=parse_pairs(config or [], TOPIC_SETTINGS),
         replication_factor=replication_factor,
         tolerance=Tolerance(note, skip_deleted, skip_invalid, allow_mixed),
-        dry_run=dry_run,
-        follow=follow,
-        finish=finish,
-        output=output,
     )
+    work = run_import(request, target, dry_run=dry_run, follow=follow, finish=finish, output=output)
     run(work, target)
 
 

@@ -51,7 +51,9 @@ class Importer:
         return sum(max(0, end - self.copies[pair].position) for pair, end in self._ends.items())
 
     def trouble(self) -> str | None:
-        """Return a message if `lag` is out of date, which blames the destination."""
+        """Return why the import is stalled, or None. An outdated `lag` blames the destination."""
+        if trouble := self._source.trouble() or self._here.producer.last_error:
+            return str(trouble)
         stalled = time.monotonic() - self._refreshed_s > 5 * REFRESH_S
         return "this cluster is slow or down ('streamlog cluster status')" if stalled else None
 

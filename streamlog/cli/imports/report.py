@@ -1,0 +1,106 @@
+"""Prints the plan, the progress and the result of an import from Kafka."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Sequence
+
+from streamlog.cli.output import Cell, Output, Row, counted, echo, say, table
+from streamlog.cli.progress import REPORT_INTERVAL_S, Progress
+from streamlog.cli.remote import policy
+from streamlog.cli.target import Target
+from streamlog.model.settings.setting import readable
+from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
+from streamlog.tools.kafka_import.checkpoints import checkpoint_topic
+from streamlog.tools.kafka_import.importer import Importer
+from streamlog.tools.kafka_import.session import ImportRequest, planned_import
+from streamlog.tools.kafka_import.topics import TopicPlan
+
+
+class _Progress(Progress):
+    """A progress display that includes the lag, and logs periodically if there is no terminal."""
+
+    def __init__(self, importer: Importer) -> None:
+        super().__init__()
+        self._importer = importer
+        self._logged_s = time.monotonic()
+        self.trouble = importer.trouble
+
+    def line(self, now_s: float) -> str:
+        copies = self._importer.copies.values()
+        self.records = sum(copy.records for copy in copies)
+        self.size_bytes = sum(copy.size_bytes for copy in copies)
+        line = f"lag {self._importer.lag:,}; {super().line(now_s)}"
+        if (
+            not sys.stderr.isatty()
+            and now_s - self._logged_s >= REPORT_INTERVAL_S
+            and not self.trouble()
+        ):
+            self._logged_s = now_s
+            echo(line, err=True)
+        return line
+
+
+async def run_import(
+    request: ImportRequest,
+    target: Target,
+    *,
+    dry_run: bool,
+    follow: bool,
+    finish: bool,
+    output: Output,
+) -> None:
+    """Run `streamlog import kafka`. Raises CommandFailed or ClientError."""
+    note = request.tolerance.note
+    async with planned_import(request, target.connection(), policy()) as planned:
+        importer, rows = planned.importer, list(map(_row, planned.plans))
+        text = f"{table(rows)}\ngroups: {', '.join(planned.groups) or 'none'}"
+        if dry_run:
+            say(text, {"dry_run": True, "topics": rows, "groups": planned.groups}, output)
+        else:
+            echo(text, err=True)
+        for plan in planned.plans:
+            for remark in plan.settings.notes:
+                note(f"{plan.name}: {remark}")
+        if dry_run:
+            return
+        async with _Progress(importer):
+            await (importer.finish() if finish else importer.catch_up())
+        _print_result(importer, request.topics, finish, output)
+        if follow and not finish:
+            note("following the source; after Ctrl-C, run the same command to resume")
+            async with _Progress(importer):
+                await importer.follow()
+
+
+def _row(plan: TopicPlan) -> Row:
+    settings = TopicConfig.from_overrides(plan.settings.final).overrides()
+    words = " ".join(
+        f"{key}={readable(TOPIC_SETTINGS, key, value)}" for key, value in settings.items()
+    )
+    return {
+        "topic": plan.name,
+        "partitions": plan.origin.partitions,
+        "action": "resume" if plan.resumes else "begin",
+        "lag": plan.lag,
+        "settings": Cell(settings, words or None),
+    }
+
+
+def _print_result(
+    importer: Importer, topics: Sequence[str], finished: bool, output: Output
+) -> None:
+    records = sum(copy.records for copy in importer.copies.values())
+    lines = [f"copied {counted(records, 'record')}; lag {importer.lag}"]
+    lines += [f"group {name!r} is {state}" for name, state in importer.groups.items()]
+    if finished:
+        lines += [
+            "finished: start producers and consumers here",
+            f"when Kafka is gone: streamlog topic delete {' '.join(map(checkpoint_topic, topics))}",
+        ]
+    else:
+        lines += ["to switch: stop Kafka's producers and consumers, and run this with --finish"]
+    groups = {name: state.name.lower() for name, state in importer.groups.items()}
+    content = {"records": records, "lag": importer.lag, "groups": groups, "finished": finished}
+    say("\n".join(lines), content, output)

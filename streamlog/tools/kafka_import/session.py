@@ -1,0 +1,91 @@
+"""Connects to both clusters, checks what the user asked for, and plans the import."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, closing
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from streamlog.client import Admin, CallPolicy, Client
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.kafka_ids import cluster_id_text
+from streamlog.model.settings.topic import DAY_MS
+from streamlog.tools.concurrency import for_each
+from streamlog.tools.kafka_import.checkpoints import Destination
+from streamlog.tools.kafka_import.importer import Importer
+from streamlog.tools.kafka_import.partition_copy import Tolerance
+from streamlog.tools.kafka_import.source import Source
+from streamlog.tools.kafka_import.topics import TopicPlan, plan_topic
+
+OUTAGE_MS: Final = DAY_MS
+"""How long an import waits for the destination cluster. It is long because imports run unattended.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class ImportRequest:
+    """A request says what to import, and from which Kafka cluster."""
+
+    addresses: str
+    security: Mapping[str, str]
+    """The TLS and SASL settings for Kafka, with librdkafka's names."""
+    topics: Sequence[str]
+    groups: Sequence[str]
+    """The consumer groups to copy. If it is empty, all are copied."""
+    settings: Mapping[str, str]
+    replication_factor: int
+    tolerance: Tolerance
+
+
+@dataclass(frozen=True, slots=True)
+class PlannedImport:
+    """A planned import is ready to run, and has changed nothing yet."""
+
+    importer: Importer
+    plans: list[TopicPlan]
+    groups: list[str]
+    """The consumer groups that have offsets in the topics at the source."""
+
+
+@asynccontextmanager
+async def planned_import(
+    request: ImportRequest, connection: Mapping[str, Any], policy: CallPolicy
+) -> AsyncIterator[PlannedImport]:
+    """Plan an import, and keep both clusters connected until the block ends.
+
+    `connection` holds the client's arguments for the destination. The timeouts of `policy` apply
+    only while planning. Raises CommandFailed or ClientError.
+    """
+    async with Admin(**connection, policy=policy) as admin:
+        cluster_id = (await admin.describe_cluster()).cluster_id
+    patience_ms = policy.total_timeout_ms
+    patient = replace(policy, total_timeout_ms=OUTAGE_MS, unknown_topic_wait_ms=patience_ms)
+    with closing(Source(request.addresses, request.security)) as source:
+        await source.connect()
+        if source.cluster_id in (cluster_id, cluster_id_text(int(cluster_id, 16))):
+            raise CommandFailed(
+                f"--from {request.addresses} is the destination cluster itself; change --from or "
+                "--bootstrap",
+                EXIT_USAGE,
+            )
+        await source.check_names(request.topics)
+        async with Client(**connection, policy=policy) as client:
+            here = Destination(client, patience_ms)
+            planned = await for_each(
+                request.topics,
+                lambda name: plan_topic(
+                    source, here, name, request.settings, request.replication_factor
+                ),
+            )
+        async with Client(**connection, policy=patient) as client:
+            here, plans = Destination(client, OUTAGE_MS), list(planned.values())
+            importer = Importer(source, here, plans, request.groups, request.tolerance)
+            found = list(await importer.source_groups())
+            for group in request.groups:
+                if group not in found:
+                    raise CommandFailed(
+                        f"group {group!r} has no offsets in these topics at the source; "
+                        "--dry-run without --group lists the groups that do"
+                    )
+            yield PlannedImport(importer, plans, found)

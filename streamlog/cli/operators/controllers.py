@@ -6,60 +6,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from streamlog.cli.operators.arrivals import STALE_POLLS_MAX, listed
 from streamlog.cli.operators.waiting import advised, wait_until
 from streamlog.cli.options import ID_MAX, DryRun, Timeout, Wait, number_argument
 from streamlog.cli.output import Cell, Output, OutputOption, note, say, show
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.operations.trackers import VoterTracker, configure, listed, setting_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ClusterDescription
-
-
-class VoterTracker:
-    """Tracks a change of controllers until the desired nodes are the metadata's voters."""
-
-    def __init__(self, admin: Admin, wanted: list[int]) -> None:
-        """Track the node ids in `wanted`, which must be in ascending order."""
-        self._admin, self._wanted = admin, wanted
-        self._others = 0
-
-    async def look(self) -> str | None:
-        """Describe the remaining work, or return None if exactly the desired nodes vote.
-
-        Raises ClientError, or CommandFailed if somebody else changed the controllers.
-        """
-        cluster = await self._admin.describe_cluster()
-        named, voters = controllers_of(cluster), list(cluster.metadata_voter_node_ids)
-        if self._wanted == named == voters:
-            return None
-        self._others = self._others + 1 if self._wanted != named else 0
-        if self._others >= STALE_POLLS_MAX:
-            raise CommandFailed(
-                f"the controllers are now set to {listed(named)} and not "
-                f"{listed(self._wanted)}: somebody else changed them in the meantime"
-            )
-        return f"the metadata's voters are {listed(voters)}, and should be {listed(self._wanted)}"
-
-
-def controllers_of(cluster: ClusterDescription) -> list[int]:
-    """Return the ids of the desired controllers, which may not all be voters yet."""
-    return [node.node_id for node in cluster.nodes if node.controller]
-
-
-def setting_of(cluster: ClusterDescription, wanted: list[int]) -> str:
-    """Return the value of the `controllers` setting for these nodes, ordered by id."""
-    addresses = {node.node_id: node.address for node in cluster.nodes}
-    return ",".join(f"{n}@{addresses[n]}" for n in sorted(wanted) if n in addresses)
-
-
-def configure(setting: str) -> str:
-    """Return the instructions that the operator must follow after changing the controllers."""
-    return (
-        f"set controllers = {setting} in the configuration of every node, and turn new.cluster off"
-        " where it is on: a node that lists itself alone may form another cluster when its disk is"
-        " lost"
-    )
 
 
 async def controllers(

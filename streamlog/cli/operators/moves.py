@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.operators.arrivals import arrived, progress_of
 from streamlog.cli.operators.assignments import (
     FORM,
     compared,
@@ -14,11 +13,12 @@ from streamlog.cli.operators.assignments import (
     read_assignments,
     to_json,
 )
-from streamlog.cli.operators.waiting import advised
+from streamlog.cli.operators.waiting import advised, arrived
 from streamlog.cli.options import DryRun, Force, Timeout, Wait, number_option
 from streamlog.cli.output import Cell, Output, OutputOption, counted, json_line, say, show, table
 from streamlog.cli.watching import watch
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.operations.trackers import progress_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionMove

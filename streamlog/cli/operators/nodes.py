@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from streamlog.cli.confirm import confirm
-from streamlog.cli.operators import restart_check
-from streamlog.cli.operators.arrivals import WATCH, DrainTracker, node_of
 from streamlog.cli.operators.waiting import WAIT_DENIED_ADVICE, advised, wait_until
 from streamlog.cli.options import (
     ID_MAX,
@@ -25,6 +23,8 @@ from streamlog.cli.options import (
 from streamlog.cli.output import Output, OutputOption, counted, say
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.operations.restart_safety import refusal
+from streamlog.tools.operations.trackers import WATCH, DrainTracker, node_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionDescription
@@ -173,7 +173,7 @@ async def check_stop(admin: Admin, node_id: int) -> None:
 
     The maintenance may have started long ago, and other nodes may have failed since.
     """
-    risk = await restart_check.refusal(admin, node_id)
+    risk = await refusal(admin, node_id)
     if risk is not None:
         raise CommandFailed(
             f"node {node_id} is in maintenance, and must not be stopped now: {risk}"

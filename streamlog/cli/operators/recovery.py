@@ -15,12 +15,12 @@ import typer
 
 from streamlog.cli.completion import TopicName
 from streamlog.cli.confirm import answer_to, confirm
-from streamlog.cli.operators.arrivals import listed
 from streamlog.cli.options import ID_MAX, DryRun, Yes, number_argument, number_option
 from streamlog.cli.output import Output, OutputOption, echo, say
 from streamlog.cli.remote import admin_of, run
 from streamlog.cli.target import Target, parse_addresses
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.tools.operations.trackers import listed
 
 if TYPE_CHECKING:
     from streamlog.client import Recovery

@@ -8,12 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from streamlog.cli.progress import StatusLine
 from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.operations.trackers import WATCH, MoveTracker
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin, PartitionAssignment
 
 POLL_S: Final = 0.5
 FIRST_POLL_S: Final = 0.02
@@ -83,3 +87,11 @@ def advised(**advice: str) -> Iterator[None]:
                 f"{error}; the change may still have been applied, so run the command again"
             ) from error
         raise
+
+
+async def arrived(
+    admin: Admin, wanted: Sequence[PartitionAssignment], timeout_s: float | None
+) -> None:
+    """Wait until the partitions are on their assigned nodes. Raises CommandFailed or ClientError."""
+    with advised(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
+        await wait_until(MoveTracker(admin, wanted).look, timeout_s=timeout_s, afterwards=WATCH)

@@ -10,8 +10,8 @@ import typer
 
 from streamlog.cli.completion import TopicName, complete_keys, complete_settings, complete_topics
 from streamlog.cli.confirm import confirm
-from streamlog.cli.operators.arrivals import arrived
 from streamlog.cli.operators.assignments import to_json
+from streamlog.cli.operators.waiting import arrived
 from streamlog.cli.options import (
     PARTITIONS_MAX,
     DryRun,

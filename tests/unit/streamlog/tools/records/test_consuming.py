@@ -116,7 +116,8 @@ async def consume(
     written: list[ConsumerRecord] = []
     sink: Any = SimpleNamespace(write=written.extend, flush=int, is_closed=bool)
     reading = RangeConsumption(fake, fake, [TopicChoice("t", partitions)])
-    await reading.begin(parse_range("--from", place), lambda: nullcontext(fake))
+    counter: Any = nullcontext(fake)
+    await reading.begin(parse_range("--from", place), lambda: counter)
     assert await reading.copy_to(sink, count) == len(written)
     return [(record.partition, record.offset) for record in written]
 

@@ -1,13 +1,12 @@
-"""Tracks the progress of partition moves and node drains, for commands that wait on them."""
+"""Tracks the progress of partition moves, node drains and changes of the controllers."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from streamlog.cli.operators.waiting import WAIT_DENIED_ADVICE, advised, wait_until
-from streamlog.cli.output import counted
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.text import counted
 
 if TYPE_CHECKING:
     from streamlog.client import (
@@ -26,14 +25,6 @@ STALE_POLLS_MAX: Final = 20
 Before that, the node that answers may simply be behind the node that accepted the change.
 """
 WATCH: Final = "the cluster continues; watch it: streamlog partition moves --watch"
-
-
-async def arrived(
-    admin: Admin, wanted: Sequence[PartitionAssignment], timeout_s: float | None
-) -> None:
-    """Wait until the partitions are on their assigned nodes. Raises CommandFailed or ClientError."""
-    with advised(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
-        await wait_until(MoveTracker(admin, wanted).look, timeout_s=timeout_s, afterwards=WATCH)
 
 
 class MoveTracker:
@@ -125,6 +116,52 @@ class DrainTracker:
             _how_far(moves) or "; nothing is moving: check that the nodes involved are running"
         )
         return f"{gone} of {counted(self._first, 'replica')} moved{how_far}"
+
+
+class VoterTracker:
+    """Tracks a change of controllers until the desired nodes are the metadata's voters."""
+
+    def __init__(self, admin: Admin, wanted: list[int]) -> None:
+        """Track the node ids in `wanted`, which must be in ascending order."""
+        self._admin, self._wanted = admin, wanted
+        self._others = 0
+
+    async def look(self) -> str | None:
+        """Describe the remaining work, or return None if exactly the desired nodes vote.
+
+        Raises ClientError, or CommandFailed if somebody else changed the controllers.
+        """
+        cluster = await self._admin.describe_cluster()
+        named, voters = controllers_of(cluster), list(cluster.metadata_voter_node_ids)
+        if self._wanted == named == voters:
+            return None
+        self._others = self._others + 1 if self._wanted != named else 0
+        if self._others >= STALE_POLLS_MAX:
+            raise CommandFailed(
+                f"the controllers are now set to {listed(named)} and not "
+                f"{listed(self._wanted)}: somebody else changed them in the meantime"
+            )
+        return f"the metadata's voters are {listed(voters)}, and should be {listed(self._wanted)}"
+
+
+def controllers_of(cluster: ClusterDescription) -> list[int]:
+    """Return the ids of the desired controllers, which may not all be voters yet."""
+    return [node.node_id for node in cluster.nodes if node.controller]
+
+
+def setting_of(cluster: ClusterDescription, wanted: list[int]) -> str:
+    """Return the value of the `controllers` setting for these nodes, ordered by id."""
+    addresses = {node.node_id: node.address for node in cluster.nodes}
+    return ",".join(f"{n}@{addresses[n]}" for n in sorted(wanted) if n in addresses)
+
+
+def configure(setting: str) -> str:
+    """Return the instructions that the operator must follow after changing the controllers."""
+    return (
+        f"set controllers = {setting} in the configuration of every node, and turn new.cluster off"
+        " where it is on: a node that lists itself alone may form another cluster when its disk is"
+        " lost"
+    )
 
 
 def node_of(cluster: ClusterDescription, node_id: int) -> NodeDescription | None:

@@ -1,0 +1,88 @@
+"""Replaces a node with another one.
+
+A replacement has three steps. A step that is already done is skipped, so running the command again resumes
+it.
+
+1. If the old node is a controller, the new node takes its place as a voter.
+2. The old node is drained, and the new node takes over all its replicas.
+3. The old node is removed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import TYPE_CHECKING, Final
+
+from streamlog.model.command_failure import CommandFailed
+from streamlog.model.text import counted
+from streamlog.tools.operations.trackers import (
+    WATCH,
+    DrainTracker,
+    VoterTracker,
+    configure,
+    controllers_of,
+    node_of,
+    setting_of,
+)
+from streamlog.tools.reporting import Note
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin, ClusterDescription
+
+AGAIN: Final = "run the command again to resume"
+
+Wait = Callable[[VoterTracker | DrainTracker, str], Awaitable[None]]
+"""A function that waits for a tracker's work. If it times out, its message ends with the text."""
+
+
+async def planned(admin: Admin, old: int, new: int) -> list[str]:
+    """Describe the steps that remain to be done. Raises ClientError or CommandFailed."""
+    cluster = await admin.describe_cluster()
+    if node_of(cluster, old) is None:
+        await admin.remove_node(old, validate_only=True)
+        return [f"node {old} is removed already"]
+    if node_of(cluster, new) is None:
+        controllers = setting_of(cluster, controllers_of(cluster))
+        raise CommandFailed(
+            f"node {new} is not registered; start it with an empty data directory: streamlog"
+            f" server --node-id {new} --controllers {controllers}"
+        )
+    steps = []
+    if wanted := _controllers_after(cluster, old, new):
+        await admin.set_controllers(wanted, validate_only=True)
+        steps.append(f"would make node {new} a controller in the place of node {old}")
+    held = await admin.drain_node(old, replacement_node_id=new, validate_only=True)
+    return [
+        *steps,
+        f"would let node {new} take over {counted(held, 'replica')}",
+        f"would remove node {old}",
+    ]
+
+
+async def carried_out(
+    admin: Admin, old: int, new: int, wait: Wait, note: Note
+) -> AsyncIterator[str]:
+    """Run the remaining steps and yield a line for each. Raises ClientError or CommandFailed."""
+    cluster = await admin.describe_cluster()
+    if node_of(cluster, old) is None:
+        yield f"node {old} is removed already"
+        return
+    wanted = _controllers_after(cluster, old, new)
+    if wanted:
+        await admin.set_controllers(wanted)
+        yield f"node {new} is a controller in the place of node {old}"
+        note(configure(setting_of(cluster, wanted)))
+    # Wait even if an interrupted run made the change. The old node may be needed until it is
+    # complete.
+    await wait(VoterTracker(admin, wanted or controllers_of(cluster)), AGAIN)
+    held = await admin.drain_node(old, replacement_node_id=new)
+    await wait(DrainTracker(admin, old), f"{WATCH}; then {AGAIN}")
+    yield f"node {new} took over {counted(held, 'replica')}"
+    await admin.remove_node(old)
+    yield f"node {old} is removed; if its process runs, stop it"
+
+
+def _controllers_after(cluster: ClusterDescription, old: int, new: int) -> list[int]:
+    """Return the controllers with `new` in place of `old`, or [] if `old` is not a controller."""
+    present = controllers_of(cluster)
+    return sorted({new, *present} - {old}) if old in present else []

@@ -94,7 +94,7 @@ class Poll:
     away: bool = False
     """Whether a static member is stopping and will return. `member_epoch` is then 0."""
     holder_connected: bool = False
-    """See `Join.holder_connected`."""
+    """Whether the current holder of the instance id has a stream to this coordinator."""
     user: str = ""
     """The caller, who becomes the creator of a new group. Empty without a login."""
 

@@ -57,8 +57,7 @@ class GroupCreated:
     epoch: Epoch
     at_ms: int
     younger_from: PartitionSerial = NO_SERIAL
-    """See `Group.younger_from`. For an existing group, the record only sets this field if it is 0.
-    """
+    """The value of `Group.younger_from`. An existing group takes it only if its own is 0."""
     creator: str = ""
     """The user who created the group. See `Group.creator`."""
 

@@ -186,7 +186,7 @@ class MemberInfo:
 
 @dataclass(frozen=True, slots=True)
 class Poller:
-    """What a polling member was sent and what it has reported. See `coordinator.polling`."""
+    """This records the messages and reports of a polling member, for `coordinator.polling`."""
 
     subscription: Subscription = Subscription()
     """The subscription as the member sent it.

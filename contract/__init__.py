@@ -1,4 +1,4 @@
-"""What keeps the public contract honest: everything that a client in another language stands on.
+"""Generates and checks the public contract, on which clients in other languages depend.
 
 `proto/` and `docs/reference/protocol.md` are the contract. Here: `vectors` makes `proto/testdata` from the
 product's own code; `reference` makes `docs/reference/grpc-api.md` from the comments in `proto/streamlog/v1`;

@@ -33,26 +33,25 @@ UNREACHABLE: Final = re.compile(
     r"|ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ETIMEDOUT",
     re.IGNORECASE,
 )
-"""What package managers print on a machine without a network."""
+"""Package managers print these texts on a machine without a network."""
 
 Line = dict[str, Any]
 
 
 class BuildFailed(Exception):
-    """The message ends with the end of the build's output."""
+    """A build failed. The message ends with the last lines of its output."""
 
 
 class DownloadFailed(BuildFailed):
-    """Packages that a build needs can not be had: there is no way to where they are."""
+    """A build failed because it could not download its packages."""
 
 
 class ProgramFailed(Exception):
-    """A program ended with another code than 0, printed something else than JSON, or took too
-    long."""
+    """A program exited with an error, printed something other than JSON, or took too long."""
 
 
 def protoc() -> Path:
-    """A script that runs the protobuf compiler of this environment."""
+    """Return a script that runs the protobuf compiler of this environment."""
     script = VAR / "bin" / "protoc"
     script.parent.mkdir(parents=True, exist_ok=True)
     text = f'#!/bin/sh\nexec "{sys.executable}" -m grpc_tools.protoc "$@"\n'
@@ -63,7 +62,7 @@ def protoc() -> Path:
 
 
 def build(language: Language) -> Path:
-    """Build the program of a language; returns what to run.
+    """Build the program of a language, and return its executable.
 
     Raises DownloadFailed, BuildFailed.
     """
@@ -108,19 +107,19 @@ def _end_of(log: Path) -> str:
 
 
 class Program:
-    """One run of a client. Its lines are read as they come, so that it never waits for a reader.
+    """This is one run of a client. Its output is read at once, so that it never blocks.
 
     Invariant: the process is gone when the `with` block is left.
     """
 
     def __init__(self, program: Path, command: str, /, **flags: object) -> None:
-        """`flags`: `time_ms=5` becomes `--time-ms 5`."""
+        """Start the program. Each flag becomes an option: `time_ms=5` becomes `--time-ms 5`."""
         arguments = [command]
         for name, value in flags.items():
             arguments += [f"--{name.replace('_', '-')}", str(value)]
         self.name = f"{program.parent.name} {command}"
         self.lines: list[Line] = []
-        """All that it printed so far."""
+        """The lines that the program has printed so far."""
         self._errors: list[str] = []
         self._new: queue.SimpleQueue[Line | None] = queue.SimpleQueue()
         self._process = subprocess.Popen(
@@ -170,7 +169,7 @@ class Program:
             del self._errors[:-LOG_LINES_SHOWN]
 
     def each(self, timeout_s: float = RUN_SECONDS_MAX) -> Iterator[Line]:
-        """Lines as they come, until it prints no more. Raises ProgramFailed."""
+        """Yield lines as they arrive, until the output ends. Raises ProgramFailed."""
         deadline = time.monotonic() + timeout_s
         while True:
             try:
@@ -184,14 +183,14 @@ class Program:
             yield line
 
     def await_line(self, name: str, at_least: int = 0) -> Line:
-        """The next line that has the field `name`, and there this number or more."""
+        """Return the next line whose field `name` has at least the given value."""
         for line in self.each():
             if name in line and (not at_least or line[name] >= at_least):
                 return line
         raise ProgramFailed(self._told(f"ended without {name!r}"))
 
     def finish(self) -> Line:
-        """Close its standard input and wait until it ends well; returns its last line, the result.
+        """Close the program's input, wait for it to succeed, and return its last line.
 
         Raises ProgramFailed.
         """
@@ -211,11 +210,11 @@ class Program:
         return self.lines[-1]
 
     def signal(self, number: signal.Signals) -> None:
-        """Send it a signal: SIGSTOP freezes it, SIGCONT lets it go on."""
+        """Send a signal to the program. SIGSTOP pauses it, and SIGCONT resumes it."""
         self._process.send_signal(number)
 
     def records(self) -> list[Line]:
-        """Those that it printed so far."""
+        """Return the records that the program has printed so far."""
         return [line for line in list(self.lines) if "offset" in line]
 
     def _told(self, what: str) -> str:
@@ -223,7 +222,7 @@ class Program:
 
 
 def run(program: Path, command: str, /, **flags: object) -> Program:
-    """Run it to its end. Raises ProgramFailed."""
+    """Run a program until it ends. Raises ProgramFailed."""
     with Program(program, command, **flags) as running:
         running.finish()
     return running

@@ -55,44 +55,44 @@ _ELSEWHERE: Final = {
 COLLECTIONS: Final = {tuple: "tuple", frozenset: "frozenset", Mapping: "dict"}
 
 Both = tuple[str, str]
-"""Source of both directions: statements that write VALUE to FIELD, an expression that reads FIELD."""
+"""This pair holds statements that write VALUE to FIELD, and an expression that reads FIELD."""
 
 
 class Unmapped(Exception):
-    """Only a dataclass has a field, or only its message, and the table does not say so."""
+    """A field exists in only a dataclass or its message, and the table does not list it."""
 
 
 def snake(name: str) -> str:
-    """`VoteRequest` as vote_request."""
+    """Convert a name such as `VoteRequest` to `vote_request`."""
     return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name).lower()
 
 
 def put(both: Both, value: str, field: str) -> Both:
-    """With what stands for VALUE and FIELD."""
+    """Substitute expressions for VALUE and FIELD."""
     write, read = (each.replace("VALUE", value).replace("FIELD", field) for each in both)
     return write, read
 
 
 def module_of(file: str, ending: str = "mapping") -> str:
-    """Name of a module that is made of a .proto file."""
+    """Return the name of the module that is generated from a .proto file."""
     beside = f"{file.removesuffix('.proto').replace('/', '.')}_{ending}"
     return _ELSEWHERE.get(file, beside) if ending == "mapping" else beside
 
 
 def is_record(of: Any) -> bool:
-    """It is a dataclass or a NamedTuple."""
+    """Return whether a type is a dataclass or a NamedTuple."""
     return is_dataclass(of) or hasattr(of, "_fields")
 
 
 def hints_of(record: Any) -> dict[str, Any]:
-    """Annotations of a record's fields, in the constructor's order."""
+    """Return the annotations of a record's fields, in the constructor's order."""
     names = [field.name for field in fields(record)] if is_dataclass(record) else record._fields
     hints = get_type_hints(record)
     return {name: hints[name] for name in names}
 
 
 def key_path(key: Any, record: Any) -> str:
-    """Where a record has the key it is kept by: its first field of that type."""
+    """Return the path of a record's key, which is its first field of the key's type."""
     for name, of in hints_of(record).items():
         if of is key:
             return f".{name}"
@@ -102,7 +102,7 @@ def key_path(key: Any, record: Any) -> str:
 
 
 def place_of(thing: Any) -> tuple[str, str]:
-    """Module and name of a type or function; a union's are those of the variable that has it."""
+    """Return the module and name of a type or function. A union is named by its variable."""
     if not isinstance(thing, UnionType):
         return thing.__module__, thing.__name__
     module = get_args(thing)[0].__module__
@@ -110,13 +110,14 @@ def place_of(thing: Any) -> tuple[str, str]:
 
 
 def places_of(message: Any, around: str) -> dict[str, tuple[str, Any]]:
-    """Fields of a message by name, with the path of the message; both halves of an identity are
-    one."""
+    """Return a message's fields by name, each with the message's path. The two halves of an
+    identity count as one field.
+    """
     return {re.sub("_high$|_low$", "", field.name): (around, field) for field in message.fields}
 
 
 class Module:
-    """The functions for one .proto file. Messages and fields are their descriptors."""
+    """A module holds the functions for one .proto file. It works on protobuf's descriptors."""
 
     def __init__(self, name: str) -> None:
         self._file = import_module(module_of(name, "pb2")).DESCRIPTOR
@@ -126,7 +127,7 @@ class Module:
         self._functions: dict[str, str] = {}
 
     def text(self) -> str:
-        """Its source."""
+        """Return the module's source."""
         for value, mapped in self._mapped.items():
             self._add(value, self._file.message_types_by_name[mapped.message or value.__name__])
         package, _, messages = module_of(self._file.name, "pb2").rpartition(".")
@@ -145,13 +146,13 @@ class Module:
         return source
 
     def _use(self, thing: Any) -> str:
-        """Import a type or function; its name."""
+        """Import a type or function, and return its name."""
         module, name = place_of(thing)
         self._imports[module][name] = None
         return name
 
     def _add(self, value: Any, message: Any, outer: Mapping[str, Any] | None = None) -> None:
-        """Write the functions of a pair; `outer` are fields that the message around it has."""
+        """Write the functions of a pair. `outer` holds the fields of the enclosing message."""
         name, pb, union = self._use(value), f"pb.{message.name}", isinstance(value, UnionType)
         to_proto, from_proto = f"{snake(name)}_to_proto", f"{snake(name)}_from_proto"
         if to_proto in self._functions:
@@ -180,7 +181,7 @@ class Module:
             )
 
     def _oneof(self, union: Any, message: Any) -> Both:
-        """Members have the fields beside the oneof, too."""
+        """Map a union to a oneof. Its members also get the fields beside the oneof."""
         (oneof,), members = message.oneofs, {snake(of.__name__): of for of in get_args(union)}
         if odd := members.keys() ^ {field.name for field in oneof.fields}:
             raise Unmapped(f"only the union or only {message.full_name} has {sorted(odd)}")
@@ -201,7 +202,7 @@ class Module:
         return "\n".join(write), "\n".join(read)
 
     def _record(self, mapped: Mapped, message: Any, outer: Mapping[str, Any]) -> Both:
-        """Field by field, those of parts that have no message of their own included."""
+        """Map a record field by field, including parts that have no message of their own."""
         places, without = places_of(message, "message"), mapped.without.split()
         if mapped.inside:
             inner = places.pop(mapped.inside)[1].message_type
@@ -209,7 +210,7 @@ class Module:
         left, lines = places.keys() - {*without, *FLAGS.values()}, []
 
         def make(record: Any, prefix: str = "") -> str:
-            """Add what writes the fields of a record; what makes it of them."""
+            """Add the statements that write a record, and return the expression that reads it."""
             arguments, keyword = [], ""
             for name, of in hints_of(record).items():
                 path = f"{prefix}{name}"
@@ -241,7 +242,7 @@ class Module:
         return "\n".join(lines), read
 
     def _field(self, of: Any, field: Any) -> Both:
-        """A field of this annotation."""
+        """Map a field that has the given annotation."""
         if of in self._by_hand:
             to_proto, from_proto = map(self._use, self._by_hand[of])
             return f"FIELD.extend({to_proto}(VALUE))", f"{from_proto}(FIELD)"
@@ -270,7 +271,7 @@ class Module:
         return "FIELD = VALUE", made % "FIELD"
 
     def _part(self, record: Any, message: Any) -> Both:
-        """A record that has functions of its own, here or in the module of another file."""
+        """Map a record that has its own functions, here or in the module of another file."""
         mapped = self._mapped.get(record)
         write, read = (f"{snake(record.__name__)}_{way}_proto" for way in ("to", "from"))
         if message.file.name == self._file.name:
@@ -282,7 +283,7 @@ class Module:
         return f"{write}(VALUE, FIELD)", f"{read}(FIELD)"
 
     def _collection(self, kind: str, held: tuple[Any, ...], field: Any) -> Both:
-        """In the order they have, or ascending."""
+        """Map a collection, in its own order if it has one, or else in ascending order."""
         item = held[1] if kind == "dict" else held[0]
         if not field.message_type:
             items = f"map({self._use(item)}, FIELD)" if isinstance(item, NewType) else "FIELD"
@@ -310,7 +311,7 @@ class Module:
 
 
 def modules() -> dict[Path, str]:
-    """Source by path."""
+    """Return the source of each generated module, by path."""
     return {
         ROOT / f"{module_of(name).replace('.', '/')}.py": Module(name).text() for name in MAPPED
     }

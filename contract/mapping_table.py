@@ -1,4 +1,4 @@
-"""Which dataclass is which protobuf message: the table that `contract.mapping` works from."""
+"""Pairs each dataclass with its protobuf message. `contract.mapping` works from this table."""
 
 from __future__ import annotations
 
@@ -34,20 +34,20 @@ from streamlog.storage.segments.segment_file import SegmentCheckpoint
 
 @dataclass(frozen=True)
 class Mapped:
-    """A type and its message. Types that are only parts of others need no entry."""
+    """An entry pairs a type with its message. Types that are only parts of others need none."""
 
     value: Any
-    """A dataclass or NamedTuple; or a union of them, whose message has a oneof."""
+    """The type is a dataclass, a NamedTuple, or a union of them whose message has a oneof."""
     message: str = ""
-    """Its name; empty: that of the type."""
+    """The name of the message. If it is empty, the message has the name of the type."""
     without: str = ""
-    """Fields of either that the other does not have."""
+    """These fields exist in only the type or only the message."""
     inside: str = ""
     """This field of the message has the rest of the fields."""
     make: Callable[..., Any] | None = None
-    """Called with the fields that were read; else the class."""
+    """This function builds the value from the fields that were read. The default is the class."""
     read: Callable[..., Any] | None = None
-    """Reads the message; written by hand."""
+    """This function reads the message, in place of a generated one."""
 
 
 MAPPED: Final = {
@@ -144,13 +144,13 @@ NAMES: Final = {
     "to": "to_replica_id",
     "voters": "voter_node_ids",
 }
-"""Fields whose name in some messages is another one."""
+"""These fields have another name in some messages."""
 
 FLAGS: Final = {"groups": "full"}
-"""Repeated fields that may be None, with the field that says whether they are not."""
+"""This maps each repeated field that may be None to the flag that says whether it is set."""
 
 ZEROS: Final = {"cluster_version": FIRST, "supported_version": FIRST}
-"""Fields that are 0 in messages for this value, as they were before they existed."""
+"""Messages hold 0 for these values, as they did before the fields existed."""
 
 BY_HAND: Final[Mapping[str, Mapping[Any, tuple[Callable[..., Any], Callable[..., Any]]]]] = {
     "consumer_groups/v1/coordinator.proto": {
@@ -167,4 +167,4 @@ BY_HAND: Final[Mapping[str, Mapping[Any, tuple[Callable[..., Any], Callable[...,
         Mapping[str, AccessEntry]: (stored_access.by_key_to_proto, stored_access.by_key_from_proto),
     },
 }
-"""Collections that the messages of a file have in columns, and those of unions."""
+"""These collections are stored as columns in the messages of a file, or belong to unions."""

@@ -38,11 +38,11 @@ FILES: Final = (
     "batch",
     "error",
 )
-"""In the order in which a reader wants them."""
+"""The page lists the files in this order."""
 
 _FILE_MESSAGE, _FILE_ENUM, _FILE_SERVICE = 4, 5, 6
 _MESSAGE_FIELD, _ENUM_VALUE, _SERVICE_METHOD = 2, 2, 2
-"""Numbers of the fields of descriptors, of which the paths of comments are made."""
+"""The paths of comments consist of these field numbers of the descriptors."""
 
 _HEAD = """# gRPC API
 
@@ -62,7 +62,7 @@ class CompilationFailed(Exception):
 
 
 def descriptors() -> dict[str, FileDescriptorProto]:
-    """Of the public files, by name without folder and ending, with their comments."""
+    """Return the descriptors of the public files with their comments, by base name."""
     names = [f"{PACKAGE}/{name}.proto" for name in FILES]
     with tempfile.NamedTemporaryFile(suffix=".binpb") as output:
         arguments = [
@@ -80,7 +80,7 @@ def descriptors() -> dict[str, FileDescriptorProto]:
 
 
 class Page:
-    """The tables of one file."""
+    """A page holds the tables of one file."""
 
     def __init__(self, file: FileDescriptorProto) -> None:
         self._file = file
@@ -90,7 +90,7 @@ class Page:
         }
 
     def lines(self) -> Iterator[str]:
-        """Markdown."""
+        """Yield the lines of Markdown."""
         yield f"## {Path(self._file.name).name}"
         for number, service in enumerate(self._file.service):
             yield from self._service(service, (_FILE_SERVICE, number))
@@ -162,7 +162,7 @@ def _type(field: FieldDescriptorProto, maps: dict[str, DescriptorProto]) -> str:
 
 
 def render() -> str:
-    """The whole page."""
+    """Return the whole page."""
     found = descriptors()
     index = ["| file | services |", "|---|---|"]
     for name in FILES:

@@ -1,5 +1,4 @@
-"""The languages that have a client in `examples/clients`, what each needs on a machine, and how to
-get it.
+"""Lists the languages of `examples/clients`, the tools that each needs, and how to get them.
 
 python -m contract.toolchains [--install]
 """
@@ -25,23 +24,23 @@ USUAL_PLACES: Final = (
     str(Path.home() / ".cargo" / "bin"),
     "/usr/local/bin",
 )
-"""Where tools are that installers do not put on everybody's PATH."""
+"""Some installers put their tools in these folders, which are not on the PATH."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tool:
-    """Something that must be there to build."""
+    """A tool is a program or library that a build needs."""
 
     name: str
     how: str
-    """How to get it, on Debian."""
+    """The instructions for installing it on Debian."""
     probe: tuple[str, ...] = ()
-    """A command that ends with 0 if it is there; default: `name` is on the PATH."""
+    """This command succeeds if the tool is installed. By default, `name` must be on the PATH."""
     package: str = ""
-    """Debian's package of it; none: Debian has no version that is new enough."""
+    """The name of Debian's package. It is empty if Debian has no version that is new enough."""
 
     def is_there(self) -> bool:
-        """Ask the machine."""
+        """Return whether the tool is installed."""
         if not self.probe:
             return shutil.which(self.name, path=search_path()) is not None
         try:
@@ -60,7 +59,7 @@ class Tool:
 
 @dataclass(frozen=True, slots=True)
 class Language:
-    """A folder of `examples/clients`."""
+    """A language has a client in a folder of `examples/clients`."""
 
     name: str
     title: str
@@ -68,27 +67,27 @@ class Language:
 
     @property
     def folder(self) -> Path:
-        """Where its program is."""
+        """The folder that holds the client."""
         return FOLDER / self.name
 
     @property
     def written(self) -> bool:
-        """Its program is there."""
+        """Whether the client exists."""
         return (self.folder / "build.sh").exists()
 
     def missing(self) -> list[Tool]:
-        """Tools that this machine has not."""
+        """Return the tools that are not installed."""
         return [tool for tool in self.tools if not tool.is_there()]
 
 
 def header(name: str, package: str) -> Tool:
-    """A C++ library, by a header of it."""
+    """Describe a C++ library, which is found by one of its headers."""
     probe = ("g++", "-std=c++17", "-fsyntax-only", "-include", name, "-x", "c++", "/dev/null")
     return Tool(f"<{name}>", f"apt-get install {package}", probe, package)
 
 
 def packaged(name: str, package: str, why: str = "") -> Tool:
-    """A program that Debian has."""
+    """Describe a program that Debian has a package for."""
     return Tool(name, f"apt-get install {package}{why}", package=package)
 
 
@@ -139,16 +138,16 @@ OTHERS: Final = (
     Language("buf", "buf, which lints proto/ (npm has it)", (NPM,)),
     Language("grpcurl", "grpcurl, a generic client (Go's proxy has it)", (GO,)),
 )
-"""Tools of `make test-clients` that are no clients of ours."""
+"""`make test-clients` also needs these tools, which do not build a client."""
 
 
 def search_path() -> str:
-    """PATH, and where installers of languages put things."""
+    """Return the PATH, extended by the folders that the languages' installers use."""
     return os.pathsep.join([os.environ.get("PATH", os.defpath), *USUAL_PLACES])
 
 
 def report(languages: Sequence[Language]) -> tuple[list[str], bool]:
-    """Lines for people, and whether everything is there."""
+    """Return the lines of a report, and whether all tools are installed."""
     lines, complete = [], True
     for language in languages:
         missing = language.missing()
@@ -159,7 +158,7 @@ def report(languages: Sequence[Language]) -> tuple[list[str], bool]:
 
 
 def install(languages: Sequence[Language]) -> None:
-    """Install what is missing and Debian has. What can not be had stays missing, and is told."""
+    """Install the missing tools that Debian has, and report those that remain missing."""
     packages = dict.fromkeys(
         tool.package for language in languages for tool in language.missing() if tool.package
     )
@@ -184,7 +183,7 @@ def install(languages: Sequence[Language]) -> None:
 
 
 def main() -> int:
-    """Say what is missing. 1 if anything is."""
+    """Print the missing tools, and return 1 if there are any."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument(
         "--install", action="store_true", help="first install what Debian has (as root)"

@@ -52,7 +52,7 @@ Vector = dict[str, Any]
 
 
 def checksums() -> list[Vector]:
-    """CRC32C: those of RFC 3720, and a long one."""
+    """Return the CRC32C vectors of RFC 3720, and a long one."""
     inputs = [
         b"",
         b"a",
@@ -67,7 +67,7 @@ def checksums() -> list[Vector]:
 
 
 def record_of(fields: Mapping[str, Any]) -> Record:
-    """The message of a vector's fields."""
+    """Build a record from the fields of a vector."""
     record = Record(
         offset_delta=fields["offset_delta"], timestamp_delta_ms=fields["timestamp_delta_ms"]
     )
@@ -84,7 +84,7 @@ def record_of(fields: Mapping[str, Any]) -> Record:
 
 
 def fields_of(record: Record) -> Vector:
-    """The reverse of `record_of`, without the rarely used fields."""
+    """Return a record's fields as `record_of` takes them, without the rarely used ones."""
     return {
         "key": record.key.hex() if record.HasField("key") else None,
         "value": record.value.hex() if record.HasField("value") else None,
@@ -98,7 +98,7 @@ def fields_of(record: Record) -> Vector:
 
 
 def some_records() -> list[Record]:
-    """Every field absent, empty, small and large."""
+    """Return records in which each field is absent, empty, small and large."""
     return [
         Record(key=b"k", value=b"hello"),
         Record(),
@@ -123,7 +123,7 @@ def some_records() -> list[Record]:
 
 
 def records() -> list[Vector]:
-    """Records, and how each stands in a RecordSet."""
+    """Return records with their encodings in a RecordSet."""
     made = []
     for record in some_records():
         tail = Record(timestamp_delta_ms=record.timestamp_delta_ms).SerializeToString()
@@ -148,7 +148,7 @@ def records() -> list[Vector]:
 
 @cache
 def kept_frames() -> dict[str, bytes]:
-    """Payloads of the batches that are there already, by name."""
+    """Return the payloads of the existing vectors of batches, by name."""
     try:
         there = json.loads((FOLDER / "batches.json").read_text())["vectors"]
     except FileNotFoundError:
@@ -157,7 +157,7 @@ def kept_frames() -> dict[str, bytes]:
 
 
 def compressed(name: str, plain: bytes) -> bytes:
-    """A zstd frame: the one of the vector `name` if it is there and right."""
+    """Return a zstd frame. The existing frame of the vector `name` is kept if it is correct."""
     kept = kept_frames().get(name)
     if kept is not None:
         try:
@@ -171,7 +171,7 @@ def compressed(name: str, plain: bytes) -> bytes:
 def batch_of(
     name: str, made_of: Iterable[Record], codec: int, flags: int = 0, **fields: int
 ) -> RecordBatch:
-    """A batch as a producer sends it."""
+    """Build a batch as a producer sends it."""
     record_set = RecordSet(records=made_of)
     plain = record_set.SerializeToString()
     payload = compressed(name, plain) if codec == CODEC_ZSTD else plain
@@ -191,7 +191,7 @@ def batch_of(
 
 
 def packed(batch: RecordBatch) -> bytes:
-    """What the checksum covers before the payload, put together again from the fields."""
+    """Rebuild from a batch's fields the bytes that its checksum covers before the payload."""
     parts = [
         (batch.format_and_flags, 4),
         (batch.partition, 4),
@@ -211,7 +211,7 @@ def packed(batch: RecordBatch) -> bytes:
 
 
 def two_records() -> list[Record]:
-    """Those of the example in docs/reference/protocol.md."""
+    """Return the records of the example in docs/reference/protocol.md."""
     return [
         Record(key=b"k", value=b"hello"),
         Record(
@@ -224,7 +224,7 @@ def two_records() -> list[Record]:
 
 
 def many_records(count: int) -> list[Record]:
-    """Some that compress well."""
+    """Return records that compress well."""
     return [
         Record(
             key=b"key-%d" % (n % 10),
@@ -237,7 +237,7 @@ def many_records(count: int) -> list[Record]:
 
 
 def sound_batches() -> dict[str, RecordBatch]:
-    """Batches that a node takes, by name."""
+    """Return batches that a node accepts, by name."""
     last = SEQUENCE_MODULUS - 50
     later = [*many_records(3), Record(offset_delta=3, timestamp_delta_ms=-7)]
     expiring = Record(key=b"k", value=b"v", expires_at_ms=FIRST_MS + 1_000)
@@ -265,13 +265,13 @@ def sound_batches() -> dict[str, RecordBatch]:
 
 
 def record_set_of(batch: RecordBatch) -> bytes:
-    """The plain payload."""
+    """Return the uncompressed payload of a batch."""
     codec = batch.format_and_flags >> CODEC_SHIFT & 0xF
     return inflate(batch.payload, codec, batch.uncompressed_bytes, new_decompressor())
 
 
 def batches() -> list[Vector]:
-    """Batches as producers send them."""
+    """Return vectors of batches as producers send them."""
     return [
         {
             "name": name,
@@ -297,7 +297,7 @@ def batches() -> list[Vector]:
 
 
 def refused() -> list[Vector]:
-    """Batches that a node refuses, and why."""
+    """Return batches that a node refuses, with the reasons."""
     sound = sound_batches()["zstd"].SerializeToString()
     made: list[Vector] = []
 
@@ -331,7 +331,7 @@ def refused() -> list[Vector]:
 
 
 def partitions() -> list[Vector]:
-    """Keys, and where the routing function "crc32" sends them."""
+    """Return keys with the partitions that the routing function "crc32" gives them."""
     keys = [b"", b"k", b"key-1", b"key-2", b"bike-1", b"\x00\xff", "größe".encode(), b"x" * 1_000]
     return [
         {
@@ -344,7 +344,7 @@ def partitions() -> list[Vector]:
 
 
 def coordinators() -> list[Vector]:
-    """Groups, and which partition of __consumer_offsets has each."""
+    """Return consumer groups with their partitions of __consumer_offsets."""
     groups = ["g", "billing", "Team-A.payments_2", "x" * 249]
     return [
         {
@@ -357,7 +357,7 @@ def coordinators() -> list[Vector]:
 
 
 def sequences() -> list[Vector]:
-    """Which sequence follows a batch."""
+    """Return batches with the sequence number that follows each."""
     given = [
         (0, 1),
         (0, 500),
@@ -376,7 +376,7 @@ def sequences() -> list[Vector]:
 
 
 def told(batch: RecordBatch, base_offset: int, append_time_ms: int | None = None) -> list[Vector]:
-    """What an application is given of a stored batch."""
+    """Return the records of a stored batch as an application receives them."""
     return [
         {
             "offset": base_offset + record.offset_delta,
@@ -390,7 +390,7 @@ def told(batch: RecordBatch, base_offset: int, append_time_ms: int | None = None
 
 
 def fetches() -> list[Vector]:
-    """Responses of a node, with what a consumer makes of them."""
+    """Return fetch responses with the results that a consumer should produce."""
     sound = sound_batches()
     plain, zstd = sound["the example of the page"], sound["zstd"]
     drafts = [draft_from_message(each, each.payload, TOPIC_ID) for each in (plain, zstd)]
@@ -452,7 +452,7 @@ def fetches() -> list[Vector]:
 
 
 def statuses() -> list[Vector]:
-    """What stands in the trailer `grpc-status-details-bin` of failed calls."""
+    """Return the contents of the trailer `grpc-status-details-bin` of failed calls."""
     hints = {"leader_node_id": "2", "leader_address": "host-2:9092", "leader_term": "4"}
     given: list[tuple[Reason, str, dict[str, str], int]] = [
         (Reason.NOT_LEADER, "node 1 does not lead it", hints, 0),
@@ -486,7 +486,7 @@ FILES: Final = {
 
 
 def render(name: str) -> str:
-    """Text of a file: one vector a line."""
+    """Return the text of a file, with one vector per line."""
     make = FILES[name]
     lines = [json.dumps(vector, ensure_ascii=True) for vector in make()]
     about = (make.__doc__ or "").strip()

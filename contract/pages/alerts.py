@@ -33,7 +33,7 @@ class Alert:
     minutes: int
     """How long the expression must hold before the alert fires."""
     summary: str
-    """What is wrong. It may refer to labels of the expression's result, such as {instance}."""
+    """This text says what is wrong. It may refer to labels of the result, such as {instance}."""
     advice: str
     see: str
     """The page and the heading in the manual that explain what to do."""

@@ -37,8 +37,7 @@ class Target:
 
     addresses: tuple[str, ...]
     source: str
-    """Where the addresses came from, for messages, such as "--bootstrap" or "the profile 'prod'".
-    """
+    """The origin of the addresses, for messages, such as "--bootstrap" or "the profile 'prod'"."""
     note: str = ""
     """Why the user may expect another cluster; empty if there is no such reason."""
     of_profile: Mapping[str, str] = field(default_factory=dict)

@@ -193,7 +193,9 @@ class BufferFull(NotReady):
 
 
 class TopicNotLoaded(NotReady):
-    """Is never raised, and exists for compatibility. Records wait for their topic's metadata."""
+    """This error is never raised, and exists for compatibility. Records wait for their topic's
+    metadata.
+    """
 
 
 class ClientClosed(ClientError):
@@ -253,7 +255,7 @@ class FinalError(Exception):
 
 
 class TimeLimitExceeded(BaseException):
-    """Is raised inside a plain handler that has run for longer than its `time_limit`.
+    """This is raised inside a plain handler that has run for longer than its `time_limit`.
 
     It is not an Exception, so a handler's `except Exception` does not swallow it.
     """

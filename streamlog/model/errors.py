@@ -46,7 +46,7 @@ class ReasonInfo:
     code: int
     documentation: str
     advice: str
-    """What the receiver of the error should do next."""
+    """The next step for the receiver of the error."""
     retriable: bool = False
     indefinite: bool = False
     metadata: tuple[str, ...] = ()

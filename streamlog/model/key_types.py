@@ -1,4 +1,5 @@
-"""Which keys and signatures a certificate may have, so that both TLS libraries can use it.
+"""Defines the keys and signatures that a certificate may have, so that both TLS libraries can use
+it.
 
 gRPC brings its own TLS library, BoringSSL, which supports fewer algorithms than the OpenSSL behind
 Python's `ssl`. It loads some certificates that it then cannot use, and just closes each connection.

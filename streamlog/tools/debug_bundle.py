@@ -30,9 +30,9 @@ from streamlog.tools.doctor.checks import judge
 from streamlog.tools.doctor.survey import Survey
 
 LOG_BYTES_MAX: Final = 8 * MIB
-"""Of the end of each log."""
+"""A bundle holds at most this many bytes from the end of each log."""
 _LEFT_OUT: Final = frozenset({"metadata", "labels", "key", "all_of", "any_of", "none_of"})
-"""Notes at committed offsets, labels and filters of queues."""
+"""These fields are left out. They hold notes on committed offsets, labels and filters of queues."""
 
 
 async def collect(
@@ -105,7 +105,10 @@ def log_tail(path: Path) -> str:
 
 
 def settings_in(path: Path) -> dict[str, str]:
-    """Without comments; nobody knows what stands under an unknown name, or in place of a path."""
+    """Return the settings of a configuration file, without its comments.
+
+    Unknown settings and those about passwords are redacted, because they may hold secrets.
+    """
     return {
         key: value if key in NODE_SETTINGS and "password" not in key else REDACTED
         for key, value in read_file(path).items()

@@ -72,7 +72,7 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class Caller:
-    """What the calls on one connection have revealed about its client."""
+    """A caller is the client of one connection, as far as its calls have identified it."""
 
     authenticated: bool = False
     anonymous_calls: int = 0

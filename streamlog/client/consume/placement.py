@@ -50,9 +50,9 @@ class Placement:
     Otherwise a later owner would apply the policy again, and skip the records in between.
     """
     on_placed: Callable[[TopicPartition, int], None] | None
-    """Is called with a partition's start offset, also after a policy has reset it."""
+    """This is called with a partition's start offset, also after a policy has reset it."""
     on_removed: Callable[[TopicPartition], None] | None
-    """Is called when a partition is removed, while its position is still known."""
+    """This is called when a partition is removed, while its position is still known."""
 
     def __init__(
         self,
@@ -77,11 +77,11 @@ class Placement:
         """The partitions that the consumer group holds back, because they are arriving or leaving.
         """
         self._denied_timer: asyncio.TimerHandle | None = None
-        """Is pending while all unplaced partitions were recently denied."""
+        """This timer is pending while all unplaced partitions were recently denied."""
         self._is_outdated = False
         """Whether a topic was deleted, so that its cached metadata is stale."""
         self.missing = asyncio.Event()
-        """Is set when a partition may need a start offset. A member finds it in the background."""
+        """This is set when a partition may need a start offset, which a member then looks up."""
         self.recall = self.keep = None
         self.on_placed = self.on_removed = None
 

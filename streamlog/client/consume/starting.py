@@ -19,12 +19,12 @@ timedelta means this long ago.
 """
 
 Start = Literal["earliest", "latest", "committed"] | timedelta | datetime | int
-"""Where to start a partition: as in `Policy`, at an offset, or at the committed offset."""
+"""A partition starts as in `Policy`, at an offset, or at the committed offset."""
 
 
 GroupStart = Literal["earliest"] | int | None
-"""Where a consumer group says to start: at its committed offset, or at "earliest" for a partition
-that is younger than the consumer group. None leaves it to the consumer's policy.
+"""A consumer group starts a partition at its committed offset, or at "earliest" if the partition is
+younger than the consumer group. None leaves it to the consumer's policy.
 """
 
 

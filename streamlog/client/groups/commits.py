@@ -77,7 +77,7 @@ class Commits:
     """The waiting commits, and the one that is in flight."""
 
     due: asyncio.Event = field(default_factory=asyncio.Event)
-    """Is set when there may be something to send."""
+    """This event is set when there may be something to send."""
     _waiting: deque[Commit] = field(default_factory=deque)
     _on_the_way: Commit | None = None
     _sequence: int = 0

@@ -79,7 +79,7 @@ class Progress:
         self._handled = 0
         self._waiting = 0
         self.advanced = asyncio.Event()
-        """Is set when the application may have finished its records in hand."""
+        """This event is set when the application may have finished its records in hand."""
 
     # The `Gate` interface, which `RecordSource` calls.
 

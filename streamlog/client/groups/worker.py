@@ -77,7 +77,7 @@ _LOG = logging.getLogger("streamlog.client")
 
 @runtime_checkable
 class Source(Protocol):
-    """What a worker needs of a group consumer."""
+    """A source is the part of a group consumer that a worker uses."""
 
     async def getmany(
         self, *, max_records: int = ..., timeout_ms: float = ...
@@ -118,7 +118,7 @@ class _Share:
     running: int = 0
     """The number of the partition's records that handlers are working on."""
     leaving: asyncio.Event = field(default_factory=asyncio.Event)
-    """Is set when no further record of the partition may start."""
+    """This event is set when no further record of the partition may start."""
     committed: int | None = None
     """The highest offset that is known to be committed."""
     is_paused: bool = False

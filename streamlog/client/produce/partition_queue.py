@@ -48,7 +48,7 @@ IDENTITY_RESETS_MAX: Final = 3
 
 
 class RecordMetadata(NamedTuple):
-    """Where a produced record was stored.
+    """This says where a produced record was stored.
 
     Attributes:
         topic: The name of the topic.

@@ -107,7 +107,9 @@ class SetNodeCondition:
     force: bool = False
     """Proceed even if partitions may be without a majority for some time."""
     validate_only: bool = False
-    """Only check. For maintenance, the check runs even if the node is already in maintenance."""
+    """Whether to check the change without making it. For maintenance, the check runs even if the
+    node is already in maintenance.
+    """
     dead_nodes: tuple[NodeId, ...] = ()
     request_id: int = 0
     voters: tuple[NodeId, ...] = ()

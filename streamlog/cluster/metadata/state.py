@@ -61,7 +61,7 @@ class Node:
     boot_id: int
     registered_at_ms: int
     metadata_replica_id: ReplicaId
-    """Its replica of group 0."""
+    """The id of the node's replica of Raft group 0."""
     controller: bool
     """Whether the node is a desired voter of the metadata."""
     condition: NodeCondition = NodeCondition.ACTIVE
@@ -199,7 +199,7 @@ class Topic:
     creator: str = ""
     """The user who created it. Empty without a login, and for topics of an older release."""
     created_partitions: tuple[CreatedPartitions, ...] = ()
-    """Who created its partitions, sorted by user. Partitions that no user created are left out."""
+    """The creators of the partitions, sorted by user. Partitions that no user created are left out."""
 
 
 @dataclass(frozen=True, slots=True)

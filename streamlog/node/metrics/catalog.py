@@ -37,9 +37,9 @@ class MetricInfo:
     name: str
     kind: Kind
     meaning: str
-    """What the metric measures."""
+    """This text says what the metric measures."""
     advice: str
-    """Which values need attention, and what to do about them."""
+    """This text says which values need attention, and what to do about them."""
     labels: tuple[str, ...] = ()
 
 

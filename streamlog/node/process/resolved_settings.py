@@ -63,7 +63,7 @@ OTHER_VARIABLES: Final = frozenset(
 
 
 class Origin(NamedTuple):
-    """Where a value was written."""
+    """An origin is the place where a setting's value was written."""
 
     kind: str
     """flag, environment, file or default."""

@@ -96,7 +96,7 @@ class Row(NamedTuple):
     key: str | bytes | None
     value: str | bytes | None
     headers: list[list[Any]] | None
-    """None if the column holds something else than a JSON object."""
+    """The headers, or None if the column holds something other than a JSON object."""
     size_bytes: int
     batch: str | None
     """The row's mark. A row that has one may have been sent."""

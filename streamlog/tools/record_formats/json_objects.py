@@ -46,7 +46,7 @@ class ObjectSplitter:
         self._buffer = bytearray()
         self._state = "outside"
         self._start = 0
-        """Where in the buffer `line` is. Everything before it is done."""
+        """The position of `line` in the buffer. Everything before it is done."""
         self._position = 0
         self._depth = 0
         self._in_string = False

@@ -33,7 +33,7 @@ class QueueSampler:
         self._clock = clock
         self._sampled_ms = clock.wall_ms()
         self._totals: dict[tuple[str, int], _Totals] = {}
-        """By a queue's name and time of creation."""
+        """The totals of each queue, by its name and time of creation."""
 
     async def sample(self) -> dict[str, tuple[float, ...]]:
         """Return a row for each queue. One that has just moved to this node has none yet."""

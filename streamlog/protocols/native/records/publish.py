@@ -37,12 +37,12 @@ from streamlog.v1.record_service_pb2 import (
 
 RECORDS_PER_REQUEST_MAX: Final = 10_000
 Done = Callable[[PublishResult], None]
-"""Called once with the result of a record."""
+"""A callback that is called once, with the result of a record."""
 
 RECORD_OVERHEAD_BYTES: Final = 256
 """The cost of an unanswered record besides its own bytes."""
 ENCODING_BYTES: Final = 16
-"""By how much a record may grow when the producer encodes it."""
+"""A record may grow by this many bytes when the producer encodes it."""
 
 
 class PublishService:

@@ -17,7 +17,6 @@ from streamlog.cli import profiles
 from streamlog.cli.names import groups_of, queues_of, topics_of
 from streamlog.cli.target import Target, resolve_target
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.settings.topic import TOPIC_SETTINGS
 
 Names = Callable[[Target], Awaitable[list[str]]]
 
@@ -76,11 +75,13 @@ def complete_profiles(incomplete: str) -> list[str]:
 
 def complete_settings(incomplete: str) -> list[str]:
     """Complete the key of a topic setting, followed by an equals sign."""
-    return [f"{key}=" for key in sorted(TOPIC_SETTINGS) if key.startswith(incomplete)]
+    return [f"{key}=" for key in complete_keys(incomplete)]
 
 
 def complete_keys(incomplete: str) -> list[str]:
     """Complete the key of a topic setting."""
+    from streamlog.model.settings.topic import TOPIC_SETTINGS
+
     return [key for key in sorted(TOPIC_SETTINGS) if key.startswith(incomplete)]
 
 

@@ -10,7 +10,7 @@ from typing import Annotated, NamedTuple
 import typer
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.settings.address import is_loopback, split_address
+from streamlog.model.hosts import is_loopback, split_address
 
 Bind = Annotated[
     str,

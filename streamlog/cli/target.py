@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from streamlog.cli import profiles
 from streamlog.cli.security import merged, security_of
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.settings.address import PORT_MAX, split_address
+from streamlog.model.hosts import PORT_MAX, split_address
 
 if TYPE_CHECKING:
     from streamlog.client import Security

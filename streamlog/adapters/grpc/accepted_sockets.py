@@ -22,7 +22,7 @@ from functools import lru_cache
 from typing import Final, TypeVar
 from urllib.parse import unquote
 
-from streamlog.model.settings.address import is_unspecified
+from streamlog.model.hosts import is_unspecified
 
 DESCRIPTORS: Final = "/proc/self/fd"
 SLICE_S: Final = 0.002

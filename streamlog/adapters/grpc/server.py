@@ -45,7 +45,7 @@ from streamlog.adapters.grpc.options import (
 )
 from streamlog.adapters.grpc.stray_kafka_clients import StrayKafkaClients
 from streamlog.adapters.tls.certificates import ListenerTls
-from streamlog.model.settings import address as addresses
+from streamlog.model import hosts
 from streamlog.model.settings.address import CLIENTS, GRPC, GRPC_MTLS
 
 DETAILS_KEY = "grpc-status-details-bin"
@@ -189,7 +189,7 @@ def _credentials(tls: Callable[[], ListenerTls] | None, *, mutual: bool) -> grpc
 
 def split_address(address: str) -> tuple[str, int]:
     """Return the host, without IPv6 brackets, and the port. Raises OSError(EINVAL)."""
-    parts = addresses.split_address(address)
+    parts = hosts.split_address(address)
     if parts is None:
         raise OSError(errno.EINVAL, "not a host:port", address)
     return parts

@@ -20,8 +20,8 @@ from replication.v1 import peer_service_pb2 as pb
 from streamlog.adapters.grpc.client import ask
 from streamlog.adapters.peers.frames import VERSION
 from streamlog.adapters.tls.certificates import Certificates
+from streamlog.model.hosts import PORT_MAX
 from streamlog.model.log_limit import LogLimit
-from streamlog.model.settings.address import PORT_MAX
 
 SERVICE: Final = pb.DESCRIPTOR.services_by_name["PeerService"].full_name
 ENDPOINT: Final = "PeerEndpoint"

@@ -19,7 +19,7 @@ from streamlog.cli.node.dev_profile import add_profile, remove_profiles
 from streamlog.cli.options import number_option
 from streamlog.cli.output import counted, note
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.settings.address import PORT_MAX
+from streamlog.model.hosts import PORT_MAX
 from streamlog.tools.dev_cluster.client_warnings import ClientWarnings
 from streamlog.tools.dev_cluster.kept_cluster import nodes_to_start, starts_secure
 from streamlog.tools.local_cluster import ADMIN, HOST, LocalCluster

@@ -7,21 +7,20 @@ import stat
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from streamlog.cli.options import number_option
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.tools.record_formats import parser
-from streamlog.tools.record_formats.csv_cells import ColumnType
-from streamlog.tools.record_formats.csv_input import CsvInput, CsvOptions
-from streamlog.tools.record_formats.field_times import FieldTimes
 from streamlog.tools.record_formats.input_lines import Input, LineSplitter
-from streamlog.tools.record_formats.json_input import JsonInput
 from streamlog.tools.record_formats.parser import Parser
-from streamlog.tools.record_formats.record_fields import RecordFields
 from streamlog.tools.record_formats.template import unescape
+
+if TYPE_CHECKING:
+    from streamlog.tools.record_formats.csv_input import CsvOptions
+    from streamlog.tools.record_formats.record_fields import RecordFields
 
 _CSV: Final = {"csv": None, "tsv": "\t"}
 """Maps each tabular format to its delimiter, or to None if the delimiter is detected."""
@@ -137,11 +136,15 @@ class InputOptions:
         form = (self.template or "").lower()
         self._check(form)
         if form in _CSV:
+            from streamlog.tools.record_formats.csv_input import CsvInput
+
             table = CsvInput(self._csv_options(form), self._fields(note), note)
             return table, table.parse
         splitter: Input
         parse: Parser
         if form in _JSON:
+            from streamlog.tools.record_formats.json_input import JsonInput
+
             fields = self._fields(note)
             are_records = False if fields.names else _JSON[form]
             splitter = objects = JsonInput(
@@ -196,12 +199,18 @@ class InputOptions:
         return parser.value_parser(None if self.key is None else os.fsencode(self.key))
 
     def _fields(self, note: Callable[[str], None]) -> RecordFields:
+        from streamlog.tools.record_formats.field_times import FieldTimes
+        from streamlog.tools.record_formats.record_fields import RecordFields
+
         times = None
         if self.timestamp_field is not None:
             times = FieldTimes(self.timestamp_field, self.timestamp_format, self.time_zone, note)
         return RecordFields(self.key_field, times, time_is_optional=self.timestamp is not None)
 
     def _csv_options(self, form: str) -> CsvOptions:
+        from streamlog.tools.record_formats.csv_cells import ColumnType
+        from streamlog.tools.record_formats.csv_input import CsvOptions
+
         delimiter = _CSV[form]
         if self.delimiter is not None:
             written = r"\t" if self.delimiter == "tab" else self.delimiter

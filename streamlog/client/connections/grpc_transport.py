@@ -32,8 +32,8 @@ from streamlog.client.transport import (
     TransportError,
 )
 from streamlog.model.errors import FAILED_PRECONDITION
+from streamlog.model.hosts import is_loopback
 from streamlog.model.key_types import OWN_KEYS_TEXT
-from streamlog.model.settings.address import is_loopback
 
 MESSAGE_BYTES_MAX: Final = 80 * 1024 * 1024
 """The largest message in either direction. A batch of 64 MiB fits with its headers."""

@@ -5,14 +5,13 @@ An IPv6 host is written in brackets, as in "[::1]:9092".
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from dataclasses import dataclass, replace
 from typing import Final
 
+from streamlog.model.hosts import PORT_MAX, split_address
 from streamlog.model.settings.setting import Setting, refusal
 
-PORT_MAX = 65_535
 CONTROLLERS_MAX = 7
 LISTENERS_MAX: Final = 8
 GRPC: Final = "grpc"
@@ -32,18 +31,7 @@ RESERVED_NAMES: Final = (CLIENTS, "nodes", "local")
 calls.
 """
 _LISTENER_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
-_HOST = re.compile(r"(\[[0-9A-Fa-f:.%]{2,64}\]|[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?)")
 _ADDRESS_FORM = f"host:port with a port of 0 to {PORT_MAX}"
-
-
-def split_address(address: str) -> tuple[str, int] | None:
-    """Return the host, without brackets, and the port. Return None if the address is invalid."""
-    host, colon, port = address.rpartition(":")
-    if not colon or not _HOST.fullmatch(host):
-        return None
-    if not (port.isascii() and port.isdigit()) or len(port) > 5 or int(port) > PORT_MAX:
-        return None
-    return host.strip("[]"), int(port)
 
 
 def host_of(address: str) -> str:
@@ -54,24 +42,6 @@ def host_of(address: str) -> str:
 def port_of(address: str) -> int:
     """Return the port of a validated address."""
     return int(address.rpartition(":")[2])
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether the host is a loopback address or "localhost". Other names are not resolved."""
-    if host == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
-
-
-def is_unspecified(host: str) -> bool:
-    """Return whether the host is a wildcard address, such as 0.0.0.0."""
-    try:
-        return ipaddress.ip_address(host).is_unspecified
-    except ValueError:
-        return False
 
 
 @dataclass(frozen=True, slots=True)

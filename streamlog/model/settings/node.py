@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from streamlog.model.hosts import is_unspecified
 from streamlog.model.settings.address import (
     CLIENTS,
     GRPC,
@@ -21,7 +22,6 @@ from streamlog.model.settings.address import (
     ListenerConfig,
     ListenersSetting,
     host_of,
-    is_unspecified,
     port_of,
 )
 from streamlog.model.settings.quantity import GIB, KIB, MIB

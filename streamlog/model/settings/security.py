@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final, Protocol
 from urllib.parse import urlsplit
 
+from streamlog.model.hosts import is_loopback
 from streamlog.model.settings.address import (
     CLEAR_TEXT,
     CLIENTS,
@@ -14,7 +15,6 @@ from streamlog.model.settings.address import (
     MUTUAL_TLS,
     ListenerConfig,
     host_of,
-    is_loopback,
 )
 from streamlog.model.settings.setting import refusal
 

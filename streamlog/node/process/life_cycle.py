@@ -33,7 +33,8 @@ from streamlog.adapters.tls.certificates import Certificates
 from streamlog.adapters.worker import ThreadWorker
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
-from streamlog.model.settings.address import port_of, split_address
+from streamlog.model.hosts import split_address
+from streamlog.model.settings.address import port_of
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.security import missing_to_be_secured
 from streamlog.node.connection_watch import ConnectionWatch

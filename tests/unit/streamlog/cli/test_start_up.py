@@ -18,6 +18,7 @@ NEVER = {
     "streamlog.node.node",
     "streamlog.client.queues.queue",
 }
+NOT_FOR_LINES = {"streamlog.tools.record_formats.csv_input", "streamlog.model.settings.setting"}
 CONSUMER = "streamlog.client.consume.consumer"
 PRODUCER = "streamlog.client.produce.producer"
 ADMIN = "streamlog.client.operate.admin"
@@ -42,7 +43,7 @@ def output_of(program: str, line: str = "", **environment: str) -> list[str]:
         ("--help", {"grpc", "google.protobuf", "multiprocessing"}),
         ("version", {"grpc", "google.protobuf", "asyncio", "streamlog.cli.topics"}),
         ("topic list --help", {"streamlog.client", "streamlog.tools.doctor.checks"}),
-        ("produce --help", {"streamlog.client", "streamlog.cli.topics"}),
+        ("produce --help", {"streamlog.client", "streamlog.cli.topics", *NOT_FOR_LINES}),
     ],
 )
 def test_a_command_imports_only_what_it_needs(line: str, unwanted: set[str]) -> None:

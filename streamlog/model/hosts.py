@@ -1,0 +1,35 @@
+"""Parses host:port, and classifies hosts. An IPv6 host is written in brackets, as in "[::1]:9092"."""
+
+import ipaddress
+import re
+
+PORT_MAX = 65_535
+_HOST = re.compile(r"(\[[0-9A-Fa-f:.%]{2,64}\]|[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?)")
+
+
+def split_address(address: str) -> tuple[str, int] | None:
+    """Return the host, without brackets, and the port. Return None if the address is invalid."""
+    host, colon, port = address.rpartition(":")
+    if not colon or not _HOST.fullmatch(host):
+        return None
+    if not (port.isascii() and port.isdigit()) or len(port) > 5 or int(port) > PORT_MAX:
+        return None
+    return host.strip("[]"), int(port)
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether the host is a loopback address or "localhost". Other names are not resolved."""
+    if host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+def is_unspecified(host: str) -> bool:
+    """Return whether the host is a wildcard address, such as 0.0.0.0."""
+    try:
+        return ipaddress.ip_address(host).is_unspecified
+    except ValueError:
+        return False

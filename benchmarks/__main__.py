@@ -1,126 +1,112 @@
-"""`make bench`: this platform beside Kafka, NATS JetStream and RabbitMQ on this machine.
+"""Measure streamlog beside Kafka, NATS JetStream and RabbitMQ on this machine.
 
-Each system runs alone: three nodes on loopback, replication 3. Everything that was written is read
-back and counted. Machines differ and are noisy: quote ratios of one run, never a single figure.
+Each system has three nodes on loopback and a replication factor of 3. The systems take turns, and
+each figure is the median of several rounds. Everything that was written is read back and counted.
 """
 
 from __future__ import annotations
 
 import argparse
-import asyncio
-import sys
 import time
-from collections import defaultdict
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import replace
+from pathlib import Path
 
-from benchmarks import secure
-from benchmarks.clients.process import Figures
+from benchmarks import secure, suite
 from benchmarks.hot_paths import measure_hot_paths
-from benchmarks.peers.kafka import HEAP_MB, KafkaWithShareGroups
-from benchmarks.peers.nats import VERSION, Nats
-from benchmarks.peers.rabbitmq import RabbitMq
 from benchmarks.platform import Platform, conditions
 from benchmarks.processes import run_and_exit
-from benchmarks.report import table
-from benchmarks.suite import KAFKA_CLIENTS, QUEUES, SUITE, WORKLOAD_WITHIN_S, Workload
-from benchmarks.summary import failure, listed
-from benchmarks.system import System
-from benchmarks.workloads import FULL, QUICK, Amounts, warm_up
+from benchmarks.report import Results
+from benchmarks.rounds import Rounds, Workload
+from benchmarks.workloads import FULL, QUICK
 
-SYSTEMS: dict[str, type[System]] = {
-    "platform": Platform,
-    "kafka": KafkaWithShareGroups,
-    "nats": Nats,
-    "rabbitmq": RabbitMq,
+ROUNDS = 3
+SIDES = {
+    "platform": suite.STREAMLOG,
+    "kafka": suite.KAFKA,
+    "kafka-fsync": suite.KAFKA_FSYNC,
+    "nats": suite.NATS,
+    "rabbitmq": suite.RABBITMQ,
 }
 
 
-@dataclass(slots=True)
-class Results:
-    """Of a run."""
-
-    figures: dict[str, dict[str, Figures]] = field(default_factory=lambda: defaultdict(dict))
-    """By workload and system."""
-    failures: list[str] = field(default_factory=list)
-
-
-async def measure(
-    kind: type[System], chosen: Mapping[str, Workload], amounts: Amounts, results: Results
-) -> None:
-    """Run a system's workloads. After one that fails, the others get a new cluster."""
-    left = [name for name, workload in chosen.items() if kind.name in workload.systems]
-    while left:
-        name = None
-        print(f"{kind.name}: starting …", file=sys.stderr)
-        try:
-            async with kind.running() as system:
-                if set(left) - QUEUES.keys():  # Those have a warm-up of their own.
-                    await asyncio.wait_for(warm_up(system, amounts), WORKLOAD_WITHIN_S)
-                while left:
-                    name, begin = left.pop(0), time.perf_counter()
-                    async with asyncio.timeout(WORKLOAD_WITHIN_S):
-                        found = await chosen[name].run(system, amounts)
-                    results.figures[name][kind.name] = found
-                    seconds = time.perf_counter() - begin
-                    print(f"{kind.name}: {name}, {seconds:.0f} s: {listed(found)}", file=sys.stderr)
-        except Exception as error:
-            results.failures.append(f"{kind.name}: {name or 'its start'} {failure(error)}")
-            if name is None:
-                return
+def choose(arguments: argparse.Namespace) -> dict[str, Workload]:
+    """Return the workloads that the command line selects, each with only its selected sides."""
+    known = secure.SUITE if arguments.secure else suite.SUITE
+    names = arguments.workloads or (
+        suite.QUICK_RUN if arguments.quick and not arguments.secure else known
+    )
+    chosen = {}
+    for name, workload in known.items():
+        sides = [*workload.sides, *workload.more_sides]
+        if arguments.only:
+            sides = [side for side in sides if side in map(SIDES.get, arguments.only)]
+        elif arguments.quick:
+            sides = list(workload.sides)
+        if name in names:
+            chosen[name] = replace(workload, sides=sides)
+    return chosen
 
 
 async def main(arguments: argparse.Namespace) -> int:
-    """Measure and print, also when interrupted; 1 if a workload failed on this platform."""
-    amounts = QUICK if arguments.quick else FULL
-    if arguments.secure:
-        return await secure.compare(arguments.workloads, amounts)
-    names = arguments.workloads or [
-        name for name, workload in SUITE.items() if workload.in_quick_run or not arguments.quick
-    ]
-    chosen = {name: workload for name, workload in SUITE.items() if name in names}
-    results, begin = Results(), time.perf_counter()
-    if not arguments.workloads:
-        print(*measure_hot_paths(), sep="\n", flush=True)
+    """Measure, and report even after an interruption. Return 1 if streamlog failed a workload."""
+    tables = secure.TABLES if arguments.secure else suite.TABLES
+    subject = secure.SECURED if arguments.secure else suite.STREAMLOG
+    chosen, results = choose(arguments), Results(subject.name, arguments.rounds)
+    begin = time.perf_counter()
+    if not arguments.workloads and not arguments.secure:
+        print(*measure_hot_paths(), "", sep="\n", flush=True)
     try:
-        for name in arguments.only or SYSTEMS:
-            await measure(SYSTEMS[name], chosen, amounts, results)
+        await Rounds(QUICK if arguments.quick else FULL, results).run(chosen)
     finally:
+        seconds = round(time.perf_counter() - begin)
+        rows = {
+            title: [(name, line) for name in names if name in chosen for line in chosen[name].lines]
+            for title, names in tables.items()
+        }
         print(
-            table([(line, results.figures[name]) for name in chosen for line in SUITE[name].lines]),
+            *(line for title, some in rows.items() for line in results.table(title, some)),
+            *results.goals([row for some in rows.values() for row in some]),
             *results.failures,
-            f"Ours, NATS {VERSION} and RabbitMQ fsync; Kafka 4.1 ({HEAP_MB} MiB of heap) does not.",
-            f"{conditions()}; took {time.perf_counter() - begin:.0f} s",
+            f"Rounds: {results.rounds}. A figure is their median, and all rounds lie within its ±."
+            f" A ratio is the figure of {subject.name} divided by the one to its left.",
+            *results.systems.values(),
+            f"{conditions()}; took {seconds} s",
             sep="\n",
         )
+        if arguments.json:
+            run = {"conditions": conditions(), "quick": arguments.quick, "seconds": seconds}
+            arguments.json.write_text(results.to_json(run))
     return int(any(each.startswith(Platform.name) for each in results.failures))
 
 
-def _arguments() -> argparse.Namespace:
+def parse(words: list[str] | None = None) -> argparse.Namespace:
+    """Parse and check the command line."""
     parser = argparse.ArgumentParser("python -m benchmarks", description=__doc__)
-    names = ", ".join(SUITE)
-    parser.add_argument("workloads", nargs="*", help=f"all, unless some are named: {names}")
-    parser.add_argument("--quick", action="store_true", help="less work: about five minutes")
-    parser.add_argument("--kafka", action="store_true", help="the workloads of Kafka's clients")
-    parser.add_argument("--queues", action="store_true", help="the workloads of queues")
-    systems = parser.add_mutually_exclusive_group()
-    systems.add_argument(
-        "--secure", action="store_true", help="a closed cluster beside an open one"
-    )
-    systems.add_argument(
-        "--only", action="append", choices=SYSTEMS, help="this system alone; may be repeated"
-    )
-    arguments = parser.parse_intermixed_args()
+    add = parser.add_argument
+    add("workloads", nargs="*", help=f"Run only these workloads: {', '.join(suite.SUITE)}.")
+    add("--quick", action="store_true", help="Do less work. The run takes about ten minutes.")
+    add("--kafka", action="store_true", help="Run the workloads of Kafka's clients.")
+    add("--queues", action="store_true", help="Run the workloads of queues.")
+    add("--rounds", type=int, default=ROUNDS, help="Run this many rounds (default %(default)s).")
+    add("--json", type=Path, metavar="FILE", help="Replace this file with the run's figures.")
+    add = parser.add_mutually_exclusive_group().add_argument
+    add("--secure", action="store_true", help="Compare a secured cluster with an unsecured one.")
+    add("--only", action="append", choices=SIDES, help="Run only this system. It may be repeated.")
+    arguments = parser.parse_intermixed_args(words)
     if arguments.kafka:
-        arguments.workloads += KAFKA_CLIENTS
+        arguments.workloads += suite.KAFKA_CLIENTS
     if arguments.queues:
-        arguments.workloads += QUEUES
-    suite = secure.SUITE if arguments.secure else SUITE
+        arguments.workloads += suite.QUEUES
+    known = secure.SUITE if arguments.secure else suite.SUITE
     for name in arguments.workloads:
-        if name not in suite:
-            parser.error(f"there is no workload {name!r}; choose from {', '.join(suite)}")
+        if name not in known:
+            parser.error(f"There is no workload {name!r}. Choose from {', '.join(known)}.")
+    if arguments.rounds < 1:
+        parser.error(f"--rounds is {arguments.rounds}, but must be at least 1.")
+    if arguments.json and (arguments.json.is_dir() or not arguments.json.parent.is_dir()):
+        parser.error(f"--json is {arguments.json}, but must be a file in an existing directory.")
     return arguments
 
 
 if __name__ == "__main__":
-    run_and_exit(main(_arguments()))
+    run_and_exit(main(parse()))

@@ -21,7 +21,7 @@ POLL_S_A_PARTITION = 25e-6
 class Platform(System):
     """Nodes with their default settings, and a listener for Kafka's clients."""
 
-    name = "ours"
+    name = "streamlog"
     clients = "platform"
     secure = False
 
@@ -42,6 +42,9 @@ class Platform(System):
 
     def stop(self) -> None:
         self._cluster.kill_all()
+
+    def description(self) -> str:
+        return "streamlog acknowledges after an fsync on a majority."
 
     def pids(self) -> list[int]:
         return self._cluster.pids()

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from benchmarks.clients.process import Figures, call
-from benchmarks.kafka_clients import run_java
+from benchmarks.kafka_drivers import run_java
 from benchmarks.peers import rabbitmq
 from benchmarks.peers.kafka import KafkaWithShareGroups
 from benchmarks.platform import Platform
@@ -23,17 +23,34 @@ DELAYED = 10_000
 DAY_S = 86_400
 REST_S = 4.0
 WARM_UP_MESSAGES_MIN = 3_000
-WARM_UP_SHARE = 0.4
+WARM_UP_SHARE = 0.5
 """Of `java_warm_up_s`: rounds are short, and most of their code is that of the workload before."""
 
 
 async def rate(
-    system: System, amounts: Amounts, workers: int, prefetch: int = PREFETCH, *, java: bool = False
+    system: System,
+    amounts: Amounts,
+    workers: int = WORKERS,
+    prefetch: int = PREFETCH,
+    *,
+    java: bool = False,
+    awaited: bool = False,
 ) -> Figures:
-    """Workers empty a full queue. `java`: Kafka's share consumers, on this platform too."""
-    async with _queue(system, f"queue-{workers}-{prefetch}{'-java' * java}") as name:
+    """Have workers empty a full queue.
+
+    With `java`, streamlog gets Kafka's share consumers in place of its own client. With `awaited`,
+    its own client acknowledges each message separately, and waits until that is committed.
+    """
+    async with _queue(system, f"queue-{workers}-{prefetch}") as name:
         return await _run(
-            system, amounts, "rate", name, workers=workers, prefetch=prefetch, java=java
+            system,
+            amounts,
+            "rate",
+            name,
+            workers=workers,
+            prefetch=prefetch,
+            java=java,
+            awaited=awaited,
         )
 
 
@@ -59,14 +76,16 @@ async def backlog(system: Platform, amounts: Amounts) -> Figures:
             await system.settle()
             found["rest_percent"] = 100 * sum(await system.cores_used(REST_S))
             found["mb"] = system.memory_mb()
+        if figures:
+            found["factor"] = found["nodes_cpu_us"] / figures["plain_nodes_cpu_us"]
         figures |= {f"{case}_{key}": value for key, value in found.items()}
     return figures
 
 
 @asynccontextmanager
-async def _queue(system: System, name: str) -> AsyncIterator[str]:
+async def _queue(system: System, prefix: str) -> AsyncIterator[str]:
     """A topic, and a queue of the same name on it."""
-    async with system.topic(name, PARTITIONS):
+    async with system.topic(prefix, PARTITIONS) as name:
         if isinstance(system, KafkaWithShareGroups):
             await system.create_share_group(name)
         if isinstance(system, Platform):
@@ -101,9 +120,11 @@ async def _run(
     if isinstance(system, Platform) and not java:
         return await _python(system, function, name, **arguments)
     await rabbitmq.install_client()
+    is_amqp = isinstance(system, rabbitmq.RabbitMq)
     arguments |= {
+        "bootstrap": system.bootstrap if is_amqp else system.kafka_bootstrap,
         "topic": name,
-        "protocol": "amqp" if isinstance(system, rabbitmq.RabbitMq) else "kafka",
+        "protocol": "amqp" if is_amqp else "kafka",
         "warm_up_s": amounts.java_warm_up_s * WARM_UP_SHARE,
     }
     return await run_java(system, SOURCE, function, arguments, rabbitmq.LIBS)

@@ -1,57 +1,120 @@
-"""The table of `make bench`: our figures, what they are compared with, and the goals."""
+"""This module turns the figures of all rounds into the tables and the JSON file of `make bench`."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from statistics import median
 
 from benchmarks.clients.process import Figures
 from benchmarks.summary import aligned, figure
 
-OURS = "ours"
+MISSING = "–"
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
-    """One of our figures, alone or beside another. A goal is of their ratio, if there are two."""
+class Goal:
+    """A goal limits streamlog's figure divided by that of the side `beside`, or else the figure."""
 
-    title: str
-    key: str
-    """In the figures of the workload."""
     beside: str | None = None
-    """The system that has the other figure."""
-    beside_key: str | None = None
-    """Of the other figure, unless it is `key`."""
     at_least: float | None = None
     at_most: float | None = None
 
 
-def table(lines: Sequence[tuple[Line, Mapping[str, Figures]]], subject: str = OURS) -> str:
-    """Lines with their workload's figures by system. A goal is shown even without figures."""
-    rows = [("", subject, "beside", "", "ratio", "goal", "")]
-    for line, found in lines:
-        judged = ours = found.get(subject, {}).get(line.key)
-        other = ratio = None
-        if line.beside is not None:
-            other = found.get(line.beside, {}).get(line.beside_key or line.key)
-            judged = ratio = ours / other if ours is not None and other else None
-        goal, verdict = _judge(line, judged)
-        if goal or ours is not None or other is not None:
-            beside = (line.beside, _cell(other), _cell(ratio)) if line.beside else ("", "", "")
-            rows.append((line.title, _cell(ours), *beside, goal, verdict))
-    return "\n".join(aligned(rows))
+@dataclass(frozen=True, slots=True)
+class Line:
+    """A line shows one figure of a workload for every side that has it."""
+
+    title: str
+    key: str
+    goals: Sequence[Goal] = ()
 
 
-def _judge(line: Line, value: float | None) -> tuple[str, str]:
-    if line.at_least is not None:
-        goal, reached = f"≥ {figure(line.at_least)}", value is not None and value >= line.at_least
-    elif line.at_most is not None:
-        goal, reached = f"≤ {figure(line.at_most)}", value is not None and value <= line.at_most
+Rows = Sequence[tuple[str, Line]]
+"""Each row is the name of a workload and one of its lines."""
+
+
+@dataclass(slots=True)
+class Results:
+    """The results of one run. Each ratio is the median of `subject` divided by another median."""
+
+    subject: str
+    rounds: int
+    figures: dict[str, dict[str, list[Figures]]] = field(default_factory=dict)
+    """The figures of each round, by workload and side."""
+    systems: dict[str, str] = field(default_factory=dict)
+    """The version and the durability of each system that started."""
+    failures: list[str] = field(default_factory=list)
+
+    def table(self, title: str, rows: Rows) -> list[str]:
+        """Return a table with a column for each side, or nothing if no row has a figure."""
+        names = (side for name, _ in rows for side in self.figures.get(name, {}))
+        peers = [side for side in dict.fromkeys(names) if side != self.subject]
+        table = [[title, self.subject, *(cell for peer in peers for cell in (peer, "ratio"))]]
+        for name, line in rows:
+            cells = [_with_spread(self._values(name, self.subject, line))]
+            for peer in peers:
+                cells += (
+                    _with_spread(self._values(name, peer, line)),
+                    _cell(self._ratio(name, peer, line)),
+                )
+            if set(cells) != {MISSING}:
+                table.append([line.title, *cells])
+        return [*aligned(table), ""] if table[1:] else []
+
+    def goals(self, rows: Rows) -> list[str]:
+        """Return a table of the rows' goals, including those that were not measured."""
+        table = [["Goals", "divided by", "result", "goal", ""]]
+        for name, line in rows:
+            for goal in line.goals:
+                value = self._ratio(name, goal.beside, line)
+                table.append([line.title, goal.beside or "", _cell(value), *_judge(goal, value)])
+        return [*aligned(table), ""] if table[1:] else []
+
+    def to_json(self, conditions: Mapping[str, object]) -> str:
+        """Return each figure's median and rounds, by workload and side."""
+        figures = {
+            name: {side: _by_figure(rounds) for side, rounds in sides.items()}
+            for name, sides in self.figures.items()
+        }
+        run = {"rounds": self.rounds, "systems": self.systems, "failures": self.failures}
+        return json.dumps({**conditions, **run, "workloads": figures}, indent=2) + "\n"
+
+    def _values(self, name: str, side: str, line: Line) -> list[float]:
+        rounds = self.figures.get(name, {}).get(side, [])
+        return [each[line.key] for each in rounds if line.key in each]
+
+    def _ratio(self, name: str, peer: str | None, line: Line) -> float | None:
+        ours = self._values(name, self.subject, line)
+        other = [1.0] if peer is None else self._values(name, peer, line)
+        return median(ours) / median(other) if ours and other and median(other) else None
+
+
+def _by_figure(rounds: Sequence[Figures]) -> dict[str, object]:
+    values = {key: [each[key] for each in rounds] for key in rounds[0]}
+    return {key: {"median": median(each), "rounds": each} for key, each in values.items()}
+
+
+def _with_spread(values: Sequence[float]) -> str:
+    """Return the median, and the distance of the farthest round from it."""
+    if not values:
+        return MISSING
+    middle = median(values)
+    if len(values) == 1 or not middle:
+        return figure(middle)
+    spread = f"±{max(abs(value / middle - 1) for value in values):.0%}"
+    return f"{figure(middle)} {spread:>4}"
+
+
+def _judge(goal: Goal, value: float | None) -> tuple[str, str]:
+    if goal.at_least is not None:
+        text, reached = f"≥ {figure(goal.at_least)}", value is not None and value >= goal.at_least
     else:
-        return "", ""
-    verdict = "not measured" if value is None else "ok" if reached else "missed"
-    return goal + (" ×" if line.beside else ""), verdict
+        assert goal.at_most is not None
+        text, reached = f"≤ {figure(goal.at_most)}", value is not None and value <= goal.at_most
+    return text, "not measured" if value is None else "ok" if reached else "missed"
 
 
 def _cell(value: float | None) -> str:
-    return "–" if value is None else figure(value)
+    return MISSING if value is None else figure(value)

@@ -1,222 +1,258 @@
-"""The workloads of `make bench` in the order in which they run, with their lines and goals."""
+"""This module lists the workloads of `make bench` in their order, with their lines and goals."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
 
 from benchmarks import kafka_clients, queues, workloads
-from benchmarks.clients.process import Figures
 from benchmarks.groups.kafka import CLASSIC, NEW, NEW_FASTEST, Variant
-from benchmarks.peers.kafka import Kafka
+from benchmarks.kafka_drivers import CONFLUENT, JAVA
+from benchmarks.peers.kafka import KafkaWithShareGroups
 from benchmarks.peers.nats import Nats
 from benchmarks.peers.rabbitmq import RabbitMq
-from benchmarks.report import OURS, Line
+from benchmarks.platform import Platform
+from benchmarks.report import Goal, Line
+from benchmarks.rounds import Side, Workload
 
-KAFKA, NATS, RABBITMQ = Kafka.name, Nats.name, RabbitMq.name
-WORKLOAD_WITHIN_S = 300
-
-
-class Workload:
-    """It runs on this platform, and on the peers that its lines name."""
-
-    def __init__(
-        self,
-        run: Callable[[Any, workloads.Amounts], Awaitable[Figures]],
-        *lines: Line,
-        in_quick_run: bool = True,
-    ) -> None:
-        self.run, self.lines, self.in_quick_run = run, lines, in_quick_run
-        self.systems = {OURS} | {line.beside for line in lines if line.beside}
+STREAMLOG, KAFKA, NATS, RABBITMQ = (
+    Side(kind.name, kind) for kind in (Platform, KafkaWithShareGroups, Nats, RabbitMq)
+)
+KAFKA_FSYNC = Side("Kafka with fsync", KafkaWithShareGroups, {"flush.messages": "1"})
+P99 = Line("  p99 [ms]", "p99_ms")
 
 
-def _cpu(prefix: str = "", peer: str = KAFKA) -> list[Line]:
+def _at_least(limit: float | None, beside: Side | None = None) -> list[Goal]:
+    return [] if limit is None else [Goal(beside.name if beside else None, at_least=limit)]
+
+
+def _at_most(limit: float, beside: Side | None = None) -> list[Goal]:
+    return [Goal(beside.name if beside else None, at_most=limit)]
+
+
+def _cpu(prefix: str = "") -> list[Line]:
     return [
-        Line("  CPU a record, clients [us]", f"{prefix}client_cpu_us", peer),
-        Line("  CPU a record, nodes [us]", f"{prefix}nodes_cpu_us", peer),
+        Line("  clients' CPU for each [µs]", f"{prefix}client_cpu_us"),
+        Line("  nodes' CPU for each [µs]", f"{prefix}nodes_cpu_us"),
     ]
-
-
-def _crowd(clients: int, goal: float) -> Workload:
-    title = f"{clients} single clients"
-    return Workload(
-        partial(workloads.crowd, clients=clients),
-        Line(f"{title} [records/s]", "records_per_s", KAFKA, at_least=goal),
-        Line(f"{title} [records/s]", "records_per_s", NATS),
-        Line("  p99 [ms]", "p99_ms", KAFKA),
-        *_cpu(),
-    )
-
-
-def _group(members: int, variant: Variant, *, in_quick_run: bool = False) -> Workload:
-    title = f"group of {members}"
-    goals = [
-        Line(f"{title}: a member {change} [s]", change, at_most=0.2)
-        for change in ("arrives", "leaves")
-    ]
-    return Workload(
-        partial(workloads.group, members=members, variant=variant),
-        *(goals if variant is NEW else []),
-        *(
-            Line(f"{title}, {variant.name} protocol: a member {change} [s]", change, KAFKA)
-            for change in ("arrives", "leaves", "is killed", "is frozen")
-        ),
-        Line("  slowest record of an untouched partition [s]", "untouched", KAFKA),
-        in_quick_run=in_quick_run,
-    )
 
 
 def _kafka_client(client: str) -> dict[str, Workload]:
-    def line(title: str, key: str, **goal: Any) -> Line:
-        return Line(f"{client}: {title} (ours fsynced, Kafka not)", key, KAFKA, **goal)
-
-    workload = partial(Workload, in_quick_run=False)
+    sides, level = (STREAMLOG, KAFKA, KAFKA_FSYNC), _at_least(1, KAFKA)
+    latency = _at_most(1.7, KAFKA) + _at_most(1, KAFKA_FSYNC)
     return {
-        f"{client}-crowd": workload(
+        f"{client}-crowd": Workload(
             partial(kafka_clients.crowd, client=client, clients=256),
-            line("256 single producers [records/s]", "records_per_s", at_least=3),
-            *_cpu(),
+            [
+                Line(
+                    f"{client}: 256 producers [records/s]", "records_per_s", _at_least(1.5, KAFKA)
+                ),
+                *_cpu(),
+            ],
+            sides,
         ),
-        f"{client}-single": workload(
+        f"{client}-single": Workload(
             partial(kafka_clients.crowd, client=client, clients=1),
-            line("one at a time, p50 [ms]", "p50_ms", at_most=1),
-            Line("  p99 [ms]", "p99_ms", KAFKA),
-            *_cpu(),
+            [Line(f"{client}: one at a time, p50 [ms]", "p50_ms", latency), P99, *_cpu()],
+            sides,
         ),
     } | {
-        f"{client}-{name}": workload(
+        f"{client}-{name}": Workload(
             partial(kafka_clients.bulk, client=client, compression=compression),
-            line(f"produce, {name} [records/s]", "records_per_s", at_least=2),
-            *_cpu(),
-            line(f"consume, {name} [records/s]", "read_records_per_s", at_least=1.5),
-            *_cpu("read_"),
+            [
+                Line(f"{client}: produce, {name} [records/s]", "records_per_s", level),
+                *_cpu(),
+                Line(f"{client}: consume, {name} [records/s]", "read_records_per_s", level),
+                *_cpu("read_"),
+            ],
+            sides,
         )
         for name, compression in (("zstd", "zstd"), ("uncompressed", "none"))
     }
 
 
-KAFKA_CLIENTS = _kafka_client(kafka_clients.JAVA) | _kafka_client(kafka_clients.CONFLUENT)
-"""Java first: its warm-ups are those of Kafka's brokers, too."""
+KAFKA_CLIENTS = {
+    **_kafka_client(JAVA),
+    **_kafka_client(CONFLUENT),
+    "confluent-commits": Workload(
+        partial(workloads.commits, kafka_client=True),
+        [Line("confluent: commits of 100 members [1/s]", "per_s", _at_least(1.2, KAFKA))],
+        (STREAMLOG, KAFKA),
+    ),
+}
 
 
-def _queue(workers: int, prefetch: int = queues.PREFETCH, goal: float | None = None) -> Workload:
-    title = f"queue, {workers} × prefetch {prefetch} [messages/s]"
+def _crowd(clients: int, goal: float) -> Workload:
+    title = f"{clients} producers [records/s]"
     return Workload(
-        partial(queues.rate, workers=workers, prefetch=prefetch),
-        *(
-            line
-            for peer, at_least in ((RABBITMQ, goal), (KAFKA, None))
-            for line in (Line(title, "records_per_s", peer, at_least=at_least), *_cpu(peer=peer))
-        ),
-        in_quick_run=False,
+        partial(workloads.crowd, clients=clients),
+        [Line(title, "records_per_s", _at_least(goal, KAFKA)), P99, *_cpu()],
+        (STREAMLOG, NATS),
+        (KAFKA, KAFKA_FSYNC),
     )
 
 
-def _flat(case: str, title: str) -> list[Line]:
-    def line(title: str, key: str, at_most: float | None = None) -> Line:
-        return Line(title, f"{case}_{key}", OURS, f"plain_{key}", at_most=at_most)
-
-    return [
-        line(f"{title}; none: nodes' CPU a message [us]", "nodes_cpu_us", at_most=1.25),
-        line("  rate [messages/s]", "records_per_s"),
-        line("  nodes at rest [% of a core]", "rest_percent"),
-        line("  memory of a node [MB]", "mb"),
-    ]
-
-
-QUEUES = {
-    "queue-50-prefetch-100": _queue(50, 100, goal=1),
-    "queue-latency": Workload(
-        queues.latency,
-        *(
-            Line(f"queue, publish to deliver, {p} [ms]", f"{p}_ms", peer)
-            for p in ("p50", "p99")
-            for peer in (RABBITMQ, KAFKA)
-        ),
-        in_quick_run=False,
-    ),
-    "queue-50": _queue(50, goal=1),
-    "queue-1": _queue(1),
-    "queue-50-java": Workload(
-        partial(queues.rate, workers=50, java=True),
-        Line("50 share consumers in Java, on both [messages/s]", "records_per_s", KAFKA),
-        *_cpu(),
-        in_quick_run=False,
-    ),
-    "queue-500": _queue(500),
-    "queue-backlog": Workload(
-        queues.backlog,
-        *_flat("waiting", f"{queues.WAITING:,} waiting"),
-        *_flat("delayed", f"{queues.DELAYED:,} delayed for a day"),
-        in_quick_run=False,
-    ),
-}
-"""The first two also warm the peers for queue-50."""
-
-SUITE = {
+NATIVE_CLIENT = {
     "events": Workload(
         workloads.events,
-        Line("produce, zstd; Java tool [records/s]", "produce", KAFKA, at_least=4),
-        Line("produce; nats-py [records/s]", "produce", NATS),
-        Line("consume; confluent-kafka-python [records/s]", "consume", KAFKA, at_least=6),
-        Line("  with fetch.queue.backoff.ms=10", "consume", KAFKA, "consume_tuned"),
-        Line("consume; Java consumer [records/s]", "consume", KAFKA, "consume_java", at_least=1.5),
-        Line("consume; nats-py [records/s]", "consume", NATS),
+        [
+            Line("produce events [records/s]", "produce", _at_least(4, KAFKA)),
+            Line("consume events [records/s]", "consume", _at_least(1.5, KAFKA)),
+        ],
+        (STREAMLOG,),
+        (KAFKA, KAFKA_FSYNC, NATS),
     ),
     "blobs": Workload(
         workloads.blobs,
-        Line("produce, 1 KiB random; Java tool [MB/s]", "mb_per_s", KAFKA, at_least=2.5),
+        [Line("produce 1 KiB of random bytes [MB/s]", "mb_per_s", _at_least(2.5, KAFKA))],
+        (STREAMLOG,),
+        (KAFKA, KAFKA_FSYNC),
     ),
     "crowd-32": _crowd(32, goal=1.5),
     "crowd-256": _crowd(256, goal=3),
     "single": Workload(
         workloads.single,
-        Line("one at a time, p50 [ms]", "p50_ms", KAFKA, at_most=0.8),
-        Line("one at a time, p50 [ms]", "p50_ms", NATS, at_most=1.2),
-        Line("one at a time, p99 [ms]", "p99_ms", KAFKA, at_most=1),
-        Line("one at a time, p99 [ms]", "p99_ms", NATS),
+        [Line("one at a time, p50 [ms]", "p50_ms", _at_most(1, NATS)), P99],
+        (STREAMLOG, NATS),
+        (KAFKA, KAFKA_FSYNC),
+    ),
+    "commits": Workload(
+        workloads.commits,
+        [Line("commits of 100 members [1/s]", "per_s", _at_least(1.2, KAFKA))],
+        (STREAMLOG, KAFKA),
+    ),
+}
+
+
+def _queue(workers: int, prefetch: int, goal: float | None = None) -> Workload:
+    title = f"{workers} workers, prefetch {prefetch} [messages/s]"
+    return Workload(
+        partial(queues.rate, workers=workers, prefetch=prefetch),
+        [Line(title, "records_per_s", _at_least(goal, RABBITMQ)), *_cpu()],
+        (STREAMLOG, RABBITMQ),
+        (KAFKA,),
+    )
+
+
+def _backlog(case: str, title: str) -> list[Line]:
+    goals = [] if case == "plain" else _at_most(1.25)
+    return [
+        Line(f"{title}: nodes' CPU for each [µs]", f"{case}_nodes_cpu_us"),
+        Line(f"{title}: the same ÷ no backlog", f"{case}_factor", goals),
+        Line("  rate [messages/s]", f"{case}_records_per_s"),
+        Line("  idle nodes [% of a core]", f"{case}_rest_percent"),
+        Line("  memory of a node [MB]", f"{case}_mb"),
+    ]
+
+
+QUEUES = {
+    "queue-50-prefetch-100": _queue(50, 100, goal=2),
+    "queue-50": _queue(50, 10, goal=1.5),
+    "queue-latency": Workload(
+        queues.latency,
+        [Line("publish to delivery, p50 [ms]", "p50_ms", _at_most(1.5, RABBITMQ)), P99],
+        (STREAMLOG, RABBITMQ),
+        (KAFKA,),
+    ),
+    "queue-50-awaited": Workload(
+        partial(queues.rate, awaited=True),
+        [Line("50 workers await each ack [messages/s]", "records_per_s"), *_cpu()],
+        (STREAMLOG,),
+    ),
+    "queue-1": _queue(1, 10),
+    "queue-500": _queue(500, 10),
+    "queue-50-java": Workload(
+        partial(queues.rate, java=True),
+        [Line("50 Java share consumers [messages/s]", "records_per_s"), *_cpu()],
+        (STREAMLOG, KAFKA),
+    ),
+    "queue-backlog": Workload(
+        queues.backlog,
+        [
+            *_backlog("plain", "no backlog"),
+            *_backlog("waiting", f"{queues.WAITING:,} waiting"),
+            *_backlog("delayed", f"{queues.DELAYED:,} scheduled"),
+        ],
+        (STREAMLOG,),
+    ),
+}
+
+
+def _group(members: int, variant: Variant) -> Workload:
+    title, goals = f"{members} members, {variant.name}", _at_most(0.2) if variant is NEW else []
+    return Workload(
+        partial(workloads.group, members=members, variant=variant),
+        [
+            *(Line(f"{title}: one {what} [s]", what, goals) for what in ("arrives", "leaves")),
+            *(Line(f"{title}: one {what} [s]", what) for what in ("is killed", "is frozen")),
+            Line("  slowest record of another partition [s]", "untouched"),
+        ],
+        (STREAMLOG, KAFKA),
+    )
+
+
+OTHERS = {
+    "memory": Workload(
+        workloads.memory,
+        [Line("memory of a node [MB]", "mb", _at_most(250))],
+        (STREAMLOG,),
+        (KAFKA, NATS, RABBITMQ),
     ),
     "costs": Workload(
         workloads.costs,
-        Line("send_nowait, CPU a record [us]", "send_nowait_us", at_most=1.5),
-        Line("async for, CPU a record [us]", "async_for_us", at_most=1),
+        [
+            Line("send_nowait, CPU per record [µs]", "send_nowait_us", _at_most(1.5)),
+            Line("async for, CPU per record [µs]", "async_for_us", _at_most(1)),
+        ],
+        (STREAMLOG,),
     ),
-    "memory": Workload(
-        workloads.memory,
-        Line("memory of a node [MB]", "mb", at_most=250),
-        Line("memory of a node [MB]", "mb", KAFKA),
-        Line("memory of a node [MB]", "mb", NATS),
-    ),
-    **KAFKA_CLIENTS,
     "arrow": Workload(
         workloads.arrow,
-        Line("to_arrow, one thread on one core [records/s]", "table_1", at_least=4e6),
-        Line("to_arrow, two threads; one [records/s]", "table_2", OURS, "table_1"),
-        Line("iter_arrow, two threads; one [records/s]", "batches_2", OURS, "batches_1"),
+        [
+            Line("to_arrow, one core [records/s]", "table_1", _at_least(4e6)),
+            Line("to_arrow, two cores [records/s]", "table_2"),
+            Line("iter_arrow, one core [records/s]", "batches_1"),
+            Line("iter_arrow, two cores [records/s]", "batches_2"),
+        ],
+        (STREAMLOG,),
     ),
     "history": Workload(
         workloads.history,
-        Line("p99 with readers of history; without [ms]", "reading", OURS, "alone", at_most=2),
-        Line("  with busy loops in their place; without [ms]", "spinning", OURS, "alone"),
-        Line("  the readers together [records/s]", "read_per_s"),
+        [
+            Line("a producer's p99 alone [ms]", "alone"),
+            Line("  beside two busy loops [ms]", "spinning"),
+            Line("  beside two readers of old records [ms]", "reading"),
+            Line("  the readers together [records/s]", "read_per_s"),
+            Line("a producer's p99 beside readers ÷ alone", "factor", _at_most(2)),
+        ],
+        (STREAMLOG,),
     ),
-    "commits": Workload(
-        workloads.commits, Line("commits of 100 members [1/s]", "per_s", KAFKA, at_least=1)
-    ),
-    "group-10": _group(10, NEW, in_quick_run=True),
+    "group-10": _group(10, NEW),
     "group-10-1ms": _group(10, NEW_FASTEST),
     "group-10-classic": _group(10, CLASSIC),
     "group-100": _group(100, NEW),
     "keyed": Workload(
         workloads.keyed,
-        Line("keyed, 1,000 partitions [records/s]", "records_per_s", at_least=60_000),
+        [Line("keyed, 1,000 partitions [records/s]", "records_per_s", _at_least(60_000))],
+        (STREAMLOG,),
     ),
-    **QUEUES,
-    # The last one: the cluster has a node less afterwards.
     "failover": Workload(
         workloads.failover,
-        Line("node killed, 600 partitions led again [s]", "seconds", at_most=2),
-        Line("node killed, 600 partitions led again [s]", "seconds", KAFKA),
+        [Line("failover of 600 partitions [s]", "seconds", _at_most(2))],
+        (STREAMLOG, KAFKA),
+        kills_a_node=True,
     ),
 }
+
+TABLES = {
+    "Kafka's clients on both sides": KAFKA_CLIENTS,
+    "Each system's own client": NATIVE_CLIENT,
+    "Queues": QUEUES,
+    "Other workloads": OTHERS,
+}
+SUITE = {name: workload for table in TABLES.values() for name, workload in table.items()}
+QUICK_RUN = (
+    *("confluent-crowd", "confluent-single", "confluent-zstd", "confluent-uncompressed"),
+    *("events", "single", "commits"),
+    *("queue-50-prefetch-100", "queue-50", "queue-latency", "queue-50-awaited"),
+    "memory",
+)

@@ -3,18 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from statistics import median
 
 
 def percentiles_ms(seconds: Iterable[float]) -> dict[str, float]:
     """The "p50_ms" and "p99_ms" of latencies."""
     ascending = sorted(seconds)
     return {f"p{p}_ms": ascending[len(ascending) * p // 100] * 1e3 for p in (50, 99)}
-
-
-def medians(rounds: Sequence[Mapping[str, float]]) -> dict[str, float]:
-    """Of each figure."""
-    return {name: median(each[name] for each in rounds) for name in rounds[0]}
 
 
 def listed(figures: Mapping[str, float]) -> str:

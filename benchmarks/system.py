@@ -7,8 +7,9 @@ import os
 import tempfile
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from itertools import count
 from pathlib import Path
 from typing import ClassVar, Self
 
@@ -16,6 +17,7 @@ from benchmarks.clients.process import Figures, call
 from benchmarks.processes import cpu_seconds, resident_mb
 
 REPLICAS = 3
+TOPIC_PREFIX = "bench-"
 IDLE_CORES = 0.4
 """Nodes that use less together are done with what came before."""
 IDLE_FOR_S = 0.25
@@ -32,11 +34,16 @@ class System(ABC):
     """Of the records of a bulk workload, for a system that would take minutes for all."""
     bootstrap: str
     """Addresses of the nodes in order, with commas between them."""
+    kafka_bootstrap: str
+    """These are the addresses for Kafka's clients, if the system serves them."""
 
     def __init__(self, directory: Path, nodes: int) -> None:
         self.directory, self.nodes = directory, nodes
         self.variables: dict[str, str] = {}
         """For the environment of its clients."""
+        self.topic_settings: Mapping[str, str] = {}
+        """Kafka gives these settings to the topics that it creates."""
+        self._topic_numbers = count(1)
 
     @classmethod
     @asynccontextmanager
@@ -59,6 +66,10 @@ class System(ABC):
         """Kill all nodes."""
 
     @abstractmethod
+    def description(self) -> str:
+        """Return a sentence with the version and the durability of the running cluster."""
+
+    @abstractmethod
     def pids(self) -> list[int]:
         """Of the nodes that run."""
 
@@ -71,8 +82,9 @@ class System(ABC):
         """Delete it."""
 
     @asynccontextmanager
-    async def topic(self, topic: str, partitions: int) -> AsyncIterator[str]:
-        """A new topic on idle nodes, for the length of the block."""
+    async def topic(self, name: str, partitions: int) -> AsyncIterator[str]:
+        """Yield a new topic once the nodes are idle. A number makes its name unique."""
+        topic = f"{TOPIC_PREFIX}{name}-{next(self._topic_numbers)}"
         await self.create_topic(topic, partitions)
         await self.settle()
         yield topic

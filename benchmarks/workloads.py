@@ -5,22 +5,20 @@ from __future__ import annotations
 import asyncio
 import time
 from dataclasses import dataclass
-from statistics import median
 
+from benchmarks import kafka_drivers as kafka
 from benchmarks.clients.process import Figures
 from benchmarks.groups.changes import Plan
-from benchmarks.groups.kafka import Variant
+from benchmarks.groups.kafka import DEFAULT, Variant
 from benchmarks.groups.measure import measure_group
 from benchmarks.peers.kafka import Kafka
 from benchmarks.platform import Platform
-from benchmarks.summary import medians
-from benchmarks.system import System, counted
+from benchmarks.system import System
 
 PARTITIONS = 6
 BLOB_BYTES = 1_024
 ARROW_RECORDS = 2_000_000
 HISTORY_READERS = 2
-HISTORY_ROUNDS = 3
 CLIENTS_START_S = 4.0
 
 
@@ -36,9 +34,8 @@ class Amounts:
     queue_s: float
     history_phase_s: float
     group_partitions: int
-    group_arrivals: int
     group_deaths: bool
-    secure_rounds: int
+    server_warm_up_s: float
     java_warm_up_s: float
 
 
@@ -51,10 +48,9 @@ QUICK = Amounts(
     queue_s=1.5,
     history_phase_s=2.0,
     group_partitions=100,
-    group_arrivals=1,
     group_deaths=False,
-    secure_rounds=4,
-    java_warm_up_s=6.0,
+    server_warm_up_s=30.0,
+    java_warm_up_s=8.0,
 )
 FULL = Amounts(
     events=10_000_000,
@@ -65,43 +61,67 @@ FULL = Amounts(
     queue_s=4.0,
     history_phase_s=10.0,
     group_partitions=1_000,
-    group_arrivals=3,
     group_deaths=True,
-    secure_rounds=6,
+    server_warm_up_s=90.0,
     java_warm_up_s=20.0,
 )
 
 
 async def warm_up(system: System, amounts: Amounts) -> None:
-    """Requests that are not timed: a Java broker is slow until its code has been compiled."""
-    async with system.topic("warm-up", PARTITIONS) as topic:
-        sent = await system.client("crowd", topic, records=amounts.crowd, clients=16)
-        await system.read_back(topic, sent["records"])
+    """Write and read single records without timing them. Kafka also gets batches, and more time."""
+    until_s = time.monotonic() + amounts.server_warm_up_s
+    function = "single" if isinstance(system, Platform) else "crowd"  # Bare stubs cannot log in.
+    while system.clients:
+        async with system.topic("warm-up", PARTITIONS) as topic:
+            sent = await system.client(function, topic, records=amounts.crowd, clients=16)
+            written = sent["records"]
+            if isinstance(system, Kafka):
+                for compression in "zstd", "none":
+                    settings = kafka.batched(kafka.CONFLUENT, compression)
+                    records = amounts.events // 10
+                    sent = await system.client("produce", topic, records=records, settings=settings)
+                    written += sent["records"]
+            await system.read_back(topic, written)
+        if not isinstance(system, Kafka) or time.monotonic() > until_s:
+            break
 
 
 async def events(system: System, amounts: Amounts) -> Figures:
-    """JSON events in bulk, then read from the start."""
+    """Produce JSON events in bulk, and then read them from the start."""
     async with system.topic("events", PARTITIONS) as topic:
-        sent = await system.produce(topic, int(amounts.events * system.bulk_share))
+        sent = await _produce(system, amounts, topic, amounts.events)
         await system.settle()
-        read = await system.read_back(topic, sent["records"])
-        figures = {"produce": sent["records_per_s"], "consume": read["records_per_s"]}
         if isinstance(system, Kafka):
-            # By default it stops fetching for a second whenever its queue is full.
-            tuned = {"fetch.queue.backoff.ms": 10}
-            read = await system.client("consume", topic, records=amounts.events, settings=tuned)
-            figures["consume_tuned"] = counted(read, sent["records"])["records_per_s"]
-            read = await system.consume_with_java(topic, amounts.events)
-            figures["consume_java"] = counted(read, sent["records"])["records_per_s"]
-    return figures
+            read = await kafka.consume(
+                system, kafka.JAVA, amounts.java_warm_up_s, topic, sent["records"]
+            )
+        else:
+            read = await system.read_back(topic, sent["records"])
+    return {"produce": sent["records_per_s"], "consume": read["records_per_s"]}
 
 
 async def blobs(system: System, amounts: Amounts) -> Figures:
-    """Incompressible values in bulk."""
+    """Produce incompressible values in bulk."""
     async with system.topic("blobs", PARTITIONS) as topic:
-        sent = await system.produce(topic, int(amounts.blobs * system.bulk_share), BLOB_BYTES)
+        sent = await _produce(system, amounts, topic, amounts.blobs, BLOB_BYTES)
         await system.read_back(topic, sent["records"])
     return {"mb_per_s": sent["records_per_s"] * BLOB_BYTES / 1e6}
+
+
+async def _produce(
+    system: System, amounts: Amounts, topic: str, records: int, random_bytes: int = 0
+) -> Figures:
+    """Produce in bulk with the system's own client, which for Kafka is the Java client."""
+    if not isinstance(system, Kafka):
+        return await system.produce(topic, int(records * system.bulk_share), random_bytes)
+    settings = kafka.batched(kafka.JAVA, "none" if random_bytes else "zstd")
+    arguments = {
+        "topic": topic,
+        "records": records,
+        "settings": settings,
+        "random_bytes": random_bytes,
+    }
+    return await kafka.run(system, kafka.JAVA, amounts.java_warm_up_s, "produce", arguments)
 
 
 async def crowd(system: System, amounts: Amounts, clients: int) -> Figures:
@@ -146,40 +166,38 @@ async def arrow(system: Platform, _: Amounts) -> Figures:
 
 async def history(system: Platform, amounts: Amounts) -> Figures:
     """A producer's p99 without and with readers of its partitions' history, in turn."""
-    rounds = []
-    phase_s = amounts.history_phase_s
     async with system.topic("history", PARTITIONS) as topic:
         written = (await system.produce(topic, amounts.events))["records"]
         await system.settle()
-        for _ in range(HISTORY_ROUNDS):
-            await asyncio.to_thread(system.evict_segments)
-            begin_s = time.monotonic() + CLIENTS_START_S
-            tail, *readers = await asyncio.gather(
-                *(
-                    system.client(function, topic, begin_s=begin_s, phase_s=phase_s)
-                    for function in ["tail"] + ["replay"] * HISTORY_READERS
-                )
+        await asyncio.to_thread(system.evict_segments)
+        begin_s = time.monotonic() + CLIENTS_START_S
+        tail, *readers = await asyncio.gather(
+            *(
+                system.client(function, topic, begin_s=begin_s, phase_s=amounts.history_phase_s)
+                for function in ["tail"] + ["replay"] * HISTORY_READERS
             )
-            written += tail["records"]
-            rounds.append(tail | {"read_per_s": sum(each["records_per_s"] for each in readers)})
-        await system.read_back(topic, written)
-    return medians(rounds)
+        )
+        await system.read_back(topic, written + tail["records"])
+    read_per_s = sum(each["records_per_s"] for each in readers)
+    return tail | {"read_per_s": read_per_s, "factor": tail["reading"] / tail["alone"]}
 
 
-async def commits(system: System, amounts: Amounts) -> Figures:
-    """100 members of one group, each one commit at a time."""
-    plan = Plan(100, amounts.group_partitions, arrivals=0, with_deaths=False, with_commits=True)
-    return {"per_s": (await measure_group(system, "commits", plan)).commits_per_s}
+async def commits(system: System, amounts: Amounts, *, kafka_client: bool = False) -> Figures:
+    """Have 100 members of one consumer group each make one commit at a time."""
+    plan = Plan(100, amounts.group_partitions, with_commits=True)
+    found = await measure_group(system, "commits", plan, DEFAULT, kafka_client=kafka_client)
+    return {"per_s": found.commits_per_s}
 
 
 async def group(system: System, amounts: Amounts, members: int, variant: Variant) -> Figures:
-    """Seconds until everybody reads again after each kind of change in a group."""
-    arrivals = amounts.group_arrivals
-    plan = Plan(members, amounts.group_partitions, arrivals, amounts.group_deaths)
-    took = (await measure_group(system, f"group-{members}-{variant.name}", plan, variant)).took
+    """Measure the seconds until all partitions are read again after each change of the members."""
+    plan = Plan(
+        members, amounts.group_partitions, with_arrival=True, with_deaths=amounts.group_deaths
+    )
+    took = (await measure_group(system, f"group-{members}", plan, variant)).took
     return {
-        **{change: median(each.seconds for each in some) for change, some in took.items()},
-        "untouched": max(each.stayed_worst_s for some in took.values() for each in some),
+        **{change: each.seconds for change, each in took.items()},
+        "untouched": max(each.stayed_worst_s for each in took.values()),
     }
 
 

@@ -1,6 +1,6 @@
 // `rate` and `latency` of queue_workers.py, with RabbitMQ's Java client or Kafka's share consumer. The
 // second needs only bootstrap.servers, a topic, and a share group of that name that reads from its start.
-// Rounds of warm_up messages go on for warm_up_s, so that the code of client and servers is compiled.
+// Untimed fills continue for warm_up_s, so that the code of the client and the servers is compiled.
 
 import com.fasterxml.jackson.databind.*;
 import com.rabbitmq.client.*;
@@ -21,10 +21,11 @@ public class QueueWorkers {
         void startWorker() throws Exception;
         void publish(byte[] value) throws Exception;
         void flush() throws Exception;
+        default void deleteQueue() throws Exception {}
     }
 
     static final int STAMP_BYTES = 20;
-    static final double TIMED_SHARE = 0.9;
+    static final double TIMED_SHARE = 0.9, TRIAL_SHARE = 0.25;
     static final ObjectMapper json = new ObjectMapper();
     static final Map<Long, Long> latenciesNs = new ConcurrentHashMap<>();
     static final AtomicInteger held = new AtomicInteger();
@@ -52,16 +53,18 @@ public class QueueWorkers {
         started.countDown();
 
         int warmUp = given.get("warm_up").asInt();
-        var last = round(warmUp);
+        var last = fill(warmUp);
         long warmNs = System.nanoTime() + (long) (given.get("warm_up_s").asDouble() * 1e9);
-        while (System.nanoTime() < warmNs) last = round(warmUp);
+        double seconds = given.get("seconds").asDouble();
+        do last = fill(Math.max(warmUp, (int) (last.get("records_per_s") * seconds * TRIAL_SHARE))); while (System.nanoTime() < warmNs);
         double perS = paced ? given.get("per_s").asDouble() : last.get("records_per_s");
-        int messages = (int) (perS * given.get("seconds").asDouble());
-        System.out.println(json.writeValueAsString(paced ? latency(messages, perS) : round(Math.max(warmUp, messages))));
+        int messages = (int) (perS * seconds);
+        System.out.println(json.writeValueAsString(paced ? latency(messages, perS) : fill(Math.max(warmUp, messages))));
+        broker.deleteQueue();
         Runtime.getRuntime().halt(0);
     }
 
-    static Map<String, Double> round(int messages) throws Exception {
+    static Map<String, Double> fill(int messages) throws Exception {
         held.set(0);
         if (open.getCount() == 0) open = new CountDownLatch(1);
         int before = published;
@@ -137,6 +140,8 @@ public class QueueWorkers {
         public void publish(byte[] value) throws Exception { publisher.basicPublish("", topic, MessageProperties.MINIMAL_PERSISTENT_BASIC, value); }
 
         public void flush() throws Exception { publisher.waitForConfirmsOrDie(); }
+
+        public void deleteQueue() throws Exception { publisher.queueDelete(topic); }
     }
 
     /** A poll acknowledges what the one before it gave. */

@@ -5,13 +5,10 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Awaitable, Callable
-from statistics import median
 
 from benchmarks.clients.process import Figures
 from benchmarks.system import counted
 from streamlog.client import Client
-
-ROUNDS = 3
 
 
 async def to_arrow(bootstrap: str, topic: str, records: int, threads: int) -> Figures:
@@ -31,7 +28,4 @@ async def to_arrow(bootstrap: str, topic: str, records: int, threads: int) -> Fi
 
     async with Client(bootstrap) as client:
         await batches()  # imports pyarrow
-        return {
-            f"{read.__name__}_{threads}": median([await rate(read) for _ in range(ROUNDS)])
-            for read in (table, batches)
-        }
+        return {f"{read.__name__}_{threads}": await rate(read) for read in (table, batches)}

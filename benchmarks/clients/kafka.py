@@ -18,12 +18,14 @@ from benchmarks.summary import percentiles_ms
 
 SILENCE_S = 20.0
 UNBATCHED = {"acks": "all", "linger.ms": 0}
+WITHOUT_PAUSES = {"fetch.wait.max.ms": 10, "fetch.queue.backoff.ms": 10}
+"""By default, a full queue or a partition that is read to its end holds up the other fetches."""
 
 Settings = Mapping[str, Any]
 
 
 def produce(
-    bootstrap: str, topic: str, records: int, pids: Sequence[int], settings: Settings
+    bootstrap: str, topic: str, records: int, settings: Settings, pids: Sequence[int] = ()
 ) -> Figures:
     """In bulk. A tenth more goes before, to connect and get a producer id."""
     failures: list[KafkaError] = []
@@ -51,11 +53,11 @@ def consume(
     topic: str,
     records: int,
     pids: Sequence[int] = (),
-    settings: Settings | None = None,
+    settings: Settings = WITHOUT_PAUSES,
 ) -> Figures:
     """Read `records` from the start of all partitions."""
     group = {"group.id": "bench", "enable.auto.commit": False}
-    consumer = Consumer({"bootstrap.servers": bootstrap, **group, **(settings or {})})
+    consumer = Consumer({"bootstrap.servers": bootstrap, **group, **settings})
     partitions = consumer.list_topics(topic, timeout=10).topics[topic].partitions
     got = size = 0
     stop = stopwatch(pids)

@@ -1,7 +1,7 @@
-"""Workers of a queue, with this platform's Python library. QueueWorkers.java does the same for others.
+"""This module runs queue workers with streamlog's client. QueueWorkers.java does so for the peers.
 
-Work comes in rounds. Each worker takes its first messages and waits, until the queue is filled and all
-workers have some; then they empty it. So neither publishing nor connecting is timed.
+The work comes in fills. Each worker takes its first message and waits until the queue is filled and
+all workers have one. Then they empty the queue, so neither publishing nor connecting is timed.
 """
 
 from __future__ import annotations
@@ -9,46 +9,81 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
+from typing import Any
 
 from benchmarks.clients.process import Figures, main
 from benchmarks.events import json_events
 from benchmarks.processes import stopwatch
 from benchmarks.summary import percentiles_ms
-from streamlog.client import Client, Producer, Queue
+from streamlog.client import Client, Message, Producer, Queue
 
 STAMP_BYTES = 20
 """A value begins with the nanosecond of its publishing, which also tells it from others."""
 TIMED_SHARE = 0.9
-"""Of a round; in the rest some workers have nothing left to do."""
+"""Only this part of a fill is timed, because some workers are idle during the rest."""
+TRIAL_SHARE = 0.25
+"""An untimed fill of this part of the duration finds the size of the timed one."""
+POLL_S = 0.005
 SCHEDULED_AT_ONCE = 100
 
 
 class Workers:
-    """Each has connections of its own, takes up to `prefetch` messages, and acknowledges them."""
+    """Each worker has its own connections, and iterates over the queue.
 
-    def __init__(self, bootstrap: str, topic: str, workers: int, prefetch: int) -> None:
+    Like RabbitMQ's workers, it acknowledges `ack_every` messages in one call, and does not wait for
+    the outcome. With `awaited`, it waits.
+    """
+
+    def __init__(
+        self,
+        bootstrap: str,
+        topic: str,
+        workers: int,
+        prefetch: int,
+        ack_every: int,
+        *,
+        awaited: bool = False,
+    ) -> None:
         self._topic, self._events = topic, json_events()
+        self._ack_every, self._awaited = ack_every, awaited
         self._producer = Producer(bootstrap, linger_ms=0)
         self._stamp_ns = self._held = self.published = 0
         self._open = asyncio.Event()
         self.latencies_ns: dict[int, int] = {}
-        """By stamp, of the messages that were acknowledged."""
+        """This holds the latency of each message that has arrived, by its stamp."""
+        self._acks: set[asyncio.Task[None]] = set()
+        self._failures: list[Exception] = []
         self._tasks = [
-            asyncio.create_task(self._work(Queue(bootstrap, topic, prefetch=prefetch), prefetch))
+            asyncio.create_task(self._work(Queue(bootstrap, topic, prefetch=prefetch)))
             for _ in range(workers)
         ]
 
-    async def _work(self, queue: Queue, prefetch: int) -> None:
-        while True:
-            messages = await queue.receive(prefetch)
-            now_ns = time.monotonic_ns()
-            stamps = [int((each.value or b"")[:STAMP_BYTES]) for each in messages]
-            if not self._open.is_set():
-                self._held += 1
-                await self._open.wait()
+    async def _work(self, queue: Queue) -> None:
+        handled: list[Message[Any]] = []
+        try:
+            async for message in queue:
+                now_ns, stamp = time.monotonic_ns(), int((message.value or b"")[:STAMP_BYTES])
+                if not self._open.is_set():
+                    self._held += 1
+                    await self._open.wait()
+                self.latencies_ns.setdefault(stamp, now_ns - stamp)
+                handled.append(message)
+                if len(handled) == self._ack_every:
+                    acknowledging, handled = self._acknowledge(queue, handled), []
+                    if self._awaited:
+                        await acknowledging
+                    else:
+                        self._acks.add(task := asyncio.create_task(acknowledging))
+                        task.add_done_callback(self._acks.discard)
+        except Exception as error:
+            self._failures.append(error)
+
+    async def _acknowledge(self, queue: Queue, messages: list[Message[Any]]) -> None:
+        try:
             if not await queue.ack(messages):
-                raise RuntimeError("a lease ended before its acknowledgement")
-            self.latencies_ns.update((stamp, now_ns - stamp) for stamp in stamps)
+                self._failures.append(RuntimeError("a lease ended before its acknowledgement"))
+        except Exception as error:
+            self._failures.append(error)
 
     def publish(self) -> None:
         """One message, without waiting."""
@@ -58,7 +93,7 @@ class Workers:
         self._producer.send_nowait(self._topic, value)
         self.published += 1
 
-    async def round(self, messages: int, pids: Sequence[int], waiting: int = 0) -> Figures:
+    async def fill(self, messages: int, pids: Sequence[int], waiting: int = 0) -> Figures:
         """Fill the queue, and take `messages` out of it; `waiting` more stay."""
         self._open.clear()
         self._held, before = 0, self.published
@@ -74,6 +109,8 @@ class Workers:
         await self.until_done(before + messages * TIMED_SHARE)
         figures = stop(len(self.latencies_ns) - before)
         await self.until_done(before + messages)
+        await asyncio.gather(*self._acks)
+        await self._pause()
         return figures
 
     async def until_done(self, messages: float) -> None:
@@ -82,10 +119,9 @@ class Workers:
             await self._pause()
 
     async def _pause(self) -> None:
-        await asyncio.sleep(0.02)
-        for task in self._tasks:
-            if task.done():
-                task.result()
+        await asyncio.sleep(POLL_S)
+        if self._failures:
+            raise self._failures[0]
 
 
 async def rate(
@@ -98,11 +134,16 @@ async def rate(
     seconds: float,
     pids: Sequence[int],
     waiting: int = 0,
+    awaited: bool = False,
 ) -> Figures:
-    """Rate and CPU in a round of about `seconds`, by the rate of one of `warm_up` messages."""
-    crew = Workers(bootstrap, topic, workers, prefetch)
-    per_s = (await crew.round(warm_up, pids))["records_per_s"]
-    return await crew.round(max(warm_up, int(per_s * seconds)), pids, waiting)
+    """Measure the rate and the CPU time in a fill that takes about `seconds` to work off."""
+    ack_every = 1 if awaited else max(1, prefetch // 2)
+    crew = Workers(bootstrap, topic, workers, prefetch, ack_every, awaited=awaited)
+    per_s = (await crew.fill(warm_up, pids))["records_per_s"]
+    per_s = (await crew.fill(max(warm_up, int(per_s * seconds * TRIAL_SHARE)), pids))[
+        "records_per_s"
+    ]
+    return await crew.fill(max(warm_up, int(per_s * seconds)), pids, waiting)
 
 
 async def latency(
@@ -117,8 +158,8 @@ async def latency(
     per_s: float,
 ) -> Figures:
     """From publishing to a waiting worker, at a steady rate; the first half is not counted."""
-    crew = Workers(bootstrap, topic, workers, prefetch)
-    await crew.round(warm_up, pids)
+    crew = Workers(bootstrap, topic, workers, prefetch, ack_every=1)
+    await crew.fill(warm_up, pids)
     messages, begin = int(per_s * seconds), time.monotonic()
     for number in range(2 * messages):
         await asyncio.sleep(begin + number / per_s - time.monotonic())

@@ -57,13 +57,9 @@ class Took:
 class Figures:
     """Of one group, by change."""
 
-    took: dict[str, list[Took]] = field(default_factory=dict)
+    took: dict[str, Took] = field(default_factory=dict)
     commits_per_s: float = 0.0
     """Of all members together, if the plan has commits."""
-
-    def add(self, what: str, took: Took) -> None:
-        """One more."""
-        self.took.setdefault(what, []).append(took)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,9 +68,9 @@ class Plan:
 
     members: int
     partitions: int
-    arrivals: int
-    """A member arrives and leaves so often."""
-    with_deaths: bool
+    with_arrival: bool = False
+    """One more member arrives, and leaves gracefully."""
+    with_deaths: bool = False
     """One is killed, and one is frozen."""
     with_commits: bool = False
     """In the end all members commit for a while."""
@@ -182,7 +178,7 @@ async def measure_changes(
             change = watch.reading.begin(time.monotonic(), joined=f"{member.name}-0", part=part)
             change.at_s = await member.tell("go")
             await watch.all_read(plan.within_s, [crowd, member])
-            figures.add("arrives", _took(change))
+            figures.took.setdefault("arrives", _took(change))
             await watch.everything_is_read(plan.within_s, [crowd, member])
             await asyncio.sleep(SETTLED_FOR_S)
             yield member
@@ -191,7 +187,7 @@ async def measure_changes(
 
     async def gone(what: str, change: Change) -> None:
         await watch.all_read(plan.within_s, [crowd])
-        figures.add(what, _took(change))
+        figures.took[what] = _took(change)
         await watch.everything_is_read(plan.within_s, [crowd])
 
     canaries = asyncio.ensure_future(watch.canaries())
@@ -201,7 +197,7 @@ async def measure_changes(
         await watch.balanced(plan.members, plan.within_s)
         await watch.all_read(plan.within_s, [crowd])
         await watch.everything_is_read(plan.within_s, [crowd])
-        for _ in range(plan.arrivals):
+        if plan.with_arrival:
             async with one_more() as member:
                 change = watch.reading.begin(time.monotonic())
                 change.at_s = await member.tell("leave")

@@ -34,6 +34,7 @@ class Variant:
     """Of the group."""
 
 
+DEFAULT = Variant("default", "consumer", {})
 NEW = Variant("new", "consumer", {"consumer.session.timeout.ms": str(SESSION_MS)})
 NEW_FASTEST = Variant(
     f"new-{HEARTBEAT_MS_MIN}ms",

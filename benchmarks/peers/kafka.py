@@ -7,27 +7,24 @@ Maven. Brokers run with Kafka's defaults (no fsync), replication 3, min.insync.r
 from __future__ import annotations
 
 import asyncio
-import base64
-import csv
-import re
 import time
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import ClassVar
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from confluent_kafka.cimpl import NewTopic
 
-from benchmarks.clients.process import Figures
-from benchmarks.events import values_of
 from benchmarks.groups.kafka import BROKER_SETTINGS
-from benchmarks.peers.peer import JARS, Peer, install_jars
+from benchmarks.peers.peer import CACHE, Peer, install_jars
 from benchmarks.processes import output_of
 from benchmarks.system import REPLICAS
 
 CLUSTER_ID = "AAAAAAAAAAAAAAAAAAAAAA"
-HEAP_MB = 768
-LIBS = JARS / "kafka-4.1.1"
+VERSION = "4.1.1"
+HEAP_MB = 1_024
+LIBS = CACHE / f"kafka-{VERSION}"
 JAVA = ("java", "-cp", f"{LIBS}/*")
 QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx512m")
 """Flags for a JVM whose speed is not measured."""
@@ -44,8 +41,25 @@ class Kafka(Peer):
     name = "Kafka"
     clients = "kafka"
     settings: Mapping[str, object] = BROKER_SETTINGS
-    flags: ClassVar[Sequence[str]] = (f"-Xms{HEAP_MB}m", f"-Xmx{HEAP_MB}m", "-XX:+UseG1GC")
+    flags: ClassVar[Sequence[str]] = (
+        f"-Xms{HEAP_MB}m",
+        f"-Xmx{HEAP_MB}m",
+        "-XX:+UseG1GC",
+        "-XX:MaxGCPauseMillis=20",
+        "-XX:InitiatingHeapOccupancyPercent=35",
+    )
+    """These are the heap and the collector that Kafka's start scripts choose."""
     features: ClassVar[Sequence[str]] = ()
+
+    def __init__(self, directory: Path, nodes: int) -> None:
+        super().__init__(directory, nodes)
+        self.kafka_bootstrap = self.bootstrap
+
+    def description(self) -> str:
+        return (
+            f"Kafka {VERSION} has {HEAP_MB:,} MiB of heap, and acknowledges without an fsync."
+            ' "Kafka with fsync" is the same cluster with flush.messages=1 on the topic.'
+        )
 
     async def _install(self) -> None:
         await install()
@@ -84,7 +98,12 @@ class Kafka(Peer):
 
     async def create_topic(self, topic: str, partitions: int) -> None:
         admin = self._admin()
-        new = NewTopic(topic, num_partitions=partitions, replication_factor=REPLICAS)
+        new = NewTopic(
+            topic,
+            num_partitions=partitions,
+            replication_factor=REPLICAS,
+            config=dict(self.topic_settings),
+        )
         await asyncio.wrap_future(admin.create_topics([new])[topic])
         await self._await_leaders(topic)
         # The metadata names leaders long before the brokers have made their logs.
@@ -111,46 +130,6 @@ class Kafka(Peer):
                 return
             await asyncio.sleep(0.02)
 
-    async def produce(self, topic: str, records: int, random_bytes: int = 0) -> Figures:
-        """By ProducerPerformance. It gets its values from a file: making them would be timed."""
-        values = values_of(random_bytes)
-        if random_bytes:  # The file is lines of text. Uncompressed, these cost what any bytes do.
-            values = [base64.b64encode(value)[:random_bytes] for value in values]
-        payload = self.directory / "values.txt"
-        payload.write_bytes(b"\n".join(values) + b"\n")
-        output = await _tool(
-            "org.apache.kafka.tools.ProducerPerformance",
-            f"--topic={topic}",
-            f"--num-records={records}",
-            "--throughput=-1",
-            f"--payload-file={payload}",
-            "--producer-props",
-            f"bootstrap.servers={self.bootstrap}",
-            "acks=all",
-            f"compression.type={'none' if random_bytes else 'zstd'}",
-            "compression.zstd.level=1",
-            "batch.size=262144",
-            "linger.ms=5",
-        )
-        rate = re.findall(r"([\d.]+) records/sec", output)[-1]
-        return {"records": records, "records_per_s": float(rate)}
-
-    async def consume_with_java(self, topic: str, records: int) -> Figures:
-        """By ConsumerPerformance, without the time that it takes to start and join its group."""
-        output = await _tool(
-            "org.apache.kafka.tools.ConsumerPerformance",
-            f"--bootstrap-server={self.bootstrap}",
-            f"--topic={topic}",
-            f"--messages={records}",
-            "--timeout=30000",
-        )
-        lines = [line for line in output.splitlines() if ", " in line]
-        (row,) = csv.DictReader(lines[-2:], skipinitialspace=True)
-        return {
-            "records": int(row["data.consumed.in.nMsg"]),
-            "records_per_s": float(row["fetch.nMsg.sec"]),
-        }
-
 
 class KafkaWithShareGroups(Kafka):
     """They are a preview in 4.1, and off unless asked for."""
@@ -158,6 +137,8 @@ class KafkaWithShareGroups(Kafka):
     features = ("share.version=1",)
     settings: Mapping[str, object] = {
         **BROKER_SETTINGS,
+        # By default, a deleted topic's files are removed a minute later, in another system's turn.
+        "log.segment.delete.delay.ms": 100,
         "group.share.max.size": 1_000,
         "group.share.max.share.sessions": 5_000,
         "group.share.partition.max.record.locks": 10_000,
@@ -171,7 +152,3 @@ class KafkaWithShareGroups(Kafka):
         )
         admin, resource = self._admin(), ConfigResource("group", group, incremental_configs=[entry])
         await asyncio.wrap_future(admin.incremental_alter_configs([resource])[resource])
-
-
-async def _tool(name: str, *arguments: str) -> str:
-    return await output_of(name, [*JAVA, "-Xmx512m", "-Duser.language=en", name, *arguments])

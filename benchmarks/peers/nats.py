@@ -27,6 +27,9 @@ class Nats(Peer):
     clients = "nats"
     bulk_share = 0.025
 
+    def description(self) -> str:
+        return f"NATS {VERSION} runs with sync_interval: always."
+
     async def _install(self) -> None:
         if not SERVER.exists():
             require("go", "Go 1.26 or newer")

@@ -16,9 +16,8 @@ from benchmarks.processes import output_of
 from benchmarks.system import System
 from streamlog.tools.local_cluster import HOST, free_ports
 
-CACHE = Path(__file__).resolve().parents[2] / "var" / "cache"
-JARS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "streamlog"
-"""For all checkouts."""
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "streamlog"
+"""All checkouts share this directory of downloads."""
 READY_WITHIN_S = 90.0
 
 
@@ -29,9 +28,9 @@ def require(tool: str, package: str) -> None:
 
 
 async def install_jars(pom_name: str, folder: str) -> None:
-    """Bring all jars that a file of this folder names into one of JARS, or none. Raises RuntimeError."""
+    """Bring all jars that a file of this folder names into one of CACHE, or none. Raises RuntimeError."""
     require("java", "Java 17 or newer")
-    libs = JARS / folder
+    libs = CACHE / folder
     if not libs.exists():
         require("mvn", "Maven")
         libs.parent.mkdir(parents=True, exist_ok=True)

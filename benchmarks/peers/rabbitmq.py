@@ -1,22 +1,46 @@
-"""RabbitMQ from Debian's package, with its default settings: three nodes, all of it on loopback.
+"""This module runs three RabbitMQ nodes on loopback, with their default settings.
 
-A quorum queue confirms a message when a majority has fsynced it. The nodes have a port mapper (epmd),
-a cookie and folders of their own, and leave an installed service alone.
+micromamba installs RabbitMQ 4 from conda-forge into the cache. If that is not possible, an installed
+RabbitMQ is used. The nodes have their own port mapper (epmd), cookie and directories, so they leave
+an installed service alone.
+
+By default, AMQP, epmd, and Erlang's distribution in the nodes and in `rabbitmqctl` all listen on
+every interface. Each of them is bound to loopback here.
 """
 
 from __future__ import annotations
 
+import os
+import re
 import secrets
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from benchmarks.peers.peer import JARS, Peer, install_jars, require
+from benchmarks.peers.peer import CACHE, Peer, install_jars, require
 from benchmarks.processes import output_of
 from streamlog.tools.local_cluster import HOST, free_ports
 
-SCRIPTS = Path("/usr/lib/rabbitmq/bin")
-"""Those on the PATH become another user."""
-LIBS = JARS / "amqp-client-5.25.0"
+CONDA_PREFIX = CACHE / "rabbitmq-4"
+INSTALLED_SCRIPTS = Path("/usr/lib/rabbitmq/bin")
+"""The scripts on the PATH would switch to another user."""
+LIBS = CACHE / "amqp-client-5.25.0"
+
+
+async def install_server() -> Path:
+    """Return the directory of RabbitMQ's scripts, and prefer version 4. Raises RuntimeError."""
+    try:
+        if not any(CONDA_PREFIX.glob("conda-meta/rabbitmq-server-*.json")):
+            require("micromamba", "micromamba, or Debian's package rabbitmq-server")
+            create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(CONDA_PREFIX)]
+            source = ["--override-channels", "--channel", "conda-forge", "rabbitmq-server=4"]
+            await output_of("micromamba", [*create, *source])
+    except RuntimeError as error:
+        if not (INSTALLED_SCRIPTS / "rabbitmq-server").exists():
+            raise
+        print(f"The installed RabbitMQ is used, because {error}.", file=sys.stderr)
+        return INSTALLED_SCRIPTS
+    return CONDA_PREFIX / "lib" / "rabbitmq" / "sbin"
 
 
 async def install_client() -> None:
@@ -40,12 +64,24 @@ class RabbitMq(Peer):
             f"HOME={directory}",
             f"ERL_EPMD_ADDRESS={HOST}",
             f"ERL_EPMD_PORT={port}",
-            f"ERL_FLAGS=-start_epmd false -kernel inet_dist_use_interface {interface}",
+            # rabbitmqctl would overwrite ERL_FLAGS.
+            f"ERL_AFLAGS=-start_epmd false -kernel inet_dist_use_interface {interface}",
             f"RABBITMQ_CONF_ENV_FILE={directory / 'none'}",
         ]
 
+    def description(self) -> str:
+        log = (self.directory / "1.log").read_text(errors="replace")
+        version = (
+            found[1]
+            if (found := re.search(r"Starting RabbitMQ (\S+)", log))
+            else "(unknown version)"
+        )
+        return f"RabbitMQ {version} has a quorum queue, which fsyncs on a majority."
+
     async def _install(self) -> None:
-        require(str(SCRIPTS / "rabbitmq-server"), "Debian's package rabbitmq-server")
+        self._scripts = await install_server()
+        if self._scripts != INSTALLED_SCRIPTS:
+            self._env.append(f"PATH={CONDA_PREFIX / 'bin'}:{os.environ['PATH']}")
         cookie = self.directory / ".erlang.cookie"
         cookie.write_text(secrets.token_hex(16))
         cookie.chmod(0o400)
@@ -71,7 +107,7 @@ class RabbitMq(Peer):
             f"RABBITMQ_LOG_BASE={self.directory}",
             "RABBITMQ_LOGS=-",
             "RUNNING_UNDER_SYSTEMD=1",  # The script becomes the server: its pid is the node's.
-            str(SCRIPTS / "rabbitmq-server"),
+            str(self._scripts / "rabbitmq-server"),
         ]
 
     async def _is_ready(self) -> bool:
@@ -79,7 +115,7 @@ class RabbitMq(Peer):
         if not all(b"Server startup complete" in log.read_bytes() for log in logs):
             return False
         asked = ["-n", _name(1), "await_online_nodes", str(self.nodes), "--timeout", "30"]
-        await output_of("rabbitmqctl", [*self._env, str(SCRIPTS / "rabbitmqctl"), *asked])
+        await output_of("rabbitmqctl", [*self._env, str(self._scripts / "rabbitmqctl"), *asked])
         return True
 
     async def create_topic(self, topic: str, partitions: int) -> None:

@@ -1,35 +1,52 @@
-"""The table of `make bench`, and a run in which something fails."""
+"""The tables and the JSON file of `make bench`."""
 
+import json
 import re
 
 import pytest
 
-from benchmarks.__main__ import Results, measure
-from benchmarks.peers import nats
-from benchmarks.report import Line, table
-from benchmarks.suite import SUITE
+from benchmarks.report import Goal, Line, Results
 from benchmarks.summary import percentiles_ms
 from benchmarks.system import counted
-from benchmarks.workloads import QUICK
 
-FOUND = {"ours": {"x": 3_000.0, "alone": 1_000}, "Kafka": {"x": 750.0, "java": 6_000}}
+
+def results():
+    rounds = {"ours": (3_300, 1_500, 3_000), "Kafka": (750, 780, 735), "NATS": (6_000,) * 3}
+    figures = {side: [{"x": float(each)} for each in values] for side, values in rounds.items()}
+    return Results("ours", 3, {"both": figures, "alone": {"ours": figures["ours"]}})
+
+
+def cells(lines):
+    return [re.sub(r"  +(?![ ±])", "|", line).replace("  ", " ") for line in lines if line]
+
+
+def test_a_table_has_each_median_with_its_spread_and_the_ratios():
+    rows = [("both", Line("a", "x")), ("alone", Line("b", "x")), ("both", Line("c", "absent"))]
+    assert cells(results().table("Title", rows)) == [
+        "Title|ours|Kafka|ratio|NATS|ratio",
+        "a|3,000 ±50%|750 ±4%|4|6,000 ±0%|0.5",
+        "b|3,000 ±50%|–|–|–|–",
+    ]
 
 
 @pytest.mark.parametrize(
-    ("line", "shown"),
+    ("goal", "shown"),
     [
-        (Line("a", "x", "Kafka", at_least=4), "a|3,000|Kafka|750|4|≥ 4 ×|ok"),
-        (Line("a", "x", "Kafka", "java", at_least=1.5), "a|3,000|Kafka|6,000|0.5|≥ 1.5 ×|missed"),
-        (Line("a", "x", "ours", "alone", at_most=2), "a|3,000|ours|1,000|3|≤ 2 ×|missed"),
-        (Line("a", "x", at_most=3_000), "a|3,000|≤ 3,000|ok"),
-        (Line("a", "x", "Kafka"), "a|3,000|Kafka|750|4"),
-        (Line("a", "x", "NATS", at_least=4), "a|3,000|NATS|–|–|≥ 4 ×|not measured"),
-        (Line("a", "y", at_most=1), "a|–|≤ 1|not measured"),
-        (Line("a", "y", "Kafka"), ""),
+        (Goal("Kafka", at_least=4), "a|Kafka|4|≥ 4|ok"),
+        (Goal("NATS", at_least=1.5), "a|NATS|0.5|≥ 1.5|missed"),
+        (Goal("Kafka", at_most=2), "a|Kafka|4|≤ 2|missed"),
+        (Goal(at_most=3_000), "a|3,000|≤ 3,000|ok"),
+        (Goal("RabbitMQ", at_least=4), "a|RabbitMQ|–|≥ 4|not measured"),
     ],
 )
-def test_a_goal_beside_a_peer_is_judged_by_the_ratio_or_not_at_all(line, shown):
-    assert re.sub(r"  +", "|", table([(line, FOUND)]).partition("\n")[2]) == shown
+def test_a_goal_beside_a_peer_is_judged_by_the_ratio_or_not_at_all(goal, shown):
+    assert cells(results().goals([("both", Line("a", "x", [goal]))]))[1:] == [shown]
+
+
+def test_the_json_file_has_every_round():
+    saved = json.loads(results().to_json({"quick": True}))
+    assert (saved["quick"], saved["rounds"]) == (True, 3)
+    assert saved["workloads"]["both"]["Kafka"] == {"x": {"median": 750, "rounds": [750, 780, 735]}}
 
 
 def test_percentiles():
@@ -40,12 +57,3 @@ def test_percentiles():
 def test_lost_or_repeated_records_give_no_figure(read):
     with pytest.raises(RuntimeError, match=f"{read} records were read, 10 were written"):
         counted({"records": read}, 10)
-
-
-async def test_a_peer_that_can_not_be_had_is_named_once(tmp_path, monkeypatch):
-    monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(nats, "SERVER", tmp_path / "nats-server")
-    results = Results()
-    await measure(nats.Nats, SUITE, QUICK, results)
-    assert results.failures == ["NATS: its start failed: go is missing; install Go 1.26 or newer"]
-    assert not results.figures

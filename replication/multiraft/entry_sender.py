@@ -4,6 +4,9 @@ Entries that are in memory are read immediately. Otherwise a task waits for the 
 limits the number of such reads. A learner that is behind the end of the log is always throttled by
 `copy_rate`, even for entries in memory, because the network is shared too.
 
+A peer that owes no response gets new entries at once. Any other peer is busy, and gets all entries
+of one iteration of the event loop in one message.
+
 If the queue to a peer is full, the sender waits for room. If the stream is down, the sender reports
 to the core that nothing was sent, and the peer is probed when the stream is up again.
 
@@ -14,6 +17,7 @@ either responded to everything or is down.
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
 
 from replication.errors import LogCorrupt, OffsetOutOfRange
@@ -45,6 +49,7 @@ class EntrySender:
 
     Invariant: `_awaited` holds the peers that owe a response. `_answering` holds the peers whose
     last response was a success. The core pipelines to those, so they get a longer timeout.
+    `_parked` holds the effects that wait for the next iteration or for room.
     """
 
     __slots__ = ("_answering", "_awaited", "_group", "_parked", "_recent")
@@ -57,7 +62,7 @@ class EntrySender:
         self._recent: list[tuple[Offset, Offset, int]] = []
 
     def appended(self, entry: EntryMeta) -> None:
-        """Record an entry that was appended at the end of the log."""
+        """Record an entry, or all entries of a proposal as one, at the end of the log."""
         self._recent.append((entry.base, entry.end, entry.size_bytes))
         del self._recent[:-_RECENT_ENTRIES]
 
@@ -71,7 +76,14 @@ class EntrySender:
     # -- sending -------------------------------------------------------------------------------
 
     def send(self, effect: SendEntries) -> None:
-        """Carry out SendEntries."""
+        """Carry out SendEntries. The core asks for no more for this peer until that is done."""
+        if effect.to in self._awaited:
+            self._parked[effect.to] = effect
+            asyncio.get_running_loop().call_soon(self._resume, effect, self._group.term)
+        else:
+            self._send_now(effect)
+
+    def _send_now(self, effect: SendEntries) -> None:
         group = self._group
         node_id = group.node_of(effect.to)
         peers = group.node.peers
@@ -80,7 +92,7 @@ class EntrySender:
         elif not peers.has_room(node_id):
             term = group.term
             self._parked[effect.to] = effect
-            peers.when_room(node_id, lambda: self._room(effect, term))
+            peers.when_room(node_id, lambda: self._resume(effect, term))
         else:
             self._read_and_send(effect, node_id)
 
@@ -100,11 +112,11 @@ class EntrySender:
         self._await(effect.to, effect.previous.end).lost = True
         self._group.step(EntriesSent(effect.to, effect.previous, effect.previous, 0))
 
-    def _room(self, effect: SendEntries, term: Term) -> None:
+    def _resume(self, effect: SendEntries, term: Term) -> None:
         group = self._group
         if self._parked.get(effect.to) is effect and group.leads(term):
             del self._parked[effect.to]
-            self.send(effect)
+            self._send_now(effect)
 
     def _read_and_send(self, effect: SendEntries, node_id: NodeId) -> None:
         group = self._group

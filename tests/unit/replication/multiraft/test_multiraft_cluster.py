@@ -47,6 +47,29 @@ def test_a_leader_is_elected_and_entries_reach_every_replica(three: Cluster) -> 
         assert three.values(node_id, 7) == [b"one", b"two", b"three"]
 
 
+def test_the_entries_of_one_iteration_share_a_message(three: Cluster) -> None:
+    """The first entry leaves at once, because the peers are idle. The others follow together."""
+    leader = three.await_leader(7)
+    three.write(leader, 7, b"before")
+    three.sleep(1.0)
+    node, sent = three.nodes[leader], list[int]()
+    group, peers, send = node.group(7), node.host._peers, node.host._peers.send_entries
+
+    def counted(to: NodeId, group_id: GroupId, message: AppendEntries, frames: bytes) -> None:
+        sent.append(len(node.codec.values(frames)))
+        send(to, group_id, message, frames)
+
+    peers.send_entries = counted  # type: ignore[method-assign, assignment]
+
+    async def propose() -> None:
+        proposals = [group.propose(three.draft(leader, 7, b"x")) for _ in range(10)]
+        assert sent == [1, 1]
+        await proposals[-1].committed
+
+    three.run(leader, propose())
+    assert sent == [1, 1, 9, 9]
+
+
 def test_a_killed_leader_is_replaced_and_rejoins(three: Cluster) -> None:
     """After a SIGKILL another node leads within two seconds with all that was committed; the dead
     one comes back on its disk and catches up."""

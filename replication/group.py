@@ -30,7 +30,7 @@ from replication.types import (
 
 @value_object
 class Proposal:
-    """An entry that the leader has appended. It is not committed until `committed` is done.
+    """Entries that the leader has appended. They are all committed when `committed` is done.
 
     `committed` resolves to None, or fails with LeadershipLost (the outcome is unknown) or
     StorageFailed. The group owns this future: wait through `asyncio.shield`, and never cancel it.
@@ -127,8 +127,10 @@ class ReplicatedGroup(Protocol):
         """Whether the current configuration is known to be committed."""
         ...
 
-    def propose(self, draft: EntryDraft) -> Proposal:
-        """Append an entry to the leader's log immediately.
+    def propose(self, *drafts: EntryDraft) -> Proposal:
+        """Append one or more entries to the leader's log immediately, in one write.
+
+        The entries are not atomic: if leadership is lost, only the first ones may commit.
 
         Raises NotLeader, Overloaded (too many uncommitted bytes), DiskFull or StorageFailed. In
         those cases nothing was appended.

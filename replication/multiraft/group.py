@@ -101,9 +101,12 @@ class Group(ReplicaDriver):
 
     # -- proposals -----------------------------------------------------------------------------
 
-    def propose(self, draft: EntryDraft) -> Proposal:
+    def propose(self, *drafts: EntryDraft) -> Proposal:
         self._check_leading()
-        size_bytes = draft.size_bytes
+        span = size_bytes = 0
+        for draft in drafts:
+            span += draft.span
+            size_bytes += draft.size_bytes
         waiting, limit = (
             self._proposals.uncommitted_bytes,
             self.node.settings.group_uncommitted_bytes_max,
@@ -114,8 +117,8 @@ class Group(ReplicaDriver):
         self.log.check_room(size_bytes)
         invariant(not self._stepping, "a proposal within a step", group_id=self.group_id)
         self._tokens += 1
-        self._draft = draft
-        self.step(Propose(self._tokens, draft.span, size_bytes))
+        self._drafts = drafts
+        self.step(Propose(self._tokens, span, size_bytes))
         appended, self._appended = self._appended, None
         if appended is None:
             raise self._failure() or self._not_leader()

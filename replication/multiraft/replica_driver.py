@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from bisect import bisect_left
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import assert_never
 
 from replication.errors import InvariantViolation, invariant
@@ -115,7 +115,7 @@ class ReplicaDriver(ABC):
         self._durable = WriteSequence(0)
         self._held = HeldMessages()
         self._received: list[tuple[WriteSequence, int]] = []
-        self._draft: EntryDraft | None = None
+        self._drafts: Sequence[EntryDraft] = ()
         self._events: list[tuple[Event, Frames]] = []
         self._stepping = False
         self._observers: list[GroupObserver] = []
@@ -220,15 +220,22 @@ class ReplicaDriver(ABC):
         self._written = write
 
     def _append_proposal(self, effect: AppendProposal) -> None:
-        draft, self._draft = self._draft, None
-        if draft is None or effect.end - effect.base != draft.span:
+        drafts, self._drafts = self._drafts, ()
+        frames: list[bytes] = []
+        entries: list[EntryMeta] = []
+        end, term = effect.base, effect.term
+        for draft in drafts:
+            base, end = end, Offset(end + draft.span)
+            frame = draft.frame(base, term)
+            frames.append(frame)
+            entries.append(EntryMeta(base, end, term, len(frame)))
+        if not drafts or end != effect.end:
             raise InvariantViolation(f"group {self.group_id}: {effect} answers no proposal")
-        frame = draft.frame(effect.base, effect.term)
-        entry = EntryMeta(effect.base, effect.end, effect.term, len(frame))
+        size_bytes = sum(map(len, frames))
         self._wrote(effect.write)
-        self.log.append(effect.write, (frame,), (entry,))
-        self.sender.appended(entry)
-        self._proposal_appended(effect, len(frame))
+        self.log.append(effect.write, frames, entries)
+        self.sender.appended(EntryMeta(effect.base, end, term, size_bytes))
+        self._proposal_appended(effect, size_bytes)
 
     def _append_control(self, effect: AppendControl) -> None:
         body = effect.body

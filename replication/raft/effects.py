@@ -57,7 +57,7 @@ class PersistHardState:
 
 @value_object
 class AppendProposal:
-    """Append the proposed entry at [base, end) in `term`."""
+    """Append the proposed entries at [base, end) in `term`."""
 
     write: WriteSequence
     token: int

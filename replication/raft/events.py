@@ -70,7 +70,7 @@ class WriteCompleted:
 
 @value_object
 class Propose:
-    """A client wants to append an entry of `span` offsets. The driver steps this only on a leader.
+    """A client wants to append entries of `span` offsets. The driver steps this only on a leader.
 
     The same step returns `token` in an AppendProposal.
     """

@@ -4,8 +4,7 @@ A protocol decodes its request into a `BatchDraft` and checks that the bytes are
 there on the steps are the same for native producers, Kafka's producers, scheduled records and dead
 letters: recode, deduplicate, stamp, propose and count. A new rule for appends belongs here.
 
-Invariant: nothing waits between the first step and the proposal, so batches reach the log in the
-order of the calls.
+Invariant: `Appender.append` never waits, and batches reach the log in the order of its calls.
 """
 
 from __future__ import annotations
@@ -24,9 +23,10 @@ from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.record_set import encode_payload, new_compressor
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.compression import BatchRecoder
-from streamlog.partitions.counters import TrafficCounters
+from streamlog.partitions.counters import TopicCounters, TrafficCounters
 from streamlog.partitions.deduplication import Deduplicator
-from streamlog.partitions.partition import Append, Partition
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.proposer import Append
 from streamlog.partitions.timestamps import check_timestamps
 from streamlog.v1.record_pb2 import RecordSet
 
@@ -60,6 +60,10 @@ class PendingAppend:
             callback()
 
 
+_Unsettled = tuple[PendingAppend, BatchDraft, float]
+"""An append, its batch, and the monotonic time at which it was made."""
+
+
 class Appender:
     """Appends batches to the partitions that this node leads, under their topics' settings."""
 
@@ -74,6 +78,8 @@ class Appender:
         self._view, self._clock, self._worker = view, clock, worker
         self._deduplicator, self._counters = deduplicator, counters
         self._recoder = BatchRecoder()
+        self._unsettled: dict[asyncio.Future[None], list[_Unsettled]] = {}
+        """The appends that wait for each future, so that a proposal needs only one callback."""
 
     def config_of(self, topic_id: int) -> TopicConfig:
         """Return the settings of a topic that takes records.
@@ -132,11 +138,13 @@ class Appender:
                 append_time_ms=now_ms if stamps else None,
             )
         pending = PendingAppend(append)
-        if append.ready is None:
-            self._count(pending, draft)
-        else:
-            proposed_ms = self._clock.monotonic_ms()
-            append.ready.add_done_callback(partial(self._settle, pending, draft, proposed_ms))
+        if (ready := append.ready) is None:
+            _count(self._counters.topic(draft.topic_id), append, draft)
+            return pending
+        if (unsettled := self._unsettled.get(ready)) is None:
+            unsettled = self._unsettled[ready] = []
+            ready.add_done_callback(self._settle)
+        unsettled.append((pending, draft, self._clock.monotonic_ms()))
         return pending
 
     async def append_records(
@@ -159,25 +167,23 @@ class Appender:
         if pending.append.error is not None:
             raise pending.append.error
 
-    def _settle(
-        self,
-        pending: PendingAppend,
-        draft: BatchDraft,
-        proposed_ms: float,
-        ready: asyncio.Future[None],
-    ) -> None:
-        failure = ready.exception()
+    def _settle(self, ready: asyncio.Future[None]) -> None:
+        unsettled, failure = self._unsettled.pop(ready), ready.exception()
         if failure is None:
-            self._counters.commit_ms.add(self._clock.monotonic_ms() - proposed_ms)
-            self._count(pending, draft)
-        pending.settle(failure)
+            now_ms, commit_ms = self._clock.monotonic_ms(), self._counters.commit_ms
+            topic = self._counters.topic(unsettled[0][1].topic_id)
+            for pending, draft, appended_ms in unsettled:
+                commit_ms.add(now_ms - appended_ms)
+                _count(topic, pending.append, draft)
+        for pending, _, _ in unsettled:
+            pending.settle(failure)
 
-    def _count(self, pending: PendingAppend, draft: BatchDraft) -> None:
-        append = pending.append
-        if append.error is None:
-            self._counters.topic(draft.topic_id).acknowledged(
-                draft.record_count - append.left_out, len(draft.payload), duplicate=append.duplicate
-            )
+
+def _count(topic: TopicCounters, append: Append, draft: BatchDraft) -> None:
+    if append.error is None:
+        topic.acknowledged(
+            draft.record_count - append.left_out, len(draft.payload), duplicate=append.duplicate
+        )
 
 
 def _draft_of(

@@ -18,7 +18,8 @@ from streamlog.model.record_set import (
     new_decompressor,
 )
 from streamlog.model.settings.topic import TopicConfig
-from streamlog.partitions.partition import Append, Partition
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.proposer import Append
 from streamlog.partitions.record_ids import RecordIds, StoredIds, ids_of
 from streamlog.storage.segments.log_state import Fresh
 from streamlog.storage.validation import check_size, invalid
@@ -53,6 +54,7 @@ class Deduplicator:
             )
         if draft.base_sequence:
             raise invalid("base_sequence of a batch with ids", draft.base_sequence, "0")
+        partition.proposer.flush_producer(draft.producer_id)  # For `_is_fresh`.
         since_ms = now_ms - config.deduplication_window_ms
         index = self._ids.index(partition, since_ms)
         sent = decode_payload(
@@ -85,7 +87,10 @@ class Deduplicator:
             # Stamping recomputes the checksum.
             draft = replace(draft, format_and_flags=draft.format_and_flags & ~format_.DEDUPLICATE)
             append = partition.append(
-                draft, expected_end_offset=expected_end_offset, append_time_ms=now_ms
+                draft,
+                expected_end_offset=expected_end_offset,
+                append_time_ms=now_ms,
+                may_wait=False,
             )
             if append.error or append.duplicate:
                 return append

@@ -2,22 +2,23 @@
 
 | purpose | methods |
 |---|---|
-| append | `append` checks and proposes a batch at once. Its result is due after the commit. |
+| append | `append` checks a batch and has it proposed. Its result is due after the commit. |
 | read | `read_nowait` and `read` return stored batches up to `readable_end`. |
 | wait for more | `watch` |
 | look up | `first_offset`, `last_offset`, `offset_for_timestamp`, `newest_record`, `record_at` |
 | bounds without control entries | `data_start`, `data_end` |
 | delete old records | `trim` |
 
-An append checks leadership, duplicates, its condition and the producer's window, and proposes the
-batch without waiting in between. The checks see the whole log, including uncommitted entries. Their
-outcome may reach the client only when everything it depends on is committed in the leader's term.
-So every result, even a refusal, comes with a future to wait for.
+An append checks leadership, duplicates, its condition and the producer's window, and passes the
+batch to the `Proposer` without waiting in between. The checks see the whole log, including
+uncommitted entries. Their outcome may reach the client only when everything it depends on is
+committed in the leader's term. So every result, even a refusal, comes with a future to wait for.
 
 Batches are returned as they are stored, including control batches, which readers skip. Counts of
 records include only users' records (`Run.records`).
 
 Invariants:
+- Before a check reads the log, the waiting batches that could change its outcome are proposed.
 - The duplicate check comes before the condition. So the retry of a conditional append that was
   stored succeeds, instead of failing its condition.
 - An idempotent producer has at most `UNCOMMITTED_BATCHES_PER_PRODUCER` uncommitted batches. The
@@ -32,16 +33,16 @@ from __future__ import annotations
 import asyncio
 import heapq
 from asyncio import Future
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable
 from typing import NamedTuple, cast
 
 from replication.errors import LeadershipLost, LogCorrupt, NotLeader, OffsetOutOfRange
-from replication.group import Proposal, ReplicatedGroup
+from replication.group import ReplicatedGroup
 from replication.raft.effects import Role
 from replication.types import Membership, NodeId, Offset, Term
 from streamlog.model.batch import FORMAT_VERSION, VERSION_AT, BatchDraft, read_place, users_records
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.proposer import Append, Proposer
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.log_state import Duplicate
 from streamlog.storage.validation import TIMESTAMP_MS_MAX
@@ -49,24 +50,6 @@ from streamlog.storage.validation import TIMESTAMP_MS_MAX
 UNCOMMITTED_BATCHES_PER_PRODUCER = 5
 BARRIER_TIMEOUT_S = 5.0
 """The longest wait for a majority to confirm the leader."""
-
-
-@dataclass(slots=True)
-class Append:
-    """The result of one append, which may be sent to the producer when `ready` is done.
-
-    If `ready` is None, the result may be sent at once. If `ready` fails, its error is sent instead.
-    """
-
-    ready: Future[None] | None
-    base_offset: int = 0
-    append_time_ms: int = -1
-    duplicate: bool = False
-    error: StreamlogError | None = None
-    offsets: Sequence[int] = ()
-    """The offset of each record. It is set only if some record ids were duplicates."""
-    left_out: int = 0
-    """The number of duplicate records that were removed from a stored batch."""
 
 
 class Run(NamedTuple):
@@ -107,8 +90,8 @@ class Partition:
         self.topic_id = group.creation.topic_id
         self.number = group.creation.partition
         self.removed = False
+        self.proposer = Proposer(group)
         self._watchers: dict[Watcher, None] = {}
-        self._uncommitted: dict[int, int] = {}
         self._waiters: list[tuple[int, int, Future[None]]] = []
         self._waiter_count = 0
         self._data_start = (Offset(0), Offset(0))
@@ -118,17 +101,26 @@ class Partition:
     # Appending.
 
     def append(
-        self, draft: BatchDraft, *, expected_end_offset: int | None, append_time_ms: int | None
+        self,
+        draft: BatchDraft,
+        *,
+        expected_end_offset: int | None,
+        append_time_ms: int | None,
+        may_wait: bool = True,
     ) -> Append:
-        """Check the batch, and propose it if it must be stored. This never waits.
+        """Check the batch, and have it proposed if it must be stored. This never waits.
 
-        Raises what `ReplicatedGroup.propose` raises, in which case nothing was appended.
+        Unless `may_wait` is set, the result has its offset on return. Raises what `Proposer.add`
+        raises, in which case nothing was appended.
         """
-        group = self.group
+        group, proposer, has_producer = self.group, self.proposer, draft.has_producer
         if group.role is not Role.LEADER:
             raise NotLeader(group.creation.group_id, group.term, group.leader)
+        if expected_end_offset is not None:
+            proposer.flush()
         try:
-            if draft.has_producer:
+            if has_producer:
+                proposer.flush_producer(draft.producer_id)
                 seen = self.log.check_sequence(
                     draft.producer_id, draft.producer_epoch, draft.base_sequence, draft.span
                 )
@@ -147,21 +139,16 @@ class Partition:
                 )
         except StreamlogError as refusal:
             return Append(self.when_committed(self.log.end.end), error=refusal)
-        if draft.has_producer:
+        if has_producer:
             self._check_window(draft.producer_id)
-        if append_time_ms is not None:
-            draft = draft.stamped(append_time_ms)
-        proposal = group.propose(draft)
-        if draft.has_producer:
-            self._count_uncommitted(draft.producer_id, proposal)
-        return Append(
-            proposal.committed,
-            base_offset=proposal.base,
-            append_time_ms=-1 if append_time_ms is None else append_time_ms,
-        )
+        if append_time_ms is None:
+            return proposer.add(draft, may_wait=may_wait)
+        append = proposer.add(draft.stamped(append_time_ms), may_wait=may_wait)
+        append.append_time_ms = append_time_ms
+        return append
 
     def _check_window(self, producer_id: int) -> None:
-        uncommitted = self._uncommitted.get(producer_id, 0)
+        uncommitted = self.proposer.uncommitted_batches(producer_id)
         if uncommitted >= UNCOMMITTED_BATCHES_PER_PRODUCER:
             raise StreamlogError(
                 Reason.TOO_MANY_INFLIGHT,
@@ -169,18 +156,6 @@ class Partition:
                 f"{self.number}, at most {UNCOMMITTED_BATCHES_PER_PRODUCER} are allowed",
                 retry_after_ms=10,
             )
-
-    def _count_uncommitted(self, producer_id: int, proposal: Proposal) -> None:
-        self._uncommitted[producer_id] = self._uncommitted.get(producer_id, 0) + 1
-
-        def settled(_: Future[None]) -> None:
-            left = self._uncommitted[producer_id] - 1
-            if left:
-                self._uncommitted[producer_id] = left
-            else:
-                del self._uncommitted[producer_id]
-
-        proposal.committed.add_done_callback(settled)
 
     def when_committed(self, end: int) -> Future[None] | None:
         """Return a future for when [0, end) is committed and the leader's term is established.

@@ -62,14 +62,14 @@ class MemoryGroup:
         self.log.append(_WRITE, [frame], [meta])
         return meta
 
-    def propose(self, draft: EntryDraft) -> Proposal:
+    def propose(self, *drafts: EntryDraft) -> Proposal:
         if self.role is not Role.LEADER:
             raise self._not_leader()
         if self.refuse is not None:
             raise self.refuse
-        meta = self._append(draft, self.term)
+        metas = [self._append(draft, self.term) for draft in drafts]
         committed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        proposal = Proposal(meta.base, meta.end, self.term, committed)
+        proposal = Proposal(metas[0].base, metas[-1].end, self.term, committed)
         self.proposals.append(proposal)
         self.proposed()
         return proposal

@@ -24,7 +24,8 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.append import PendingAppend
 from streamlog.partitions.data_plane import DataPlane
-from streamlog.partitions.partition import Append, Partition
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.proposer import Append
 from streamlog.partitions.record_ids import topic_holder
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.error_mapping import parse, to_proto

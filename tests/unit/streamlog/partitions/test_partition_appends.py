@@ -17,7 +17,8 @@ from replication.types import (
 )
 from streamlog.model.batch import HAS_PRODUCER, BatchDraft
 from streamlog.model.record_set import draft_of_values
-from streamlog.partitions.partition import Append, Partition
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.proposer import Append
 from streamlog.storage.segments.log_state import Duplicate, Fresh
 from tests.support.fakes.memory_group import MemoryGroup
 

@@ -1,0 +1,173 @@
+"""Gathers the small batches of a busy partition, and proposes them together (ADR 53).
+
+A proposal costs every replica a step of Raft, a journal frame and a message, however small it is.
+So a batch waits for others while the partition is busy anyway:
+
+| uncommitted proposals | a new batch is proposed |
+|---|---|
+| none | at once |
+| fewer than `PROPOSALS_MAX` | in the next iteration of the event loop |
+| more | when one of them ends |
+
+No timer is involved. Each batch remains an entry of its own, so readers see no difference.
+
+Invariants:
+- Batches reach the log in the order in which they were added.
+- The waiting batches have at most `WAITING_BYTES_MAX` bytes, and each is of a different producer.
+- A batch waits only behind a proposal of the same term, so it is never proposed in a later term.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio import Future
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+from replication.errors import NotLeader, ReplicationError
+from replication.group import Proposal, ReplicatedGroup
+from replication.raft.effects import Role
+from streamlog.model.batch import HAS_PRODUCER, BatchDraft
+from streamlog.model.errors import StreamlogError
+
+PROPOSALS_MAX: Final = 2
+"""With this many uncommitted proposals, small batches wait until one of them ends."""
+WAITING_BYTES_MAX: Final = 64 << 10
+"""A larger proposal would save little more, so it is made without waiting."""
+
+
+@dataclass(slots=True)
+class Append:
+    """The result of one append, which may be sent to the producer when `ready` is done.
+
+    If `ready` is None, the result may be sent at once. If `ready` fails, its error is sent instead.
+    Several appends may share one future, so never cancel it.
+    """
+
+    ready: Future[None] | None
+    base_offset: int = 0
+    """The offset of the first record. A batch that waits gets it when it is proposed."""
+    append_time_ms: int = -1
+    duplicate: bool = False
+    error: StreamlogError | None = None
+    offsets: Sequence[int] = ()
+    """The offset of each record. It is set only if some record ids were duplicates."""
+    left_out: int = 0
+    """The number of duplicate records that were removed from a stored batch."""
+
+
+@dataclass(slots=True)
+class _Waiting:
+    """The batches of the next proposal."""
+
+    ready: Future[None]
+    drafts: list[BatchDraft] = field(default_factory=list)
+    appends: list[Append] = field(default_factory=list)
+    producers: dict[int, None] = field(default_factory=dict)
+    size_bytes: int = 0
+
+
+class Proposer:
+    """Proposes the batches of one partition, which have passed all checks."""
+
+    __slots__ = ("_group", "_proposals", "_uncommitted", "_waiting")
+
+    def __init__(self, group: ReplicatedGroup) -> None:
+        self._group = group
+        self._waiting: _Waiting | None = None
+        self._proposals = 0
+        self._uncommitted: dict[int, int] = {}
+
+    def uncommitted_batches(self, producer_id: int) -> int:
+        """Return how many batches of this producer are in the log and not committed."""
+        return self._uncommitted.get(producer_id, 0)
+
+    def add(self, draft: BatchDraft, *, may_wait: bool) -> Append:
+        """Propose a batch now or soon. Call `flush_producer` first if it has a producer.
+
+        Raises what `ReplicatedGroup.propose` raises, in which case nothing was appended. For a
+        batch that waits, `Append.ready` fails with that error instead.
+        """
+        size_bytes = draft.size_bytes
+        has_producer = draft.format_and_flags & HAS_PRODUCER
+        waiting = self._waiting
+        is_alone = not may_wait or size_bytes > WAITING_BYTES_MAX
+        if waiting is not None and (
+            is_alone or waiting.size_bytes + size_bytes > WAITING_BYTES_MAX
+        ):
+            self.flush()
+            waiting = None
+        if waiting is None:
+            if is_alone or not self._proposals:
+                proposal = self._propose((draft,), (draft.producer_id,) if has_producer else ())
+                return Append(proposal.committed, proposal.base)
+            loop = asyncio.get_running_loop()
+            waiting = self._waiting = _Waiting(loop.create_future())
+            if self._proposals < PROPOSALS_MAX:
+                loop.call_soon(self._flush_if_due)
+        append = Append(waiting.ready)
+        waiting.drafts.append(draft)
+        waiting.appends.append(append)
+        waiting.size_bytes += size_bytes
+        if has_producer:
+            waiting.producers[draft.producer_id] = None
+        return append
+
+    def flush_producer(self, producer_id: int) -> None:
+        """Put this producer's waiting batch into the log, where its next batch is checked."""
+        if self._waiting is not None and producer_id in self._waiting.producers:
+            self.flush()
+
+    def flush(self) -> None:
+        """Propose the waiting batches now. If that is refused, all of them fail."""
+        waiting, self._waiting = self._waiting, None
+        if waiting is None:
+            return
+        try:
+            proposal = self._propose(waiting.drafts, tuple(waiting.producers), waiting.ready)
+        except ReplicationError as refusal:
+            waiting.ready.set_exception(refusal)
+            return
+        offset: int = proposal.base
+        for append, draft in zip(waiting.appends, waiting.drafts, strict=True):
+            append.base_offset = offset
+            offset += draft.last_offset_delta + 1
+
+    def _flush_if_due(self) -> None:
+        if self._proposals < PROPOSALS_MAX:
+            self.flush()
+
+    def _propose(
+        self,
+        drafts: Sequence[BatchDraft],
+        producers: Sequence[int],
+        ready: Future[None] | None = None,
+    ) -> Proposal:
+        group, uncommitted = self._group, self._uncommitted
+        if group.role is not Role.LEADER:
+            raise NotLeader(group.creation.group_id, group.term, group.leader)
+        proposal = group.propose(*drafts)
+        self._proposals += 1
+        for producer_id in producers:
+            uncommitted[producer_id] = uncommitted.get(producer_id, 0) + 1
+        proposal.committed.add_done_callback(partial(self._ended, producers, ready))
+        return proposal
+
+    def _ended(
+        self, producers: Sequence[int], ready: Future[None] | None, committed: Future[None]
+    ) -> None:
+        self._proposals -= 1
+        uncommitted = self._uncommitted
+        for producer_id in producers:
+            if left := uncommitted.pop(producer_id) - 1:
+                uncommitted[producer_id] = left
+        failure = committed.exception()
+        if ready is not None:
+            if failure is None:
+                ready.set_result(None)
+            else:
+                ready.set_exception(failure)
+        if self._waiting is not None:
+            self._flush_if_due()

@@ -19,7 +19,6 @@ from streamlog.cluster.leadership import RETURNS_CONCURRENT
 from streamlog.cluster.metadata.state import Partition
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.leaders import known_leader
 from streamlog.partitions.partition import Partition as Replica
 from streamlog.protocols.kafka.admin.entries import failed, grouped, invalid
 from streamlog.protocols.kafka.admin.leaders import ELECTION_WAIT_MS, ENTRIES_AT_ONCE, POLL_S
@@ -50,7 +49,8 @@ class Elections:
 
     def __init__(self, parts: Parts, access: Access) -> None:
         self._parts, self._access = parts, access
-        parts.data.leader_calls.register(_METHOD, Empty, self._hand_over)
+        self._leader_calls = parts.data.leader_calls
+        self._leader_calls.register(_METHOD, Empty, self._hand_over)
 
     async def elect(self, request: Request[ElectLeadersRequest]) -> ElectLeadersResponse:
         """Hold the elections. As in Kafka, an answer for all partitions omits those needing none."""
@@ -91,17 +91,12 @@ class Elections:
         """Return the result if nothing is done. It is REQUEST_TIMED_OUT where an election is due."""
         if partition is None:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist"
-        leader = self._leader_of(partition)
+        leader = self._leader_calls.leader_of((partition.topic_id, partition.number))
         if leader == partition.preferred_leader or (leader and election_type == UNCLEAN):
             return ErrorCode.ELECTION_NOT_NEEDED, f"node {leader} leads the partition"
         if election_type == UNCLEAN:
             return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, _NOT_UNCLEAN
         return ErrorCode.REQUEST_TIMED_OUT, "the election did not end in time"
-
-    def _leader_of(self, partition: Partition) -> int | None:
-        host, node_id = self._parts.raft, self._parts.settings.now.node_id
-        leader = known_leader(host, node_id, partition.group_id)
-        return leader.node_id if leader else None
 
     async def _hold(self, request: Request[ElectLeadersRequest], due: list[_Election]) -> None:
         """Hold the elections as one change: it counts against the user's quota, and is audited."""
@@ -125,14 +120,14 @@ class Elections:
         await asyncio.sleep(0)
         try:
             to = partition.topic_id, partition.number
-            await self._parts.data.leader_calls.call(to, _METHOD, Empty(), Empty)
+            await self._leader_calls.call(to, _METHOD, Empty(), Empty)
         except StreamlogError as error:
             failed(result, error).error_code = ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
             return
         result.error_code, result.error_message = ErrorCode.NONE, None
         with suppress(TimeoutError):  # The client may describe the partition next.
             async with asyncio.timeout(ELECTION_WAIT_MS / 1_000):
-                while self._leader_of(partition) != partition.preferred_leader:
+                while self._leader_calls.leader_of(to) != partition.preferred_leader:
                     await asyncio.sleep(POLL_S)
 
     async def _hand_over(self, replica: Replica, _: Empty) -> Empty:

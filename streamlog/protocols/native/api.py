@@ -65,14 +65,7 @@ class NativeApi:
             consumer_groups, GroupLagReader(data.leader_calls), view, clock
         )
         produce = ProduceService(settings, data, clock)
-        fetch = FetchService(
-            data.partitions,
-            data.racks,
-            data.fetch_budget,
-            counters,
-            lambda: store.appended_bytes,
-            data.conversions,
-        )
+        fetch = FetchService(data, lambda: store.appended_bytes)
         log = log_service(handlers, settings, cluster, data.partitions, metadata, produce, fetch)
         admin = admin_service(
             handlers,

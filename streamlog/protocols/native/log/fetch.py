@@ -27,19 +27,16 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from replication.errors import ReplicationError
-from replication.ports import ServerStream, Worker
+from replication.ports import ServerStream
 from replication.types import Offset
 from streamlog.cluster.metadata.checks import RACK_CHARACTERS_MAX
 from streamlog.model.batch import FORMAT_VERSION
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.conversion import Conversions
-from streamlog.partitions.counters import TrafficCounters
+from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.fetch_pace import FetchPace
 from streamlog.partitions.partition import Partition, Run
-from streamlog.partitions.partitions import Partitions
-from streamlog.partitions.racks import Racks, Redirects
+from streamlog.partitions.racks import Redirects
 from streamlog.partitions.watermarks import Follower
-from streamlog.serving.budget import ByteBudget
 from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse, to_proto
 from streamlog.v1 import log_service_pb2
@@ -85,22 +82,8 @@ class _Cursor:
 class FetchService:
     """Serves Fetch streams."""
 
-    def __init__(
-        self,
-        partitions: Partitions,
-        racks: Racks,
-        disk_budget: ByteBudget,
-        counters: TrafficCounters,
-        appended_bytes: Callable[[], int] = lambda: 0,
-        conversions: Conversions | None = None,
-    ) -> None:
-        self.conversions = conversions or Conversions(Worker())
-        self.partitions = partitions
-        self.racks = racks
-        self.counters = counters
-        self.appended_bytes = appended_bytes
-        self.disk_budget = disk_budget
-        """Bounds the bytes that all streams of the node are reading from disk."""
+    def __init__(self, data: DataPlane, appended_bytes: Callable[[], int]) -> None:
+        self.data, self.appended_bytes = data, appended_bytes
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one stream until the client ends it."""
@@ -111,11 +94,12 @@ class _FetchSession:
     """Serves one Fetch stream, with a cursor for each of its partitions."""
 
     def __init__(self, service: FetchService, stream: ServerStream) -> None:
-        self._partitions = service.partitions.for_call(stream.call)
-        self._racks, self._redirects = service.racks, Redirects()
-        self._disk_budget, self._user = service.disk_budget, stream.call.principal.user
-        self._conversions = service.conversions
-        self._counters = service.counters
+        data = service.data
+        self._partitions = data.partitions.for_call(stream.call)
+        self._racks, self._redirects = data.racks, Redirects()
+        self._disk_budget, self._user = data.fetch_budget, stream.call.principal.user
+        self._conversions = data.conversions
+        self._counters = data.counters
         self._stream = stream
         self._pace = FetchPace(service.appended_bytes)
         self._reads: dict[asyncio.Task[None], None] = {}

@@ -7,11 +7,12 @@ import itertools
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
 
-from replication.ports import CallFailed
+from replication.ports import CallFailed, Worker
 from replication.raft.effects import LeaderNoOp
 from replication.types import (
     DirectoryId,
@@ -25,9 +26,9 @@ from replication.types import (
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import draft_of_values
+from streamlog.partitions.conversion import Conversions
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.partition import Partition, Run
-from streamlog.partitions.partitions import Partitions
 from streamlog.protocols.native.log import fetch
 from streamlog.protocols.native.log.fetch import FetchService
 from streamlog.serving.budget import ByteBudget
@@ -114,18 +115,25 @@ def wanted(number: int, offset: int = FIRST, **rest: Any) -> FetchPartition:
     return FetchPartition(topic_id=TOPIC, partition=number, offset=offset, session_epoch=1, **rest)
 
 
+def service_of(
+    leader: Leader, budget: ByteBudget | None = None, appended_bytes=lambda: 0
+) -> FetchService:
+    data = SimpleNamespace(
+        partitions=leader,
+        racks=NO_RACKS,
+        fetch_budget=budget or ByteBudget(BIG),
+        conversions=Conversions(Worker()),
+        counters=TrafficCounters(),
+    )
+    return FetchService(cast("Any", data), appended_bytes)
+
+
 @asynccontextmanager
 async def session(
     leader: Leader, budget: ByteBudget | None = None, appended_bytes=lambda: 0
 ) -> AsyncIterator[Client]:
     client = Client()
-    service = FetchService(
-        cast("Partitions", leader),
-        NO_RACKS,
-        budget or ByteBudget(BIG),
-        TrafficCounters(),
-        appended_bytes,
-    )
+    service = service_of(leader, budget, appended_bytes)
     serving = asyncio.ensure_future(service.serve(client))
     try:
         yield client
@@ -346,7 +354,7 @@ async def test_a_request_out_of_its_range_ends_the_call_with_the_range() -> None
     """The client made a mistake; it is told which values are allowed."""
     leader = Leader(1)
     client = Client()
-    service = FetchService(cast("Partitions", leader), NO_RACKS, ByteBudget(BIG), TrafficCounters())
+    service = service_of(leader)
     client.ask(wanted(0), max_wait_ms=60_001)
     with pytest.raises(CallFailed, match="60001, it must be 0 to 60000"):
         await service.serve(client)
@@ -363,7 +371,7 @@ async def test_a_stream_whose_writer_fails_ends_at_once() -> None:
 
     client = Broken()
     client.ask(wanted(0))
-    service = FetchService(cast("Partitions", leader), NO_RACKS, ByteBudget(BIG), TrafficCounters())
+    service = service_of(leader)
     with pytest.raises(RuntimeError, match="no"):
         async with asyncio.timeout(TIMEOUT_S):
             await service.serve(client)

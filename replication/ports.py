@@ -292,6 +292,10 @@ class FramedStream(ServerStream, Protocol):
         """Return the length and first `count` bytes of the next message, leaving it unread."""
         ...
 
+    def try_send(self, message: bytes) -> bool:
+        """Send a message unless `send` would have to wait first, and return whether it was sent."""
+        ...
+
     def claim(self, user: str) -> bool:
         """Count the connection against this user's share of the listener's connections.
 

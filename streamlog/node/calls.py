@@ -12,9 +12,8 @@ fixed, so the number of counters is bounded.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -29,21 +28,10 @@ from replication.ports import (
 from streamlog.cluster.calls import reason_of, to_call_failed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.node.request_fields import UNCOUNTED_BYTES_MAX, check_fields
+from streamlog.serving.call_counters import CountedCall, MethodCounters
 
 MESSAGE_SLACK_BYTES: Final = 64 << 10
 """An allowance above the limit, so that a sender need not count the headers of a batch."""
-
-
-@dataclass(slots=True)
-class MethodCounters:
-    """The call counts and durations of one method."""
-
-    begun: int = 0
-    open: int = 0
-    """Calls, or streams, that have not ended."""
-    ended: int = 0
-    ended_ms: float = 0.0
-    """Sum of the durations of calls that ended."""
 
 
 class CallCounters:
@@ -81,19 +69,11 @@ class CallGate:
             admit=None if service.admit is None else partial(self._admit, service.admit),
         )
 
-    @contextmanager
-    def counting(self, name: str, *, stream: bool = False) -> Iterator[None]:
+    def counting(self, name: str, *, stream: bool = False) -> CountedCall:
         """Count a call of Kafka's protocol. Its connection applies the limits and dispatches it."""
         methods = self._counters.streams if stream else self._counters.unary
         counters = methods.get(name) or methods.setdefault(name, MethodCounters())
-        began_ms = self._begin(counters)
-        try:
-            yield
-        except StreamlogError as error:
-            self._counters.refused(name, error.reason.name)
-            raise
-        finally:
-            self._end(counters, began_ms)
+        return CountedCall(name, counters, self._clock, self._counters.refused)
 
     async def _admit(self, admit: Callable[[Call], Awaitable[str]], call: Call) -> str:
         try:
@@ -116,7 +96,7 @@ class CallGate:
         call: Call,
         request: bytes,
     ) -> bytes:
-        began_ms = self._begin(counted[1])
+        counting = CountedCall(*counted, self._clock, self._counters.refused)
         try:
             if limit is not None:
                 _check(request, limit)
@@ -127,7 +107,7 @@ class CallGate:
             self._counters.refused(counted[0], reason_of(error))
             raise
         finally:
-            self._end(counted[1], began_ms)
+            counting.end()
 
     async def _serve(
         self,
@@ -136,24 +116,14 @@ class CallGate:
         limit: int | None,
         stream: ServerStream,
     ) -> None:
-        began_ms = self._begin(counted[1])
+        counting = CountedCall(*counted, self._clock, self._counters.refused)
         try:
             await handler(stream if limit is None else _LimitedStream(stream, limit))
         except Exception as error:
             self._counters.refused(counted[0], reason_of(error))
             raise
         finally:
-            self._end(counted[1], began_ms)
-
-    def _begin(self, counters: MethodCounters) -> float:
-        counters.begun += 1
-        counters.open += 1
-        return self._clock.monotonic_ms()
-
-    def _end(self, counters: MethodCounters, began_ms: float) -> None:
-        counters.open -= 1
-        counters.ended += 1
-        counters.ended_ms += self._clock.monotonic_ms() - began_ms
+            counting.end()
 
 
 class _LimitedStream:

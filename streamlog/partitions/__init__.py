@@ -2,8 +2,8 @@
 
 - `data_plane` composes the modules below, and `counters` counts their traffic.
 - `partition` is the only way into a partition's log, and `partitions` finds it for a request.
-- `append` is the one append path. It uses `compression`, `timestamps` and `deduplication`, whose
-  index is in `record_ids`. `proposer` gathers small batches into one proposal.
+- `append` is the one append path. It uses `kafka_validation`, `compression`, `timestamps` and
+  `deduplication`, whose index is in `record_ids`. `proposer` gathers small batches.
 - `conversion` converts batches between the native format and Kafka's.
 - `fetch_pace` slows readers that are catching up, in favour of appends.
 - `offsets` looks up offsets, and `per_partition` runs requests about many partitions.

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final
 
 from replication.ports import Clock, Worker
+from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model import batch as format_
 from streamlog.model.batch import BatchDraft
@@ -25,6 +26,7 @@ from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.compression import BatchRecoder
 from streamlog.partitions.counters import TopicCounters, TrafficCounters
 from streamlog.partitions.deduplication import Deduplicator
+from streamlog.partitions.kafka_validation import validated
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.proposer import Append
 from streamlog.partitions.timestamps import check_timestamps
@@ -64,6 +66,12 @@ _Unsettled = tuple[PendingAppend, BatchDraft, float]
 """An append, its batch, and the monotonic time at which it was made."""
 
 
+def writable_config(topic: Topic) -> TopicConfig:
+    """Return the settings of a topic that takes records. Raises StreamlogError if it is internal."""
+    check_not_internal(topic.name)
+    return topic.config
+
+
 class Appender:
     """Appends batches to the partitions that this node leads, under their topics' settings."""
 
@@ -89,8 +97,7 @@ class Appender:
         topic = self._view.topic_by_id(topic_id)
         if topic is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {topic_id}")
-        check_not_internal(topic.name)
-        return topic.config
+        return writable_config(topic)
 
     def append(
         self,
@@ -102,12 +109,11 @@ class Appender:
         id_holder: str = "",
         limit_timestamps: bool = True,
     ) -> PendingAppend:
-        """Propose a well-formed batch, without waiting for its commit.
+        """Append a well-formed batch, without waiting for its commit.
 
         Args:
             partition: A replica that leads.
-            draft: The batch. One in Kafka's format must be recoded already, because that takes
-                too long for the event loop.
+            draft: The batch, in the native format.
             config: The result of `config_of`.
             expected_end_offset: If given, the batch is stored only if the partition ends there.
             id_holder: Whose share of the memory for record ids the batch's new ids use.
@@ -117,26 +123,48 @@ class Appender:
             StreamlogError: The topic does not accept the batch. Nothing was appended.
             ReplicationError: The proposal was refused. Nothing was appended.
         """
-        is_kafka = draft.format_and_flags & format_.VERSION_MASK == format_.KAFKA_FORMAT_VERSION
-        if not is_kafka:
-            draft = self._recoder.recode(draft, config)
+        draft = self._recoder.recode(draft, config)
+        if not draft.format_and_flags & format_.DEDUPLICATE:
+            return self._store(partition, draft, config, expected_end_offset, limit_timestamps)
+        append = self._deduplicator.append(
+            partition, draft, config, expected_end_offset, self._clock.wall_ms(), id_holder
+        )
+        return self._pending(append, draft)
+
+    async def append_kafka(
+        self, partition: Partition, draft: BatchDraft, config: TopicConfig
+    ) -> PendingAppend:
+        """Check the records of a batch in Kafka's format, and then append it as `append` does.
+
+        This waits for the worker if the batch is too large to check on the event loop.
+        """
+        draft = await validated(draft, config, self._worker)
+        # Retention would take records without a time for very old ones.
+        lacks_time = draft.max_timestamp_ms == KAFKA_NO_TIMESTAMP
+        return self._store(partition, draft, config, None, True, must_stamp=lacks_time)
+
+    def _store(
+        self,
+        partition: Partition,
+        draft: BatchDraft,
+        config: TopicConfig,
+        expected_end_offset: int | None,
+        limit_timestamps: bool,
+        *,
+        must_stamp: bool = False,
+    ) -> PendingAppend:
         now_ms = self._clock.wall_ms()
-        if draft.format_and_flags & format_.DEDUPLICATE:
-            append = self._deduplicator.append(
-                partition, draft, config, expected_end_offset, now_ms, id_holder
-            )
-        else:
-            # Retention would take records without a time for very old ones.
-            stamps = config.message_timestamp_type == "append" or (
-                is_kafka and draft.max_timestamp_ms == KAFKA_NO_TIMESTAMP
-            )
-            if limit_timestamps and not stamps:
-                check_timestamps(draft, config, now_ms)
-            append = partition.append(
-                draft,
-                expected_end_offset=expected_end_offset,
-                append_time_ms=now_ms if stamps else None,
-            )
+        stamps = must_stamp or config.message_timestamp_type == "append"
+        if limit_timestamps and not stamps:
+            check_timestamps(draft, config, now_ms)
+        append = partition.append(
+            draft,
+            expected_end_offset=expected_end_offset,
+            append_time_ms=now_ms if stamps else None,
+        )
+        return self._pending(append, draft)
+
+    def _pending(self, append: Append, draft: BatchDraft) -> PendingAppend:
         pending = PendingAppend(append)
         if (ready := append.ready) is None:
             _count(self._counters.topic(draft.topic_id), append, draft)

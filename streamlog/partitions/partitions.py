@@ -5,6 +5,7 @@ from __future__ import annotations
 from replication.errors import NotLeader
 from replication.group import GroupHost
 from replication.raft.effects import Role
+from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.leaders import known_leader
@@ -32,6 +33,9 @@ class Partitions(ByListener):
         if topic is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {topic_id}")
         self.permit.require(topic_id)
+        return self._find_in(topic, number)
+
+    def _find_in(self, topic: Topic, number: int) -> Partition:
         if not 0 <= number < len(topic.partitions):
             raise StreamlogError(
                 Reason.UNKNOWN_PARTITION,
@@ -55,6 +59,13 @@ class Partitions(ByListener):
     def find_leader(self, topic_id: int, number: int) -> Partition:
         """Return the local replica, which must lead. Raises the same errors as `find`."""
         partition = self.find(topic_id, number)
+        if partition.group.role is not Role.LEADER:
+            raise self._not_leader_error(partition.group.creation.group_id)
+        return partition
+
+    def leader_in(self, topic: Topic, number: int) -> Partition:
+        """Do what `find_leader` does, for a caller that has looked up and authorized the topic."""
+        partition = self._find_in(topic, number)
         if partition.group.role is not Role.LEADER:
             raise self._not_leader_error(partition.group.creation.group_id)
         return partition

@@ -5,6 +5,7 @@
 - `by_listener` binds a service to its caller's listener and permissions.
 - `budget` bounds the memory that is held for clients.
 - `duplex` runs both halves of a stream, and `results` sends results as they become ready.
+- `call_counters` counts calls for the metrics.
 - `page_tokens` splits lists into pages.
 
 Nothing here knows about partitions.

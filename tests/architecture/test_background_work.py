@@ -43,7 +43,7 @@ EXEMPT = {
     "streamlog/adapters/tcp/acceptor.py:_accept": ONE_CALL,
     "streamlog/adapters/peers/client.py:__init__": ONE_CALL,
     "streamlog/adapters/peers/server.py:_take_preface": ONE_CALL,
-    "streamlog/protocols/kafka/connection.py:__init__": ONE_CALL,
+    "streamlog/protocols/kafka/open_requests.py:__init__": ONE_CALL,
 }
 
 

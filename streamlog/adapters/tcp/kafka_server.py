@@ -26,6 +26,7 @@ from replication.ports import (
     StreamHandler,
 )
 from replication.tasks import TaskOwner, end
+from replication.wakeup import Wakeup
 from streamlog.adapters.grpc.server import split_address
 from streamlog.adapters.tcp.acceptor import TLS_HANDSHAKE, Acceptor
 from streamlog.adapters.tls.certificates import ListenerTls
@@ -144,7 +145,7 @@ class _Stream(asyncio.Protocol):
 
     def __init__(self) -> None:
         self._buffer, self._wanted = bytearray(), 0
-        self._arrived, self._writable = asyncio.Event(), asyncio.Event()
+        self._arrived, self._writable = Wakeup(), asyncio.Event()
         self._writable.set()
         self._is_paused = False
         self._user = ""
@@ -176,15 +177,18 @@ class _Stream(asyncio.Protocol):
         return self._lost.done()
 
     async def peek(self, count: int) -> tuple[int, bytes] | None:
+        buffer = self._buffer
         if not await self._has(_LENGTH_BYTES):
             return None
-        size = int.from_bytes(self._buffer[:_LENGTH_BYTES])
+        size = int.from_bytes(buffer[:_LENGTH_BYTES])
         stop = _LENGTH_BYTES + min(size, count)
-        return (size, bytes(self._buffer[_LENGTH_BYTES:stop])) if await self._has(stop) else None
+        if len(buffer) < stop and not await self._has(stop):
+            return None
+        return size, bytes(buffer[_LENGTH_BYTES:stop])
 
     async def receive(self) -> bytes:
         stop = _LENGTH_BYTES + int.from_bytes(self._buffer[:_LENGTH_BYTES])
-        if not await self._has(stop):
+        if len(self._buffer) < stop and not await self._has(stop):
             raise CallFailed(StatusCode.CANCELLED, "the client is gone")
         frame = bytes(memoryview(self._buffer)[_LENGTH_BYTES:stop])
         del self._buffer[:stop]
@@ -196,10 +200,16 @@ class _Stream(asyncio.Protocol):
             self._transport.write(len(message).to_bytes(_LENGTH_BYTES) + message)
             await self._writable.wait()
 
+    def try_send(self, message: bytes) -> bool:
+        if not self._writable.is_set():
+            return False
+        if not self._transport.is_closing():
+            self._transport.write(len(message).to_bytes(_LENGTH_BYTES) + message)
+        return True
+
     async def _has(self, size: int) -> bool:
         self._wanted = size
         while len(self._buffer) < size and not self._lost.done():
-            self._arrived.clear()
             if self._is_paused:
                 self._is_paused = False
                 self._transport.resume_reading()
@@ -212,7 +222,7 @@ class _Stream(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._buffer += data
         if len(self._buffer) >= self._wanted:
-            self._arrived.set()
+            self._arrived.notify()
         if len(self._buffer) >= self._wanted + READ_AHEAD_BYTES and not self._is_paused:
             self._is_paused = True
             self._transport.pause_reading()
@@ -225,7 +235,7 @@ class _Stream(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._lost.set_result(None)
-        self._arrived.set()
+        self._arrived.notify()
         self._writable.set()
 
 

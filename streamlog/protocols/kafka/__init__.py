@@ -1,6 +1,7 @@
 """Kafka's wire protocol, served by the same data plane and features as the native API.
 
 - `service` accepts connections, and `connection` runs the requests of each one in order.
+- `open_requests` answers Produce requests in order when their batches have committed.
 - `handshake` negotiates versions and logs clients in.
 - `frames` and `codec` encode and decode the generated `messages`.
 - `api` defines what a handler receives and returns.

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import math
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any, Generic, TypeVar
 
 from google.protobuf.message import Message as Protobuf
@@ -60,8 +63,6 @@ class Request(Generic[MessageT]):
     """The call, with the connection's user and the permit for this API's rule."""
     software: str
     """The name that the client library reported, or an empty string."""
-    let_next_begin: Callable[[], None]
-    """Lets the connection's next Produce request start before this Produce handler ends."""
     redirects: Redirects
     """The connection's redirects to followers, for Fetch."""
     share_consumer: ShareConsumer
@@ -92,7 +93,32 @@ class Request(Generic[MessageT]):
         return answer.FromString(data)
 
 
-@dataclass(frozen=True, slots=True)
+class Deferred(ABC):
+    """A response that is not known yet when its handler returns, so the next request may start.
+
+    Only Produce has such responses.
+    """
+
+    __slots__ = ("is_complete", "on_complete", "timeout_ms")
+
+    def __init__(self, timeout_ms: float = math.inf) -> None:
+        self.timeout_ms = timeout_ms
+        """How long after the handler's return the response is sent, even if it is incomplete."""
+        self.is_complete = False
+        self.on_complete: Callable[[], None] | None = None
+
+    def complete(self) -> None:
+        """Tell the connection that the response is final."""
+        self.is_complete = True
+        if self.on_complete is not None:
+            self.on_complete()
+
+    @abstractmethod
+    def response(self) -> Message | None:
+        """Return the response as it stands, or None if none is expected. Raises CloseConnection."""
+
+
+@dataclass(frozen=True)
 class Api(Generic[MessageT]):
     """One Kafka API with its handler.
 
@@ -100,12 +126,12 @@ class Api(Generic[MessageT]):
     """
 
     request: type[MessageT]
-    handler: Callable[[Request[MessageT]], Awaitable[Message | None]]
+    handler: Callable[[Request[MessageT]], Awaitable[Message | Deferred | None]]
     """Returns the response, or None if none is expected. It is cancelled with the connection."""
     refused: Callable[[Request[MessageT], StreamlogError], Message] | None = None
     """Builds the response when the rule or the handler raises. If None, the connection closes."""
 
-    @property
+    @cached_property
     def name(self) -> str:
         """The API's name in Kafka's protocol."""
         return self.request.__name__.removesuffix("Request")

@@ -1,6 +1,7 @@
 """Runs one client's connection, whose requests start in order and are answered in order.
 
-Several Produce requests may be in progress, so that they wait for their commits together. As in
+One task reads the requests and runs their handlers. Produce's handler returns once its batches are
+appended, so several Produce requests wait for their commits together, in `open_requests`. As in
 Kafka, any other request runs alone, so a connection holds at most one large response.
 
 Invariants:
@@ -14,13 +15,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from replication.ports import CallFailed, Clock, FramedStream, UnaryHandler
-from replication.tasks import TaskOwner, settled
 from streamlog.access.permit import UserPermit
 from streamlog.access.quotas import KEEP_ALIVE_METHODS
 from streamlog.access.session import Session
@@ -28,15 +27,17 @@ from streamlog.model.access.rules import KAFKA_RULES, Callers, Rule, Usage
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.racks import Redirects
-from streamlog.protocols.kafka.api import AnyApi, CloseConnection, Request
-from streamlog.protocols.kafka.codec import Malformed
+from streamlog.protocols.kafka.api import AnyApi, CloseConnection, Deferred, Request
+from streamlog.protocols.kafka.codec import Malformed, Message
 from streamlog.protocols.kafka.frames import Frame
 from streamlog.protocols.kafka.groups.reset_audit import ResetAudit
 from streamlog.protocols.kafka.handshake import Handshake
 from streamlog.protocols.kafka.look_ahead import LookAhead
+from streamlog.protocols.kafka.open_requests import OpenRequests
 from streamlog.protocols.kafka.share.state import ShareConsumer
 from streamlog.protocols.kafka.throttle import Throttle
 from streamlog.serving.budget import ByteBudget
+from streamlog.serving.call_counters import CountedCall
 from streamlog.serving.error_mapping import to_streamlog_error
 
 SERVICE: Final = "Kafka"
@@ -45,11 +46,17 @@ SMALL_BYTES: Final = 64 << 10
 OPEN_REQUESTS_MAX: Final = 128
 ELEMENT_BYTES: Final = 200
 """The estimated memory for one decoded element and its part of the response."""
+ELEMENTS_PER_TURN: Final = 64
+"""Produce requests yield to the event loop after this many topics and partitions."""
 IDLE_MS: Final = 600_000
 """The idle timeout that clients expect of a Kafka broker. They disconnect a minute earlier."""
 HOLD_MS: Final = 10_000
 """How long a frame may hold part of a node's budget while others are waiting for it."""
-_OTHER_PROTOCOLS: Final = {b"\x16\x03": "TLS", b"PR": "gRPC", b"GE": "HTTP"}
+_OTHER_PROTOCOLS: Final = {
+    0x1603: "TLS",
+    int.from_bytes(b"PR"): "gRPC",
+    int.from_bytes(b"GE"): "HTTP",
+}
 """Other protocols by their first two bytes, with which no allowed frame length begins."""
 
 
@@ -61,7 +68,7 @@ class Shared:
     clock: Clock
     methods: Mapping[str, tuple[str, UnaryHandler]]
     """The path and the access-checked handler of each native unary method."""
-    counted: Callable[[str], AbstractContextManager[None]]
+    counted: Callable[[str], CountedCall]
     requests: ByteBudget
     """Bounds large requests, from before a frame is read until the next one may be read.
 
@@ -75,7 +82,7 @@ class Shared:
 
 @dataclass(slots=True)
 class _Admitted:
-    """A request that may be read, and what its user's quota says about it."""
+    """A request that may be read, with what its user's quota says and what it holds."""
 
     api: AnyApi
     rule: Rule
@@ -83,6 +90,14 @@ class _Admitted:
     """None if no quota applies to the request."""
     over_quota: StreamlogError | None = None
     record_bytes_max: int | None = None
+    pause_ms: int = 0
+    open_bytes: int = 0
+    """What a Produce request holds of the connection's budget."""
+    counted: CountedCall | None = None
+    """Set while a deferred response is outstanding."""
+
+
+_OpenRequest = tuple[_Admitted, Frame]
 
 
 class Connection:
@@ -98,9 +113,8 @@ class Connection:
         self._frames = LookAhead(stream, shared.clock, shared.read_ahead_bytes)
         self._throttle: Throttle | None = None
         self._open = ByteBudget(shared.settings.now.connection_inflight_bytes)
-        self._tasks = TaskOwner(self.close, handles_defects=True)
-        self._last: asyncio.Task[None] | None = None
-        """The task of the newest Produce request, which ends after all earlier ones."""
+        self._produce_requests = OpenRequests[_OpenRequest](self, shared.clock)
+        self._turn_elements = 0
         self._opened_ms = self._active_ms = shared.clock.monotonic_ms()
         self._is_handling = False
         self._user = ""
@@ -126,7 +140,7 @@ class Connection:
         finally:
             self._end = self._end or CloseConnection()
             self._frames.discard()
-            await self._tasks.stop()
+            await self._produce_requests.abandon()
         if isinstance(self._end, CloseConnection):
             return str(self._end)
         return "" if isinstance(self._end, CallFailed) else to_streamlog_error(self._end).message
@@ -158,45 +172,62 @@ class Connection:
         """Handle one frame, and return when the next one may be read."""
         admitted = await self._admitted(size, key)
         api, usage, throttle = admitted.api, admitted.rule.usage, admitted.throttle
-        overlaps = usage is Usage.PRODUCE
-        cost = max(size, self._open.limit // OPEN_REQUESTS_MAX)
-        if overlaps:
+        requests, is_produce = self._shared.requests, usage is Usage.PRODUCE
+        if is_produce:
             if throttle is not None:
                 self._is_handling = True
                 admitted.over_quota = await throttle.admit_produce(size)
                 self._is_handling = False
-            await self._open.take(cost)
-        elif self._last is not None:
-            await settled(self._last)
+            admitted.open_bytes = max(size, self._open.limit // OPEN_REQUESTS_MAX)
+            await self._open.take(admitted.open_bytes)
+        else:
+            await self._produce_requests.all_answered()
         if usage is Usage.FETCH:
             await self._shared.answers.take(0, self._user)
         if size > SMALL_BYTES:
-            await self._shared.requests.take(size, self._user)
-        with self._holding(self._shared.requests, size):
+            await requests.take(size, self._user)
+            self._held_since_ms[requests] = self._shared.clock.monotonic_ms()
+        try:
             try:
                 frame = self._handshake.decoded(api, await self._frames.receive())
             except Malformed as error:
                 raise CloseConnection(f"malformed {api.name} request: {error}") from None
-            if overlaps:
-                begun = asyncio.Event()
-                work = self._overlap(admitted, frame, cost, self._last, begun.set)
-                self._last = self._tasks.start(work, api.name)
-                await begun.wait()
+            if is_produce:
+                admitted.open_bytes += frame.elements * ELEMENT_BYTES
+                self._open.overdraw(frame.elements * ELEMENT_BYTES)
+                response = await self._handle(admitted, frame)
+            else:
+                self._is_handling = True
+                if throttle is not None:
+                    has_turn = await throttle.admit(usage, frame.body)
+                    rate = throttle.quotas.rate(Usage.FETCH)
+                    admitted.record_bytes_max = (rate or None) if has_turn else 0
+                response = await self._handle(admitted, frame)
+                self._is_handling = False
+        finally:
+            if size > SMALL_BYTES:
+                del self._held_since_ms[requests]
+                requests.give(size, self._user)
+        if is_produce:
+            deferred = response if isinstance(response, Deferred) else _Known(response)
+            self._produce_requests.add((admitted, frame), deferred)
+            self._turn_elements += 1 + frame.elements
+            if self._turn_elements < ELEMENTS_PER_TURN:
                 return
-            self._is_handling = True
-            if throttle is not None:
-                has_turn = await throttle.admit(usage, frame.body)
-                rate = throttle.quotas.rate(Usage.FETCH)
-                admitted.record_bytes_max = (rate or None) if has_turn else 0
-            answer = await self._handle(admitted, frame, lambda: None)
-            self._is_handling = False
-        await self._send(admitted.rule, answer)
-        if self._handshake.refusal:
-            raise CloseConnection(self._handshake.refusal)
+            self._turn_elements = 0
+        else:
+            assert not isinstance(response, Deferred)
+            answer = _encoded(admitted, frame, response)
+            del frame, response  # A slow client must not make the node keep the records twice.
+            if usage is Usage.FETCH and answer is not None:
+                self.session.verify()  # A long poll may outlast a token.
+            await self.send(answer)
+            if self._handshake.refusal:
+                raise CloseConnection(self._handshake.refusal)
         await asyncio.sleep(0)  # Frames that have arrived already must not keep others waiting.
 
     async def _admitted(self, size: int, key: int) -> _Admitted:
-        if other := _OTHER_PROTOCOLS.get(size.to_bytes(4)[:2]):
+        if other := _OTHER_PROTOCOLS.get(size >> 16):
             raise CloseConnection(f"the client speaks {other}, and this listener does not")
         if (api := self._handshake.apis.get(key)) is None:
             raise CloseConnection(f"no API with the key {key} is served")
@@ -221,106 +252,111 @@ class Connection:
             return _Admitted(api, rule, None)
         return _Admitted(api, rule, self._throttle)
 
-    async def _overlap(
-        self,
-        admitted: _Admitted,
-        frame: Frame,
-        cost: int,
-        before: asyncio.Task[None] | None,
-        let_next_begin: Callable[[], None],
-    ) -> None:
-        decoded = frame.elements * ELEMENT_BYTES
-        self._open.overdraw(decoded)
-        try:
-            answer = await self._handle(admitted, frame, let_next_begin)
-            let_next_begin()
-            if before is not None:
-                await settled(before)
-            await self._send(admitted.rule, answer)
-        except Exception as error:
-            self.close(error)  # Close now, or the next response would take this one's position.
-        self._open.give(cost + decoded)
-
-    async def _handle(
-        self, admitted: _Admitted, frame: Frame, let_next_begin: Callable[[], None]
-    ) -> bytes | None:
+    async def _handle(self, admitted: _Admitted, frame: Frame) -> Message | Deferred | None:
         api, rule = admitted.api, admitted.rule
         self._check_open()
         if rule.callers is not Callers.ANYBODY:
             self.session.verify()
         call = self.session.call(f"/{SERVICE}/{api.name}", rule, frame.client_id)
-        software, methods = self._handshake.software, self._shared.methods
         request = Request(
             frame.body,
             frame.version,
             call,
-            software,
-            let_next_begin,
+            self._handshake.software,
             self._redirects,
             self._share_consumer,
             self._reset_audit,
-            methods,
+            self._shared.methods,
             admitted.over_quota,
             admitted.record_bytes_max,
         )
+        counted = self._shared.counted(call.method[1:])
+        response: Message | Deferred | None = None
+        refusal: StreamlogError | None = None
         try:
-            with self._shared.counted(call.method[1:]):
-                try:
-                    if isinstance(call.permit, UserPermit):
-                        call.permit.check_request(frame.body)
-                    response = await api.handler(request)
-                except CloseConnection as error:
-                    self.close(error)
-                    return None
-                except Exception as error:
-                    raise to_streamlog_error(error) from None
-        except StreamlogError as error:
+            if isinstance(call.permit, UserPermit):
+                call.permit.check_request(frame.body)
+            response = await api.handler(request)
+        except CloseConnection:
+            raise
+        except Exception as error:
+            refusal = to_streamlog_error(error)
             if api.refused is None:
-                raise
-            response = api.refused(request, error)
-        if admitted.throttle is not None:
-            return _throttled_answer(admitted, frame, response, request.pause_ms)
-        return None if response is None else frame.answer(response)
+                raise refusal from None
+            response = api.refused(request, refusal)
+        finally:
+            if isinstance(response, Deferred):
+                admitted.counted = counted
+            else:
+                counted.end(refusal)
+        admitted.pause_ms = request.pause_ms
+        return response
 
-    async def _send(self, rule: Rule, answer: bytes | None) -> None:
+    # The steps of an answer. `OpenRequests` calls them for Produce.
+
+    def answer_of(self, request: _OpenRequest, deferred: Deferred) -> bytes | None:
+        """Encode the response as it stands now. Raises CloseConnection."""
+        return _encoded(*request, deferred.response())
+
+    def try_send(self, answer: bytes | None) -> bool:
+        """Send an answer if that needs no wait, and return whether it was sent."""
+        self._check_open()
+        self._active_ms = self._shared.clock.monotonic_ms()
+        return answer is None or (len(answer) <= SMALL_BYTES and self._stream.try_send(answer))
+
+    async def send(self, answer: bytes | None) -> None:
+        """Send an answer, and wait until the client has room for more."""
         self._active_ms = self._shared.clock.monotonic_ms()
         if answer is None:
             return
-        if len(answer) > SMALL_BYTES:
-            self._shared.answers.overdraw(len(answer), self._user)
-        with self._holding(self._shared.answers, len(answer)):
-            if rule.usage is Usage.FETCH:
-                self.session.verify()  # A long poll may outlast a token.
-            self._check_open()
+        self._check_open()
+        if len(answer) <= SMALL_BYTES:
             await self._stream.send(answer)
-
-    @contextmanager
-    def _holding(self, budget: ByteBudget, size: int) -> Iterator[None]:
-        """Track how long a large frame holds its budget, and release the bytes afterwards."""
-        user = self._user
-        if size > SMALL_BYTES:
-            self._held_since_ms[budget] = self._shared.clock.monotonic_ms()
+            return
+        answers, user = self._shared.answers, self._user
+        answers.overdraw(len(answer), user)
+        self._held_since_ms[answers] = self._active_ms
         try:
-            yield
+            await self._stream.send(answer)
         finally:
-            if self._held_since_ms.pop(budget, None) is not None:
-                budget.give(size, user)
+            del self._held_since_ms[answers]
+            answers.give(len(answer), user)
+
+    def release(self, request: _OpenRequest) -> None:
+        """End a Produce request, and make room for the next one."""
+        admitted, _ = request
+        if admitted.counted is not None:
+            admitted.counted.end()
+        self._open.give(admitted.open_bytes)
 
     def _check_open(self) -> None:
         if self._end is not None:
             raise CloseConnection
 
 
+class _Known(Deferred):
+    """A response that is complete, and only waits for the earlier ones."""
+
+    def __init__(self, response: Message | None) -> None:
+        super().__init__()
+        self._response, self.is_complete = response, True
+
+    def response(self) -> Message | None:
+        return self._response
+
+
 def _keeps_alive(api: AnyApi) -> bool:
     return f"/{SERVICE}/{api.name}" in KEEP_ALIVE_METHODS
 
 
-def _throttled_answer(
-    admitted: _Admitted, frame: Frame, response: Any, least_pause_ms: int
-) -> bytes | None:
+def _encoded(admitted: _Admitted, frame: Frame, response: Message | None) -> bytes | None:
+    if admitted.throttle is not None:
+        _apply_quota(admitted.throttle, admitted.rule.usage, response, admitted.pause_ms)
+    return None if response is None else frame.answer(response)
+
+
+def _apply_quota(throttle: Throttle, usage: Usage, response: Any, least_pause_ms: int) -> None:
     """Charge the records of a response, and tell the client how long to pause."""
-    throttle, usage = admitted.throttle, admitted.rule.usage
-    assert throttle is not None
     if usage is Usage.FETCH:
         partitions = (each for topic in response.responses for each in topic.partitions)
         if size_bytes := sum(len(each.records or b"") for each in partitions):
@@ -328,4 +364,3 @@ def _throttled_answer(
     pause_ms = max(throttle.pause_ms(usage), least_pause_ms)
     if hasattr(response, "throttle_time_ms"):
         response.throttle_time_ms = pause_ms
-    return None if response is None else frame.answer(response)

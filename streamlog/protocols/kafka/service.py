@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable
-from contextlib import AbstractContextManager
 from typing import Final
 
 from replication.errors import invariant
@@ -26,6 +25,7 @@ from streamlog.protocols.kafka.records.apis import apis as record_apis
 from streamlog.protocols.kafka.share.administration import ShareGroups
 from streamlog.protocols.kafka.share.apis import apis as share_apis
 from streamlog.serving.budget import ByteBudget
+from streamlog.serving.call_counters import CountedCall
 
 METHOD: Final = "Connection"
 ANSWER_BYTES_MAX: Final = 256 << 20
@@ -46,7 +46,7 @@ class KafkaService:
         self,
         parts: Parts,
         access: Access,
-        counted: Callable[..., AbstractContextManager[None]],
+        counted: Callable[..., CountedCall],
     ) -> None:
         """Take `counted`, with which the node's gate counts each connection and request."""
         self._access, self._counted = access, counted
@@ -149,6 +149,10 @@ class _WholeFrames:
             self._next = await self._stream.receive()
             self.is_closed = self._next is None
         return None if self._next is None else (len(self._next), self._next[:count])
+
+    def try_send(self, message: bytes) -> bool:
+        del message  # Such a network does not tell whether a send would wait.
+        return False
 
     def claim(self, user: str) -> bool:
         del user  # Such a network has no limit on connections.

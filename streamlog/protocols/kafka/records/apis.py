@@ -12,12 +12,12 @@ from streamlog.protocols.kafka.messages.produce import ProduceRequest
 from streamlog.protocols.kafka.records.fetch import fetch
 from streamlog.protocols.kafka.records.offsets import list_offsets
 from streamlog.protocols.kafka.records.produce import Producers, init_producer_id
-from streamlog.protocols.kafka.records.versions import fetch_any_version, produce_any_version
+from streamlog.protocols.kafka.records.versions import fetch_any_version
 
 
 def apis(parts: Parts) -> list[AnyApi]:
     return [
-        Api(ProduceRequest, partial(produce_any_version, parts, Producers(parts).produce)),
+        Api(ProduceRequest, Producers(parts).produce),
         Api(FetchRequest, partial(fetch_any_version, parts, partial(fetch, parts))),
         Api(ListOffsetsRequest, partial(list_offsets, parts)),
         Api(InitProducerIdRequest, init_producer_id),

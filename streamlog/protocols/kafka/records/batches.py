@@ -3,7 +3,7 @@ header.
 
 docs/internals/formats.md has the byte layouts.
 
-Invariant: readers of both protocols can read every batch that `validated` accepts.
+`streamlog.partitions.kafka_validation` checks the records.
 """
 
 from __future__ import annotations
@@ -11,13 +11,10 @@ from __future__ import annotations
 import struct
 import zlib
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 import google_crc32c
 
-from replication.ports import Worker
-from streamlog.client import compiled
 from streamlog.model.batch import (
     CODEC_GZIP,
     CODEC_LZ4,
@@ -30,21 +27,9 @@ from streamlog.model.batch import (
     KAFKA_RECORDS_PER_BATCH_MAX,
     BatchDraft,
     BatchHeader,
-    payload_crc32c,
 )
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.kafka_compression import decompress
-from streamlog.model.kafka_records import check_kafka_records
-from streamlog.model.record_set import MalformedPayload
-from streamlog.model.settings.topic import TopicConfig
-from streamlog.partitions.compression import BatchRecoder
-from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_size, invalid
-
-ON_LOOP_BYTES_MAX: Final = 1024 * 1024
-"""The largest uncompressed batch to check on the event loop, in one call of the compiled codec."""
-ON_LOOP_PACKED_BYTES_MAX: Final = 8 * 1024
-ON_LOOP_INFLATED_BYTES_MAX: Final = 64 * 1024
-"""Decompressing up to this size costs less than handing the work to a thread."""
+from streamlog.storage.validation import invalid
 
 CODECS: Final = (CODEC_NONE, CODEC_GZIP, CODEC_SNAPPY, CODEC_LZ4, CODEC_ZSTD)
 """The stored codecs, indexed by Kafka's codec numbers."""
@@ -126,7 +111,7 @@ def _header(base_offset: int, checked: bytes, payload: bytes) -> bytes:
 
 
 def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
-    """Check the header and CRC of a producer's batch, and return a draft for `validated`.
+    """Check the header and CRC of a producer's batch, and return a draft for `append_kafka`.
 
     Raises CORRUPT_BATCH or INVALID_BATCH.
     """
@@ -168,51 +153,6 @@ def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
         draft.format_and_flags |= HAS_PRODUCER
         draft.producer_id, draft.producer_epoch = fields.producer_id, fields.producer_epoch
         draft.base_sequence = fields.base_sequence
-    return draft
-
-
-async def validated(draft: BatchDraft, config: TopicConfig, worker: Worker) -> BatchDraft:
-    """Check every record, and return the batch in the form that its topic stores.
-
-    Raises BATCH_TOO_LARGE or INVALID_BATCH.
-    """
-    payload = draft.payload
-    check_size(payload, config.max_batch_bytes)
-    if draft.codec == CODEC_NONE:
-        is_quick = config.compression_type != "zstd" and len(payload) <= ON_LOOP_BYTES_MAX
-    else:
-        is_quick = config.compression_type != "none" and len(payload) <= ON_LOOP_PACKED_BYTES_MAX
-    if is_quick:
-        with suppress(MalformedPayload):  # The worker decides whether it is large or invalid.
-            plain = decompress(payload, draft.codec, ON_LOOP_INFLATED_BYTES_MAX)
-            if deltas := _fast_check(draft, plain):
-                return _completed(draft, plain, *deltas)
-    return await worker.run(lambda: _validated(draft, config))
-
-
-def _validated(draft: BatchDraft, config: TopicConfig) -> BatchDraft:
-    try:
-        plain = decompress(draft.payload, draft.codec)
-        deltas = _fast_check(draft, plain) or check_kafka_records(plain, draft.record_count)
-    except MalformedPayload as error:
-        raise StreamlogError(Reason.INVALID_BATCH, str(error)) from None
-    draft = _completed(draft, plain, *deltas)
-    # Use a new recoder, because threads cannot share one.
-    return draft if config.compression_type == "producer" else BatchRecoder().recode(draft, config)
-
-
-def _fast_check(draft: BatchDraft, plain: bytes) -> tuple[int, int] | None:
-    return compiled.codec.check_kafka_records(plain, draft.record_count) if compiled.codec else None
-
-
-def _completed(draft: BatchDraft, plain: bytes, least_ms: int, greatest_ms: int) -> BatchDraft:
-    """Fill in the draft. The largest timestamp comes from the records, as some producers omit it."""
-    for delta_ms in (0, least_ms, greatest_ms):
-        if abs(timestamp_ms := draft.first_timestamp_ms + delta_ms) > TIMESTAMP_MS_MAX:
-            raise invalid("a timestamp", timestamp_ms, "-2^62 + 1 to 2^62 - 1")
-    draft.max_timestamp_ms = draft.first_timestamp_ms + greatest_ms
-    draft.uncompressed_bytes = len(plain)
-    draft.payload_checksum = payload_crc32c(draft, draft.payload)
     return draft
 
 

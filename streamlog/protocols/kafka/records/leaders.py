@@ -42,7 +42,7 @@ def find_readable_topic(parts: Parts, call: Call, name: str) -> Topic:
 
 def find_leader(parts: Parts, call: Call, name: str, number: int) -> Partition:
     """Return the local leader. Raises as `find_topic` and `Partitions.find_leader` do."""
-    return parts.data.partitions.find_leader(find_topic(parts, call, name).topic_id, number)
+    return parts.data.partitions.leader_in(find_topic(parts, call, name), number)
 
 
 def code_for_reader(

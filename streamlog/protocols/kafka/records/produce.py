@@ -1,7 +1,7 @@
 """Serves Produce and InitProducerId.
 
 Invariants:
-- A connection's batches are proposed in their order of arrival. Only the waits for commits overlap.
+- A connection's batches are appended in their order of arrival. Only the waits for commits overlap.
 - Whatever `acks` says, success is reported only after a majority has fsynced the batch.
 - A batch that may still be stored gets REQUEST_TIMED_OUT, which means that to every client.
 - A batch that a quota refuses gets NOT_ENOUGH_REPLICAS. Every client retries that code, and knows
@@ -11,6 +11,7 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import Final
 
 from replication.errors import ReplicationError
@@ -18,7 +19,8 @@ from replication.ports import Call
 from streamlog.model.batch import BatchDraft
 from streamlog.model.cluster_version import KAFKA, version_needed
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.kafka.api import CloseConnection, Parts, Request
+from streamlog.partitions.append import writable_config
+from streamlog.protocols.kafka.api import CloseConnection, Deferred, Parts, Request
 from streamlog.protocols.kafka.errors import ErrorCode, code_of, no_transactions
 from streamlog.protocols.kafka.messages.init_producer_id import (
     InitProducerIdRequest,
@@ -30,13 +32,19 @@ from streamlog.protocols.kafka.messages.produce import (
     ProduceResponse,
     TopicProduceResponse,
 )
-from streamlog.protocols.kafka.records.batches import draft_of, validated
+from streamlog.protocols.kafka.records.batches import draft_of
 from streamlog.protocols.kafka.records.leaders import find_topic
+from streamlog.protocols.kafka.records.versions import PRODUCE_BATCHES_SINCE, convert_message_sets
+from streamlog.protocols.kafka.topic_ids import topic_of
 from streamlog.protocols.native.log.produce import ENTRIES_PER_TURN, ENTRY_OVERHEAD_BYTES
+from streamlog.serving.budget import ByteBudget
 from streamlog.serving.error_mapping import to_streamlog_error
+from streamlog.storage.segments.log_state import SEQUENCE_COUNT
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
 
+TOPIC_IDS_SINCE: Final = 13
 UNACKNOWLEDGED_MAX: Final = 10_000
+_TIMED_OUT: Final = ErrorCode.REQUEST_TIMED_OUT, "no majority answered in time"
 _RETRIED: Final = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
     ErrorCode.REQUEST_TIMED_OUT,
@@ -47,6 +55,42 @@ _RETRIED: Final = (
 Answer = PartitionProduceResponse
 Entry = tuple[str, bytes, Answer]
 """A topic's name, a batch, and the batch's part of the response."""
+SequenceKey = tuple[str, int, int, int, int]
+"""A connection, a producer id, a topic id, a partition and a sequence number."""
+
+
+class _Production(Deferred):
+    """The response to one Produce request, whose answers are filled in as its batches commit."""
+
+    __slots__ = ("_acks", "_budget", "_size_bytes", "_user", "topics", "unsettled")
+
+    def __init__(self, body: ProduceRequest, budget: ByteBudget, user: str) -> None:
+        super().__init__(body.timeout_ms if body.acks and body.timeout_ms > 0 else math.inf)
+        self._acks, self._budget, self._user, self._size_bytes = body.acks, budget, user, 0
+        self.topics: list[TopicProduceResponse] = []
+        self.unsettled = 1
+        """The batches that wait for their commit, and one more until the last one is appended."""
+
+    async def hold(self, size_bytes: int) -> None:
+        """Take room in the node's budget until all batches are settled, even after a timeout."""
+        await self._budget.take(size_bytes, self._user)
+        self._size_bytes = size_bytes
+
+    def settle_one(self) -> None:
+        self.unsettled -= 1
+        if not self.unsettled:
+            self._budget.give(self._size_bytes, self._user)
+            self.complete()
+
+    def response(self) -> ProduceResponse | None:
+        if self._acks:
+            return ProduceResponse(self.topics)
+        for topic in self.topics:
+            for answer in topic.partition_responses:
+                if answer.error_code:
+                    why = answer.error_message or ErrorCode(answer.error_code).name
+                    raise CloseConnection(f"a batch with acks=0 failed: {why}")
+        return None
 
 
 class Producers:
@@ -54,30 +98,52 @@ class Producers:
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
-        self._unacknowledged: dict[tuple[object, ...], Answer] = {}
+        self._unacknowledged: dict[SequenceKey, Answer] = {}
         """Answers to idempotent batches, keyed by the next batch's sequence until it arrives."""
 
-    async def produce(self, request: Request[ProduceRequest]) -> ProduceResponse | None:
-        """Store the batches. Each partition succeeds or fails independently."""
-        body = request.body
-        refusal = self._refusal(request)
-        code, message = refusal or (ErrorCode.REQUEST_TIMED_OUT, "no majority answered in time")
+    async def produce(self, request: Request[ProduceRequest]) -> Deferred:
+        """Append the batches, and return before their commit. Each succeeds or fails on its own."""
+        parts = self._parts
+        received_ms = parts.clock.monotonic_ms()
+        if request.version < PRODUCE_BATCHES_SINCE:
+            await convert_message_sets(parts, request)
+        user = request.call.principal.user
+        production = _Production(request.body, parts.data.produce_budget, user)
+        entries, size_bytes = self._entries(request, production)
+        if entries:
+            await production.hold(size_bytes)
+        try:
+            for count, entry in enumerate(entries, start=1):
+                await self._append(request, entry, production, received_ms)
+                if count % ENTRIES_PER_TURN == 0:
+                    await asyncio.sleep(0)
+        finally:
+            production.settle_one()
+        return production
+
+    def _entries(
+        self, request: Request[ProduceRequest], production: _Production
+    ) -> tuple[list[Entry], int]:
+        """Give each batch a preliminary answer. Return those to append, and their cost in memory."""
         entries: list[Entry] = []
-        topics = []
-        for topic in body.topic_data:
+        size_bytes, refused_whole = 0, self._refusal(request)
+        for topic in request.body.topic_data:
+            name, refusal = topic.name, refused_whole
+            if request.version >= TOPIC_IDS_SINCE:
+                if found := topic_of(self._parts.cluster.view, topic.topic_id):
+                    name = found.name
+                else:
+                    why = f"no topic has the id {topic.topic_id.hex()}"
+                    refusal = ErrorCode.UNKNOWN_TOPIC_ID, why
+            code, message = refusal or _TIMED_OUT
             answers = []
             for data in topic.partition_data:
-                answers.append(Answer(data.index, code, base_offset=-1, error_message=message))
-                entries.append((topic.name, data.records or b"", answers[-1]))
-            topics.append(TopicProduceResponse(topic.name, answers))
-        if refusal is None:
-            await self._store(request, entries)
-        if body.acks:
-            return ProduceResponse(topics)
-        for _, _, answer in entries:
-            if answer.error_code:
-                raise CloseConnection(f"a batch with acks=0 failed: {answer.error_message}")
-        return None
+                answers.append(answer := Answer(data.index, code, -1, error_message=message))
+                if refusal is None:
+                    entries.append((name, batch := data.records or b"", answer))
+                    size_bytes += len(batch) + ENTRY_OVERHEAD_BYTES
+            production.topics.append(TopicProduceResponse(topic.name, answers, topic.topic_id))
+        return entries, size_bytes
 
     def _refusal(self, request: Request[ProduceRequest]) -> tuple[ErrorCode, str] | None:
         acks, state = request.body.acks, self._parts.cluster.view.state
@@ -91,68 +157,61 @@ class Producers:
             )
         return None
 
-    async def _store(self, request: Request[ProduceRequest], entries: list[Entry]) -> None:
-        body, budget = request.body, self._parts.data.produce_budget
-        received_ms = self._parts.clock.monotonic_ms()
-        size_bytes = sum(len(batch) + ENTRY_OVERHEAD_BYTES for _, batch, _ in entries)
-        user = request.call.principal.user
-        await budget.take(size_bytes, user)
-        try:
-            commits = []
-            for count, entry in enumerate(entries, start=1):
-                if commit := await self._propose(request, entry, received_ms):
-                    commits.append(commit)
-                if count % ENTRIES_PER_TURN == 0:
-                    await asyncio.sleep(0)
-            request.let_next_begin()
-            if commits:  # These end at the latest when this node stops leading.
-                is_timed = body.acks and body.timeout_ms > 0
-                await asyncio.wait(commits, timeout=body.timeout_ms / 1_000 if is_timed else None)
-        finally:
-            budget.give(size_bytes, user)
-
-    async def _propose(
-        self, request: Request[ProduceRequest], entry: Entry, received_ms: float
-    ) -> asyncio.Future[None] | None:
-        """Propose one batch. Its answer is filled in when the returned future, if any, is done."""
+    async def _append(
+        self,
+        request: Request[ProduceRequest],
+        entry: Entry,
+        production: _Production,
+        received_ms: float,
+    ) -> None:
+        """Append one batch, and have its answer filled in when it is settled."""
         parts, call, (name, batch, answer) = self._parts, request.call, entry
+        before = following = None
         try:
             topic = find_topic(parts, call, name)
-            config = parts.data.appender.config_of(topic.topic_id)
+            config = writable_config(topic)
             draft = draft_of(batch, topic.topic_id, answer.index)
-            before = self._track_sequence(call, draft, answer) if draft.has_producer else None
-            partition = parts.data.partitions.find_leader(topic.topic_id, answer.index)
+            if draft.has_producer:
+                before, following = self._track_sequence(call, draft, answer)
+            partition = parts.data.partitions.leader_in(topic, answer.index)
             if request.over_quota is not None:
                 self._refuse(answer, request.over_quota)
-                return None
-            draft = await validated(draft, config, parts.worker)
-            pending = parts.data.appender.append(partition, draft, config)
+                return
+            pending = await parts.data.appender.append_kafka(partition, draft, config)
         except (StreamlogError, ReplicationError) as error:
             self._refuse(answer, error)
-            return None
-        append = pending.append
+            is_denied = answer.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            if is_denied and request.version >= TOPIC_IDS_SINCE:
+                answer.error_message = None  # It would reveal the name of the topic.
+            return
 
         def settle() -> None:
             parts.counters.produce_ms.add(parts.clock.monotonic_ms() - received_ms)
             answer.log_start_offset = partition.start
             if pending.error is not None:
                 self._refuse(answer, pending.error, before)
-                return
-            self._unacknowledged.pop(_sequence_key(call, draft, draft.record_count), None)
-            answer.error_code, answer.error_message = ErrorCode.NONE, None
-            answer.base_offset = append.base_offset
-            answer.log_append_time_ms = append.append_time_ms
+            else:
+                if following is not None:
+                    self._unacknowledged.pop(following, None)
+                answer.error_code, answer.error_message = ErrorCode.NONE, None
+                answer.base_offset = pending.append.base_offset
+                answer.log_append_time_ms = pending.append.append_time_ms
+            production.settle_one()
 
+        production.unsettled += 1
         pending.when_settled(settle)
-        return append.ready
 
-    def _track_sequence(self, call: Call, draft: BatchDraft, answer: Answer) -> Answer | None:
-        """Remember this answer, and return the previous batch's if that is unacknowledged."""
-        answers = self._unacknowledged
-        answers[_sequence_key(call, draft, draft.record_count)] = answer
+    def _track_sequence(
+        self, call: Call, draft: BatchDraft, answer: Answer
+    ) -> tuple[Answer | None, SequenceKey]:
+        """Remember this answer. Return the previous one if it is unacknowledged, and this one's key."""
+        answers, sequence = self._unacknowledged, draft.base_sequence
+        producer = call.peer, draft.producer_id, draft.topic_id, draft.partition
+        following = (*producer, (sequence + draft.record_count) % SEQUENCE_COUNT)
+        answers[following] = answer
         if len(answers) > UNACKNOWLEDGED_MAX:
             del answers[next(iter(answers))]
-        return answers.pop(_sequence_key(call, draft, 0), None)
+        return answers.pop((*producer, sequence), None), following
 
     def _refuse(self, answer: Answer, failure: BaseException, before: Answer | None = None) -> None:
         error = to_streamlog_error(failure)
@@ -177,12 +236,6 @@ def _code(error: StreamlogError, before: Answer | None) -> int:
     if expected == "0" and before is None:
         return ErrorCode.UNKNOWN_PRODUCER_ID
     return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-
-
-def _sequence_key(call: Call, draft: BatchDraft, records: int) -> tuple[object, ...]:
-    """Return the key of the sequence number `records` after the batch's first, on a connection."""
-    sequence = (draft.base_sequence + records) % 2**31
-    return call.peer, draft.producer_id, draft.topic_id, draft.partition, sequence
 
 
 async def init_producer_id(request: Request[InitProducerIdRequest]) -> InitProducerIdResponse:

@@ -1,7 +1,6 @@
-"""Adapts the oldest and newest versions of Produce and Fetch to the handlers of all others.
+"""Adapts the oldest versions of Produce and Fetch to the handlers of all others.
 
-Produce 0 to 2 and Fetch 0 to 3 carry message sets instead of record batches. Produce 13 names topics
-by their ids.
+Produce 0 to 2 and Fetch 0 to 3 carry message sets instead of record batches.
 """
 
 from __future__ import annotations
@@ -13,68 +12,21 @@ from typing import Final
 
 from streamlog.model.kafka_compression import decompress
 from streamlog.model.record_set import MalformedPayload
-from streamlog.protocols.kafka.api import CloseConnection, Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.api import Parts, Request
 from streamlog.protocols.kafka.messages.fetch import FetchRequest, FetchResponse
 from streamlog.protocols.kafka.messages.produce import (
-    PartitionProduceResponse,
     ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-    TopicProduceResponse,
 )
 from streamlog.protocols.kafka.records.batches import fetched_batches
 from streamlog.protocols.kafka.records.message_sets import batch_of, messages_of
-from streamlog.protocols.kafka.topic_ids import topic_of
 from streamlog.protocols.native.log.fetch import RESPONSE_BYTES_MAX
 
 PRODUCE_BATCHES_SINCE: Final = 3
-PRODUCE_TOPIC_IDS_SINCE: Final = 13
 FETCH_TIMESTAMPS_SINCE: Final = 2
 FETCH_BATCHES_SINCE: Final = 4
 
 
-async def produce_any_version(
-    parts: Parts,
-    produce: Callable[[Request[ProduceRequest]], Awaitable[ProduceResponse | None]],
-    request: Request[ProduceRequest],
-) -> ProduceResponse | None:
-    """Call `produce` with topic names and record batches."""
-    if request.version < PRODUCE_BATCHES_SINCE:
-        await _convert_message_sets(parts, request)
-    if request.version < PRODUCE_TOPIC_IDS_SINCE:
-        return await produce(request)
-    known, refused = [], []
-    for topic in request.body.topic_data:
-        if found := topic_of(parts.cluster.view, topic.topic_id):
-            topic.name = found.name
-            known.append(topic)
-        else:
-            refused.append(_unknown_id(topic))
-    request.body.topic_data = known
-    if (response := await produce(request)) is None:
-        if refused:
-            raise CloseConnection("a batch with acks=0 failed: no topic has its id")
-        return None
-    for topic, answer in zip(known, response.responses, strict=True):
-        answer.topic_id = topic.topic_id
-        for each in answer.partition_responses:
-            if each.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-                each.error_message = None  # It would reveal the name of the topic.
-    response.responses = [*response.responses, *refused]
-    return response
-
-
-def _unknown_id(topic: TopicProduceData) -> TopicProduceResponse:
-    why = f"no topic has the id {topic.topic_id.hex()}"
-    answers = [
-        PartitionProduceResponse(each.index, ErrorCode.UNKNOWN_TOPIC_ID, -1, error_message=why)
-        for each in topic.partition_data
-    ]
-    return TopicProduceResponse("", answers, topic_id=topic.topic_id)
-
-
-async def _convert_message_sets(parts: Parts, request: Request[ProduceRequest]) -> None:
+async def convert_message_sets(parts: Parts, request: Request[ProduceRequest]) -> None:
     """Convert message sets to batches. Those that fail are left to be refused as invalid batches."""
     for topic in request.body.topic_data:
         for data in topic.partition_data if request.call.permit.allows(topic.name) else ():

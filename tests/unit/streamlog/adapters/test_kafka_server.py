@@ -106,6 +106,21 @@ async def test_frames_of_a_client_that_has_left_are_served_for_a_while(
     assert server.frames == [b"a", b"", b"c"] * in_time
 
 
+async def test_nothing_more_is_sent_at_once_to_a_client_that_does_not_read(server):
+    await server.start()
+    reader = await server.send(b"!")
+    assert await reader.readexactly(5) == b"\0\0\0\1!"
+    (stream,), message, sent = server.streams, bytes(64 << 10), 0
+    while stream.try_send(message):
+        sent += 1
+        assert sent < 1_000, "the socket's buffers hold less than this"
+    last = asyncio.ensure_future(stream.send(b"last"))
+    await reader.readexactly(sent * (4 + len(message)))
+    assert await reader.readexactly(8) == b"\0\0\0\4last"
+    await last
+    assert stream.try_send(b"again")
+
+
 async def test_connections_are_bounded_in_all_and_by_address(server):
     await server.start(open_connections_per_address=2)
     answers = [await server.ask(local_addr=(f"127.0.0.{n}", 0)) for n in (1, 1, 1, 2, 3)]

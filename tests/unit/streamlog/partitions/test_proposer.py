@@ -48,13 +48,15 @@ class World(ClosedWorld):
             self.proposals.append(len(drafts))
             return propose(*drafts)
 
-        self.partition.group.propose = counted
+        self.partition.group.propose = counted  # type: ignore[method-assign]
 
     def on_leader(self, work):
         async def running():
             return work()
 
-        return self.scheduler.complete(self.node(self.leader).life.loop.create_task(running()), 60)
+        life = self.node(self.leader).life
+        assert life is not None
+        return self.scheduler.complete(life.loop.create_task(running()), 60)
 
     def append(self, draft, **options):
         config = self.appender.config_of(1)
@@ -71,7 +73,7 @@ class World(ClosedWorld):
 
     def stored(self):
         frames = self.partition.read_nowait(self.partition.start, 1 << 30)
-        return dict(BatchEntryCodec().values(frames))
+        return dict(BatchEntryCodec().values(frames or b""))
 
     def block_followers(self):
         for number, node in self.cluster.nodes.items():

@@ -15,7 +15,7 @@ from streamlog.model.access.entries import Quota, User
 from streamlog.model.settings.address import KAFKA_TLS
 from streamlog.node.calls import CallGate
 from streamlog.protocols.kafka import connection, service
-from streamlog.protocols.kafka.api import Api, CloseConnection
+from streamlog.protocols.kafka.api import Api, CloseConnection, Deferred
 from streamlog.protocols.kafka.errors import ErrorCode, code_of
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.fetch import (
@@ -52,6 +52,20 @@ def produce(wait_ms=0, size=0, acks=1):
     return ProduceRequest(acks=acks, timeout_ms=wait_ms, topic_data=[data])
 
 
+class Delayed(Deferred):
+    """Is complete after the request's `timeout_ms`."""
+
+    def __init__(self, body):
+        super().__init__()
+        self.acks = body.acks
+        asyncio.get_running_loop().call_later(body.timeout_ms / 1_000, self.complete)
+
+    def response(self):
+        if self.acks > 1:
+            raise CloseConnection("acks")
+        return ProduceResponse() if self.acks else None
+
+
 @pytest.fixture
 def begun(monkeypatch):
     """Who made the requests that reached their handlers."""
@@ -59,11 +73,7 @@ def begun(monkeypatch):
 
     async def produced(request):
         callers.append(request.call.principal.name)
-        request.let_next_begin()
-        await asyncio.sleep(request.body.timeout_ms / 1_000)
-        if request.body.acks > 1:
-            raise CloseConnection("acks")
-        return ProduceResponse() if request.body.acks else None
+        return Delayed(request.body)
 
     async def fetched(request):
         callers.append(request.call.principal.name)
@@ -116,6 +126,39 @@ def test_produce_requests_overlap_and_are_answered_in_order(make, begun):
     assert (calls.unary["Kafka/Produce"].ended, calls.streams["Kafka/Connection"].open) == (3, 1)
     client.send(produce(1_000, acks=2))
     assert client.ask(produce()) is None
+
+
+def test_a_request_times_out_by_its_own_limit_and_in_its_turn(make, monkeypatch):
+    """The connection's one timer was set for an earlier request, whose limit is longer."""
+
+    async def produced(request):
+        response = Delayed(produce(10**6 if request.body.acks < 0 else 10))
+        response.timeout_ms = request.body.timeout_ms
+        return response
+
+    monkeypatch.setattr(service, "record_apis", lambda _: [Api(ProduceRequest, produced)])
+    world = make(KafkaWorld)
+    client, began_s = world.kafka(), world.scheduler.now
+    assert client.ask(produce(30_000))
+    for timeout_ms in (2_000, 1_000, 4_000):
+        client.send(produce(timeout_ms, acks=-1))
+    waits = [client.answer() and round(world.scheduler.now - began_s) for _ in range(3)]
+    assert waits == [2, 2, 4]
+
+
+def test_the_requests_of_a_closed_connection_end(make):
+    world = make(KafkaWorld)
+    client = world.kafka()
+    for _ in range(3):
+        client.send(produce(5_000))
+    world.run(1)
+    calls = world.node(1).life.node.counters.calls.unary["Kafka/Produce"]
+    assert calls.open == 3
+    client.close()
+    world.run(1)
+    assert (calls.open, calls.ended) == (0, 3)
+    world.run(5)
+    assert (calls.open, calls.ended) == (0, 3)
 
 
 @pytest.mark.parametrize(("size", "count"), [(0, connection.OPEN_REQUESTS_MAX), (5 << 20, 3)])

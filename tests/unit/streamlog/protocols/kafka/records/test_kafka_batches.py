@@ -19,7 +19,8 @@ from streamlog.model.record_set import new_decompressor
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions import conversion
 from streamlog.partitions.conversion import Conversions, convert
-from streamlog.protocols.kafka.records.batches import draft_of, kafka_header, validated
+from streamlog.partitions.kafka_validation import validated
+from streamlog.protocols.kafka.records.batches import draft_of, kafka_header
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1.batch_pb2 import BatchSet
 from streamlog.v1.record_pb2 import Record, RecordSet

@@ -1,0 +1,75 @@
+"""Checks the records of a batch in Kafka's format, and recodes it as its topic requires.
+
+Small batches are checked on the event loop by the compiled codec, and all others on the worker.
+
+Invariant: readers of both protocols can read every batch that `validated` accepts.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from replication.ports import Worker
+from streamlog.client import compiled
+from streamlog.model.batch import CODEC_NONE, BatchDraft, payload_crc32c
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.kafka_compression import decompress
+from streamlog.model.kafka_records import check_kafka_records
+from streamlog.model.record_set import MalformedPayload
+from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.compression import BatchRecoder
+from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_size, invalid
+
+ON_LOOP_BYTES_MAX: Final = 1024 * 1024
+"""The largest uncompressed batch to check on the event loop, in one call of the compiled codec."""
+ON_LOOP_PACKED_BYTES_MAX: Final = 8 * 1024
+ON_LOOP_INFLATED_BYTES_MAX: Final = 64 * 1024
+"""Decompressing up to this size costs less than handing the work to a thread."""
+
+
+async def validated(draft: BatchDraft, config: TopicConfig, worker: Worker) -> BatchDraft:
+    """Check every record, and return the batch in the form that its topic stores.
+
+    Raises BATCH_TOO_LARGE or INVALID_BATCH.
+    """
+    payload, codec = draft.payload, draft.codec
+    check_size(payload, config.max_batch_bytes)
+    if codec == CODEC_NONE:
+        is_quick = config.compression_type != "zstd" and len(payload) <= ON_LOOP_BYTES_MAX
+    else:
+        is_quick = config.compression_type != "none" and len(payload) <= ON_LOOP_PACKED_BYTES_MAX
+    if is_quick:
+        try:
+            plain = decompress(payload, codec, ON_LOOP_INFLATED_BYTES_MAX)
+        except MalformedPayload:
+            pass  # The worker decides whether it is large or invalid.
+        else:
+            if deltas := _fast_check(draft, plain):
+                return _completed(draft, plain, *deltas)
+    return await worker.run(lambda: _validated(draft, config))
+
+
+def _validated(draft: BatchDraft, config: TopicConfig) -> BatchDraft:
+    try:
+        plain = decompress(draft.payload, draft.codec)
+        deltas = _fast_check(draft, plain) or check_kafka_records(plain, draft.record_count)
+    except MalformedPayload as error:
+        raise StreamlogError(Reason.INVALID_BATCH, str(error)) from None
+    draft = _completed(draft, plain, *deltas)
+    # Use a new recoder, because threads cannot share one.
+    return draft if config.compression_type == "producer" else BatchRecoder().recode(draft, config)
+
+
+def _fast_check(draft: BatchDraft, plain: bytes) -> tuple[int, int] | None:
+    return compiled.codec.check_kafka_records(plain, draft.record_count) if compiled.codec else None
+
+
+def _completed(draft: BatchDraft, plain: bytes, least_ms: int, greatest_ms: int) -> BatchDraft:
+    """Fill in the draft. The largest timestamp comes from the records, as some producers omit it."""
+    for delta_ms in (0, least_ms, greatest_ms):
+        if abs(timestamp_ms := draft.first_timestamp_ms + delta_ms) > TIMESTAMP_MS_MAX:
+            raise invalid("a timestamp", timestamp_ms, "-2^62 + 1 to 2^62 - 1")
+    draft.max_timestamp_ms = draft.first_timestamp_ms + greatest_ms
+    draft.uncompressed_bytes = len(plain)
+    draft.payload_checksum = payload_crc32c(draft, draft.payload)
+    return draft

@@ -1,0 +1,123 @@
+"""Answers a connection's Produce requests in order, from the callbacks of their commits.
+
+A request that waits for its commit is only an element of a queue. It has no task and no timer.
+Only the oldest request can be answered, so the connection has one timer, which is left running
+when that request is answered in time. A task exists only while the client does not take an answer.
+
+Invariant: every request that was added is released once, when it was answered or was abandoned.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Callable
+from typing import Generic, Protocol, TypeVar
+
+from replication.ports import Clock
+from replication.tasks import TaskOwner
+from replication.wakeup import Wakeup
+from streamlog.protocols.kafka.api import Deferred
+
+RequestT = TypeVar("RequestT")
+RequestT_contra = TypeVar("RequestT_contra", contravariant=True)
+
+
+class Answering(Protocol[RequestT_contra]):
+    """The steps of an answer, which the connection implements."""
+
+    def answer_of(self, request: RequestT_contra, deferred: Deferred) -> bytes | None:
+        """Encode the response as it stands now, or return None if the client expects none."""
+        ...
+
+    def try_send(self, answer: bytes | None) -> bool:
+        """Send an answer if that needs no wait, and return whether it was sent."""
+        ...
+
+    async def send(self, answer: bytes | None) -> None:
+        """Send an answer, and wait until the client has room for more."""
+        ...
+
+    def release(self, request: RequestT_contra) -> None:
+        """Give back what the request holds."""
+        ...
+
+    def close(self, why: BaseException) -> None:
+        """Close the connection."""
+        ...
+
+
+class OpenRequests(Generic[RequestT]):
+    """The requests of one connection that have started and are not answered yet."""
+
+    def __init__(self, connection: Answering[RequestT], clock: Clock) -> None:
+        self._connection = connection
+        self._now_ms: Callable[[], float] = clock.monotonic_ms
+        self._requests: deque[tuple[RequestT, Deferred, float]] = deque()
+        """Each request with its response and its deadline, oldest first."""
+        self._tasks = TaskOwner(connection.close, handles_defects=True)
+        self._is_blocked = False
+        """Whether a task is sending the oldest request's answer, or no more answers may be sent."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_ms = math.inf
+        self._emptied = Wakeup()
+
+    def add(self, request: RequestT, deferred: Deferred) -> None:
+        """Answer the request after all earlier ones, once it is complete or has timed out."""
+        self._requests.append((request, deferred, self._now_ms() + deferred.timeout_ms))
+        deferred.on_complete = self._answer_due
+        if len(self._requests) == 1:
+            self._answer_due()
+
+    async def all_answered(self) -> None:
+        """Wait until no request is open."""
+        while self._requests:
+            await self._emptied.wait()
+
+    async def abandon(self) -> None:
+        """Release all requests without answering them. Their batches may still be stored."""
+        self._is_blocked = True
+        if self._timer is not None:
+            self._timer.cancel()
+        while self._requests:
+            self._connection.release(self._requests.popleft()[0])
+        await self._tasks.stop()
+
+    def _answer_due(self) -> None:
+        requests, connection = self._requests, self._connection
+        try:
+            while requests and not self._is_blocked:
+                request, deferred, deadline_ms = requests[0]
+                if not deferred.is_complete and (left_ms := deadline_ms - self._now_ms()) > 0:
+                    if deadline_ms < self._timer_ms:
+                        self._set_timer(deadline_ms, left_ms)
+                    return
+                answer = connection.answer_of(request, deferred)
+                if not connection.try_send(answer):
+                    self._is_blocked = True
+                    self._tasks.start(self._send_oldest(answer), "Produce")
+                    return
+                requests.popleft()
+                connection.release(request)
+        except Exception as error:  # It concerns this connection, and not the caller.
+            self._is_blocked = True  # Otherwise the next answer would take this one's position.
+            connection.close(error)
+        if not requests:
+            self._emptied.notify()
+
+    async def _send_oldest(self, answer: bytes | None) -> None:
+        await self._connection.send(answer)
+        self._connection.release(self._requests.popleft()[0])
+        self._is_blocked = False
+        self._answer_due()
+
+    def _set_timer(self, deadline_ms: float, left_ms: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_ms = deadline_ms
+        self._timer = asyncio.get_running_loop().call_later(max(left_ms, 1) / 1_000, self._time_out)
+
+    def _time_out(self) -> None:
+        self._timer, self._timer_ms = None, math.inf
+        self._answer_due()

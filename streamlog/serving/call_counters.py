@@ -1,0 +1,50 @@
+"""Counts the calls of each method for a node's metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from replication.ports import Clock
+from streamlog.model.errors import StreamlogError
+
+
+@dataclass(slots=True)
+class MethodCounters:
+    """The call counts and durations of one method."""
+
+    begun: int = 0
+    open: int = 0
+    """Calls, or streams, that have not ended."""
+    ended: int = 0
+    ended_ms: float = 0.0
+    """Sum of the durations of calls that ended."""
+
+
+class CountedCall:
+    """Counts one call as open, from its creation until `end`. It is also a context manager."""
+
+    __slots__ = ("_began_ms", "_clock", "_counters", "_name", "_refused")
+
+    def __init__(
+        self, name: str, counters: MethodCounters, clock: Clock, refused: Callable[[str, str], None]
+    ) -> None:
+        self._name, self._counters, self._clock, self._refused = name, counters, clock, refused
+        counters.begun += 1
+        counters.open += 1
+        self._began_ms = clock.monotonic_ms()
+
+    def end(self, error: BaseException | None = None) -> None:
+        """Count the call as ended, and as refused if the error is a StreamlogError."""
+        counters = self._counters
+        counters.open -= 1
+        counters.ended += 1
+        counters.ended_ms += self._clock.monotonic_ms() - self._began_ms
+        if isinstance(error, StreamlogError):
+            self._refused(self._name, error.reason.name)
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        self.end(error)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
 import time
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
@@ -22,6 +23,7 @@ from streamlog.adapters.peers.frames import VERSION
 from streamlog.adapters.tls.certificates import Certificates
 from streamlog.model.hosts import PORT_MAX
 from streamlog.model.log_limit import LogLimit
+from streamlog.model.settings.address import host_of
 
 SERVICE: Final = pb.DESCRIPTOR.services_by_name["PeerService"].full_name
 ENDPOINT: Final = "PeerEndpoint"
@@ -107,8 +109,12 @@ class Endpoints:
             except CallFailed as failure:
                 if failure.code is not StatusCode.UNAVAILABLE:
                     raise
-                if own is None and "Connection refused" in failure.message:
-                    raise  # The node is down, so do not load the public CAs to try TLS.
+                if "Connection refused" in failure.message and (
+                    own is None or await _has_one_ip_address(address)
+                ):
+                    # The node is down. Trying TLS could load the public CAs, and a node that has
+                    # started meanwhile would log the wrong protocol as a failed handshake.
+                    raise
                 failures.append(failure)
             else:
                 _remember(self._speaks_tls, address, tls)
@@ -120,6 +126,15 @@ class Endpoints:
                 )
                 raise self.refused(address, f"{reason}: {said}")
         raise failures[0]
+
+
+async def _has_one_ip_address(address: str) -> bool:
+    """Return whether the host has one IP address. With several, gRPC reports only one's error."""
+    host, loop = host_of(address), asyncio.get_running_loop()
+    try:
+        return len(await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM)) == 1
+    except OSError:
+        return False
 
 
 def _remember(table: dict[str, Value], address: str, value: Value) -> None:

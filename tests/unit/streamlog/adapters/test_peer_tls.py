@@ -446,3 +446,21 @@ async def test_a_connection_ends_with_its_certificate(
     monkeypatch.setattr(peer_trust, "time", later)
     await node.reload()
     assert (await lives(before), await lives(after)) == (False, True)
+
+
+async def test_a_node_that_is_down_is_not_tried_in_clear_text(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If it started between the two attempts, it would log a failed handshake."""
+    one, two = await world.node(1), await world.node(2)
+    await two.listener.close(0)
+    with_tls = []
+
+    async def recorded(*arguments: Any) -> bytes:
+        with_tls.append(arguments[-1] is not None)
+        return await ask(*arguments)
+
+    monkeypatch.setattr("streamlog.adapters.peers.endpoints.ask", recorded)
+    with pytest.raises(CallFailed, match="Connection refused"):
+        await one.call(two)
+    assert with_tls == [True]

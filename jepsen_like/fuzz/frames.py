@@ -70,7 +70,7 @@ class _Ends:
 
     def __init__(self) -> None:
         trust = PeerTrust(Certificates(NodeConfig()), required=False)
-        self._listener = NodeListener({_METHOD: self._read}, _MESSAGE_BYTES_MAX, trust, 1_000)
+        self._listener = NodeListener({_METHOD: self._read}, {}, _MESSAGE_BYTES_MAX, trust, 1_000)
         self._listener.listener_id = 1
         self._socket = socket.socket()  # Takes the options; it is never connected.
         self._received: list[bytes] = []

@@ -135,6 +135,7 @@ class NodeNetwork:
         public = await self._listen_to_clients(address, [*services, endpoint_service], CLIENTS)
         nodes = NodeListener(
             _streams(services),
+            _unary(services),
             self._message_bytes_max + MESSAGE_SLACK_BYTES,
             self.trust,
             self._config.handshake_timeout_ms,
@@ -198,12 +199,17 @@ class NodeAndClientListener:
         await asyncio.gather(self._nodes.close(grace_ms), self._public.close(grace_ms))
 
 
+def _unary(services: Sequence[Service]) -> dict[str, UnaryHandler]:
+    """Return the unary handlers by "/package.Service/Method"."""
+    return {f"/{each.name}/{name}": one for each in services for name, one in each.unary.items()}
+
+
 def _streams(services: Sequence[Service]) -> dict[str, StreamHandler]:
     """Return the handlers by "/package.Service/Method", with unary methods wrapped as streams."""
-    found: dict[str, StreamHandler] = {}
+    found: dict[str, StreamHandler] = {
+        method: partial(_answer, unary) for method, unary in _unary(services).items()
+    }
     for service in services:
-        for name, unary in service.unary.items():
-            found[f"/{service.name}/{name}"] = partial(_answer, unary)
         for name, stream in service.streams.items():
             found[f"/{service.name}/{name}"] = stream
     return found

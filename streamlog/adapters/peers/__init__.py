@@ -1,5 +1,6 @@
-"""Implements the protocol between nodes, in which each call has its own TCP or TLS connection.
+"""Implements the protocol between nodes, in which a TCP or TLS connection carries one call at a time.
 
 `frames` defines the bytes, and `protocol` holds what `client` and `server` share. `endpoints`
-discovers peer ports, and `trust` identifies nodes by their certificates.
+discovers peer ports, `trust` identifies nodes by their certificates, and `reuse` lets unary calls
+follow each other on one connection.
 """

@@ -1,4 +1,4 @@
-"""Calls another node, with a new TCP connection to its peer port for each call.
+"""Calls another node at its peer port. Each stream has its own connection, and unary calls reuse one.
 
 `endpoints` discovers the peer port. It is discovered again after a connection fails, because a
 restarted node may have chosen another port.
@@ -19,10 +19,11 @@ from functools import partial
 from typing import Final
 
 from replication.errors import invariant
-from replication.ports import CallFailed, ClientStream, StatusCode
+from replication.ports import CallFailed, StatusCode
 from replication.v1 import peer_service_pb2 as pb
 from streamlog.adapters.grpc.options import MESSAGE_SLACK_BYTES
 from streamlog.adapters.grpc.server import split_address
+from streamlog.adapters.peers import reuse
 from streamlog.adapters.peers.endpoints import Endpoints
 from streamlog.adapters.peers.frames import (
     FrameType,
@@ -41,6 +42,8 @@ from streamlog.adapters.tls.certificates import PeerTls, reason_of
 CONNECT_TIMEOUT_MS: Final = 1_000
 TURN_TIMEOUT_MS: Final = 10_000
 """The time limit for opening a TLS connection, including the wait for `Endpoints.turns`."""
+NO_REUSE_MS: Final = 10_000
+"""After a node has refused `reuse.UNARY_CALLS`, each call gets its own connection for this long."""
 _GIVEN_UP: Final = "the call was given up here"
 
 _LOG = logging.getLogger(__name__)
@@ -66,6 +69,7 @@ class ClientConnection(PeerConnection):
         self._listener_id = listener_id
         self._method = method
         self._half_closed = False
+        self.opened_s = self._loop.time()
 
     @property
     def broken(self) -> bool:
@@ -99,6 +103,11 @@ class ClientConnection(PeerConnection):
         self._discard()
         self._fail(CallFailed(StatusCode.CANCELLED, _GIVEN_UP))
         self.abort()
+
+    def release(self) -> None:
+        """Close a connection that has no call in progress. That does not make it `broken`."""
+        self._no_more = self._no_more or self._failure is None
+        self.cancel()
 
     # -- hooks -------------------------------------------------------------------------------
 
@@ -165,15 +174,15 @@ class PeerClientStream:
         """The task that opens the connection. The channel owns it."""
 
     async def send(self, message: bytes) -> None:
-        call = self._call if self._call is not None else await self._opened()
+        call = self._call if self._call is not None else await self.opened()
         await call.send(message)
 
     async def receive(self) -> bytes | None:
-        call = self._call if self._call is not None else await self._opened()
+        call = self._call if self._call is not None else await self.opened()
         return await call.receive()
 
     async def done_sending(self) -> None:
-        call = self._call if self._call is not None else await self._opened()
+        call = self._call if self._call is not None else await self.opened()
         await call.done_sending()
 
     def cancel(self) -> None:
@@ -194,7 +203,7 @@ class PeerClientStream:
         else:
             self._call = call
 
-    async def _opened(self) -> ClientConnection:
+    async def opened(self) -> ClientConnection:
         """Wait for the connection to open, and return it. Raises CallFailed."""
         if self._call is None and self._failure is None:
             try:
@@ -230,28 +239,89 @@ class PeerChannel:
         self._streams: dict[PeerClientStream, None] = {}
         """The streams that are still connecting."""
         self._connections: dict[ClientConnection, None] = {}
+        self._idle = reuse.IdleConnections()
+        self._no_reuse_until_s = 0.0
         self._open = True
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
-        """Make a unary call, as a stream with one message in each direction."""
-        stream = self.stream(method)
+        """Make a unary call, on the connection of an earlier one if possible."""
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
-                await stream.send(request)
-                await stream.done_sending()
-                answer = await stream.receive()
-                if answer is None:
-                    reason = f"{self._address} ended {method} without an answer"
-                    raise CallFailed(StatusCode.INTERNAL, reason)
-                await stream.receive()  # its status
-                return answer
+                connection = await self._offer_on_idle(method) or await self._offer_on_new(method)
+                if connection is None:
+                    return await self._call_as_stream(method, request)
+                return await self._finish(connection, request)
         except TimeoutError:
             reason = f"{self._address} did not answer {method} within {timeout_ms:.0f} ms"
             raise CallFailed(StatusCode.DEADLINE_EXCEEDED, reason) from None
+
+    async def _offer_on_idle(self, method: str) -> ClientConnection | None:
+        """Return an idle connection on which the server has accepted the call, or None."""
+        connection = self._idle.take()
+        if connection is None:
+            return None
+        accepted = False
+        try:
+            if self._trust.allows_reuse(connection):
+                with suppress(CallFailed, TimeoutError):
+                    async with asyncio.timeout(reuse.ACCEPT_TIMEOUT_MS / 1_000):
+                        await reuse.offer_call(connection, method)
+                    accepted = True
+        finally:
+            if not accepted:
+                connection.release()
+                self._idle.clear()  # The others have probably met the same fate.
+        return connection if accepted else None
+
+    async def _offer_on_new(self, method: str) -> ClientConnection | None:
+        """Return a new connection on which the server has accepted the call. Raises CallFailed.
+
+        The result is None if the server refuses reuse, as it does if it runs an older release or if
+        this node was removed.
+        """
+        now_s = asyncio.get_running_loop().time()
+        if now_s < self._no_reuse_until_s:
+            return None
+        connection = await self.stream(reuse.UNARY_CALLS).opened()
+        try:
+            await reuse.offer_call(connection, method)
+        except CallFailed as failure:
+            connection.cancel()
+            if failure.code not in {StatusCode.UNIMPLEMENTED, StatusCode.PERMISSION_DENIED}:
+                raise
+            self._no_reuse_until_s = now_s + NO_REUSE_MS / 1_000
+            return None
+        return connection
+
+    async def _finish(self, connection: ClientConnection, request: bytes) -> bytes:
+        """Complete an accepted call, and keep its connection for the next one."""
+        try:
+            answer = await reuse.finish_call(connection, request)
+        except BaseException:
+            connection.cancel()
+            raise
+        if self._open:
+            self._idle.keep(connection)
+        if isinstance(answer, CallFailed):
+            raise answer
+        return answer
+
+    async def _call_as_stream(self, method: str, request: bytes) -> bytes:
+        """Make a unary call as a stream with one message in each direction."""
+        stream = self.stream(method)
+        try:
+            await stream.send(request)
+            await stream.done_sending()
+            answer = await stream.receive()
+            if answer is None:
+                reason = f"{self._address} ended {method} without an answer"
+                raise CallFailed(StatusCode.INTERNAL, reason)
+            await stream.receive()  # its status
+            return answer
         finally:
             stream.cancel()
 
-    def stream(self, method: str) -> ClientStream:
+    def stream(self, method: str) -> PeerClientStream:
         if not self._open:
             raise CallFailed(StatusCode.CANCELLED, "the channel is closed")
         stream = PeerClientStream(self, method)
@@ -261,6 +331,7 @@ class PeerChannel:
 
     async def close(self) -> None:
         self._open = False
+        self._idle.clear()
         opening = list(self._streams)
         for stream in opening:
             stream.cancel()

@@ -117,14 +117,18 @@ def frame_header(kind: FrameType, length: int) -> bytes:
     return _FRAME.pack(length, kind)
 
 
+def end_payload(failure: CallFailed | None) -> bytes:
+    """Encode the status of a failure, or of success if `failure` is None."""
+    if failure is None:
+        return _STATUS.pack(StatusCode.OK, 0)
+    text = failure.message[:MESSAGE_CHARACTERS_MAX].encode("utf-8", "replace")
+    details = failure.details if len(failure.details) <= DETAILS_BYTES_MAX else b""
+    return _STATUS.pack(failure.code, len(text)) + text + details
+
+
 def end_frame(failure: CallFailed | None) -> bytes:
     """Return the END frame for a failure, or for success if `failure` is None."""
-    if failure is None:
-        payload = _STATUS.pack(StatusCode.OK, 0)
-    else:
-        text = failure.message[:MESSAGE_CHARACTERS_MAX].encode("utf-8", "replace")
-        details = failure.details if len(failure.details) <= DETAILS_BYTES_MAX else b""
-        payload = _STATUS.pack(failure.code, len(text)) + text + details
+    payload = end_payload(failure)
     return frame_header(FrameType.END, len(payload)) + payload
 
 

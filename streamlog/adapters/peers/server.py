@@ -1,5 +1,7 @@
 """Serves the calls of other nodes. Each connection carries one call, whose handler runs in a task.
 
+That call may be a series of unary calls, as `reuse` describes.
+
 | state | input | next state |
 |---|---|---|
 | handshake | See `PeerAcceptor`. | preface, given a node's certificate or permitted clear text |
@@ -19,6 +21,7 @@ import logging
 import secrets
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -27,18 +30,23 @@ from replication.ports import (
     CallFailed,
     Principal,
     PrincipalKind,
+    ServerStream,
     StatusCode,
     StreamHandler,
+    UnaryHandler,
 )
 from streamlog.adapters.peers.frames import (
+    METHOD_BYTES_MAX,
     SERVER_PREFACE,
     FrameType,
     MalformedStream,
     MessageTooLarge,
     end_frame,
+    end_payload,
     read_client_preface,
 )
 from streamlog.adapters.peers.protocol import PeerConnection
+from streamlog.adapters.peers.reuse import REUSE_MS, UNARY_CALLS
 from streamlog.adapters.peers.trust import FOR_REMOVED_NODES, CertificateRefused, PeerTrust
 from streamlog.adapters.tcp.acceptor import PeerAcceptor
 from streamlog.adapters.tls.certificates import PeerTls
@@ -50,6 +58,9 @@ STREAMS_MAX: Final = 1_000
 PREFACE_TIMEOUT_MS: Final = 2_000
 LINGER_MS: Final = 5_000
 """How long an ended call waits for its client to close. It is extended while data is still leaving.
+"""
+IDLE_TIMEOUT_MS: Final = 2 * REUSE_MS
+"""A connection is ended if it waits this long for its next unary call. Its client closes it sooner.
 """
 LISTENER: Final = "nodes"
 _CLOSE_MS: Final = 200
@@ -72,6 +83,8 @@ class ServerConnection(PeerConnection):
         """The id in the caller's certificate."""
         self._timer: asyncio.TimerHandle | None = None
         self._ending = False
+        self._idle = False
+        """Whether the connection waits for its next unary call."""
         self.task: asyncio.Task[None] | None = None
         """The task that runs the handler."""
         self.call: Call
@@ -107,6 +120,11 @@ class ServerConnection(PeerConnection):
         else:
             self.task.cancel()
 
+    def end_if_idle(self) -> None:
+        """End the connection if it waits for its next unary call."""
+        if self._idle:
+            self.cancel()
+
     # -- hooks -------------------------------------------------------------------------------
 
     def _take_preface(self, data: bytes) -> int | None:
@@ -126,13 +144,14 @@ class ServerConnection(PeerConnection):
             self._listener.acceptor.refused(self._host, str(error))
             self._end(CallFailed(StatusCode.PERMISSION_DENIED, str(error)))
             return taken
-        handler = self._listener.handlers.get(method)
+        handlers = self._listener.handlers
+        handler = self._unary_calls if method == UNARY_CALLS else handlers.get(method)
         if handler is None:
             self._end(CallFailed(StatusCode.UNIMPLEMENTED, f"there is no method {method}"))
         else:
             caller = Principal(PrincipalKind.NODE, str(self._node_id or ""))
             self.call = Call(method, caller, LISTENER, self.peer)
-            self.task = self._loop.create_task(self._serve(method, handler))
+            self.task = self._loop.create_task(self._serve(handler))
         return taken
 
     def _take_control(self, kind: FrameType, payload: bytes) -> None:
@@ -160,7 +179,7 @@ class ServerConnection(PeerConnection):
 
     # -- the life of a call ------------------------------------------------------------------
 
-    async def _serve(self, method: str, handler: StreamHandler) -> None:
+    async def _serve(self, handler: StreamHandler) -> None:
         answer: CallFailed | None = None
         try:
             await handler(self)
@@ -170,12 +189,52 @@ class ServerConnection(PeerConnection):
             # If this task itself was not cancelled, a cancellation leaked from the handler.
             task = asyncio.current_task()
             cancelled = task is not None and task.cancelling() > 0
-            answer = _STOPPING if cancelled else self._defect(method, error)
+            answer = _STOPPING if cancelled else self._defect(error)
         except Exception as error:
-            answer = self._defect(method, error)
+            answer = self._defect(error)
         self._end(answer)
 
-    def _defect(self, method: str, error: BaseException) -> CallFailed:
+    async def _unary_calls(self, _stream: ServerStream) -> None:
+        """Serve one unary call after another, while the connection may be reused."""
+        method = await self._next_method()
+        while method is not None:
+            handler = self._listener.unary.get(method)
+            if handler is None:
+                raise CallFailed(StatusCode.UNIMPLEMENTED, f"there is no unary method {method}")
+            await self.send(b"")
+            request = await self.receive()
+            if request is None:
+                return
+            self.call = replace(self.call, method=method)
+            try:
+                response = await handler(self.call, request)
+            except CallFailed as failure:
+                await self.send(end_payload(failure))
+            else:
+                await self.send(end_payload(None))
+                await self.send(response)
+                del response
+            del request  # An idle connection must not hold large messages.
+            if not self._listener.keeps_idle_connections:
+                return
+            method = await self._next_method()
+            if not self._listener.trust.allows_reuse(self):
+                return
+
+    async def _next_method(self) -> str | None:
+        """Wait for the method of the next unary call, and return None if none comes."""
+        self._idle = True
+        try:
+            async with asyncio.timeout(IDLE_TIMEOUT_MS / 1_000):
+                name = await self.receive()
+        except TimeoutError:
+            return None
+        finally:
+            self._idle = False
+        return None if name is None else name[:METHOD_BYTES_MAX].decode("ascii", "replace")
+
+    def _defect(self, error: BaseException) -> CallFailed:
+        method = self.call.method
         _LOG.error(
             "call_failed_unexpectedly", exc_info=error, extra={"method": method, "peer": self.peer}
         )
@@ -234,12 +293,16 @@ class NodeListener:
     def __init__(
         self,
         handlers: Mapping[str, StreamHandler],
+        unary: Mapping[str, UnaryHandler],
         message_bytes_max: int,
         trust: PeerTrust,
         handshake_timeout_ms: int,
     ) -> None:
-        """Prepare the listener. The keys of `handlers` have the form "/package.Service/Method"."""
-        self.handlers = handlers
+        """Prepare the listener. Handlers are given by "/package.Service/Method".
+
+        `handlers` has all methods as streams, and `unary` has the unary ones again.
+        """
+        self.handlers, self.unary = handlers, unary
         self.message_bytes_max = message_bytes_max
         self.trust = trust
         self.acceptor = PeerAcceptor(trust, handshake_timeout_ms, partial(ServerConnection, self))
@@ -249,6 +312,11 @@ class NodeListener:
         """
         self._connections: dict[ServerConnection, None] = {}
         self._open = True
+
+    @property
+    def keeps_idle_connections(self) -> bool:
+        """Whether a connection may wait for another call. Idle ones must leave room for streams."""
+        return self._open and len(self._connections) <= STREAMS_MAX // 2
 
     def admit(self, connection: ServerConnection) -> CallFailed | None:
         """Register a new connection, or return the error if there is no room for it."""
@@ -273,6 +341,8 @@ class NodeListener:
         """
         self._open = False
         await self.acceptor.close()
+        for connection in list(self._connections):
+            connection.end_if_idle()
         await self._handlers_ended(grace_ms)
         connections = list(self._connections)
         for connection in connections:

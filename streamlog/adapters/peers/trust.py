@@ -37,7 +37,8 @@ class CertificateRefused(Exception):
 class _Verified:
     node_id: int
     expires_at_ms: int
-    ca: bytes
+    tls: PeerTls
+    """This node's certificates at the time of the handshake."""
 
 
 class PeerTrust:
@@ -69,7 +70,7 @@ class PeerTrust:
             subject = ", ".join("=".join(part) for each in certificate["subject"] for part in each)
             raise CertificateRefused(f"the certificate of {subject!r} has no URI streamlog:node:N")
         ends_ms = min(tls.expires_at_ms, ssl.cert_time_to_seconds(certificate["notAfter"]) * 1_000)
-        self._verified[connection] = _Verified(node_id, ends_ms, tls.ca)
+        self._verified[connection] = _Verified(node_id, ends_ms, tls)
         connection.closed.add_done_callback(lambda _: self._verified.pop(connection))
         return node_id
 
@@ -79,6 +80,20 @@ class PeerTrust:
             raise CertificateRefused(
                 f"the certificate is that of node {node_id}, which was removed from the cluster"
             )
+
+    def allows_reuse(self, connection: PeerConnection) -> bool:
+        """Return whether a new call may use the connection instead of making a handshake.
+
+        It may not if this node has reloaded its certificates, or if `review` would close it.
+        """
+        verified = self._verified.get(connection)
+        if verified is None:
+            return not connection.closed.done()  # An open one uses clear text.
+        try:
+            self._check(verified)
+        except CertificateRefused:
+            return False
+        return verified.tls is self.tls
 
     def review(self) -> None:
         """Close the connections whose handshake would no longer be accepted."""
@@ -99,5 +114,5 @@ class PeerTrust:
         self.check_member(verified.node_id)
         if time.time() * 1_000 > verified.expires_at_ms:
             raise CertificateRefused("a certificate of the connection has expired")
-        if not all(ca in self.tls.ca for ca in verified.ca.split(_PEM_BEGINNING)):
+        if not all(ca in self.tls.ca for ca in verified.tls.ca.split(_PEM_BEGINNING)):
             raise CertificateRefused("a CA was removed from peer.ca.file after the handshake")

@@ -15,7 +15,7 @@ from tests.support.patience import PATIENCE_S
 @pytest.mark.parametrize("new_loop", [asyncio.SelectorEventLoop, uvloop.new_event_loop])
 def test_at_every_turn_of_an_accept(new_loop):
     async def close_after(turns):
-        listener = NodeListener({}, 1_000, NodeNetwork(NodeConfig()).trust, 60_000)
+        listener = NodeListener({}, {}, 1_000, NodeNetwork(NodeConfig()).trust, 60_000)
         port = await listener.acceptor.bind("127.0.0.1", 0)
         with socket.create_connection(("127.0.0.1", port)):
             for _ in range(turns):

@@ -10,7 +10,7 @@ import logging
 import shutil
 import ssl
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, suppress
 from datetime import timedelta
 from itertools import product
@@ -26,6 +26,7 @@ from replication.v1 import peer_service_pb2 as pb
 from streamlog.adapters.grpc.client import ask
 from streamlog.adapters.network import NodeAndClientListener, NodeNetwork
 from streamlog.adapters.peers import client as peer_client
+from streamlog.adapters.peers import reuse
 from streamlog.adapters.peers import server as peer_server
 from streamlog.adapters.peers import trust as peer_trust
 from streamlog.adapters.peers.endpoints import ENDPOINT, OPENING_MAX, SERVICE
@@ -43,6 +44,8 @@ PATIENCE_S = 60
 PATIENCE_MS = PATIENCE_S * 1_000
 HOST = "127.0.0.1"
 WHO, ECHO = f"/{calls.SERVICE}/Who", f"/{calls.SERVICE}/Echo"
+PORT = f"/{calls.SERVICE}/Port"
+"""This method returns the caller's address and port, which identify its connection."""
 MODES = ("off", "optional", "required")
 NO_NODES = {
     "another cluster": "the certificate is from a CA that is not trusted",
@@ -61,6 +64,9 @@ class Node:
 
     def __init__(self, config: NodeConfig, undo: AsyncExitStack) -> None:
         self.network, self._undo = NodeNetwork(config), undo
+        self.requests: list[bytes] = []
+        """The requests that `PORT` has handled."""
+        self.go_on = asyncio.Event()
 
     async def listen(self, address: str = f"{HOST}:0") -> None:
         async def who(call: Call, _request: bytes) -> bytes:
@@ -70,7 +76,15 @@ class Node:
             while (message := await stream.receive()) is not None:
                 await stream.send(message)
 
-        unary = {"Who": who, "DescribeNode": who}
+        async def port(call: Call, request: bytes) -> bytes:
+            self.requests.append(request)
+            if request == b"refuse":
+                raise CallFailed(StatusCode.NOT_FOUND, call.peer, b"details")
+            if request == b"wait":
+                await self.go_on.wait()
+            return call.peer.encode()
+
+        unary = {"Who": who, "DescribeNode": who, "Port": port}
         service = Service(calls.SERVICE, unary, {"Echo": echo}, nodes_only=True)
         listener = await self.network.listen(address, [service])
         assert isinstance(listener, NodeAndClientListener)
@@ -91,6 +105,17 @@ class Node:
         stream = channel.stream(ECHO)
         assert await lives(stream)
         return stream
+
+    def caller_of(self, other: Node) -> Callable[..., Coroutine[Any, Any, bytes]]:
+        """Return a function that calls `PORT`, always through the same channel."""
+        self.channel = channel = self.network.connect(other.listener.address)
+        self._undo.push_async_callback(channel.close)
+        return lambda request=b"": channel.unary(PORT, request, PATIENCE_MS)
+
+    @property
+    def connections(self) -> int:
+        """The number of open TLS connections, in both directions."""
+        return len(self.network.trust._verified)
 
     async def reload(self) -> None:
         await self.network.certificates.reload()
@@ -171,6 +196,8 @@ async def world(
     monkeypatch.setattr(peer_client, "CONNECT_TIMEOUT_MS", PATIENCE_MS)
     monkeypatch.setattr(peer_client, "TURN_TIMEOUT_MS", PATIENCE_MS)
     monkeypatch.setattr(peer_server, "PREFACE_TIMEOUT_MS", PATIENCE_MS)
+    monkeypatch.setattr(reuse, "ACCEPT_TIMEOUT_MS", PATIENCE_MS)
+    monkeypatch.setattr(reuse, "REUSE_MS", 10 * PATIENCE_MS)
     monkeypatch.setattr(log_limit, "LOG_WINDOW_S", 10 * PATIENCE_S)
     caplog.set_level(logging.INFO, "streamlog.adapters")
     errors: list[object] = []
@@ -464,3 +491,117 @@ async def test_a_node_that_is_down_is_not_tried_in_clear_text(
     with pytest.raises(CallFailed, match="Connection refused"):
         await one.call(two)
     assert with_tls == [True]
+
+
+@pytest.mark.parametrize("mode", ["off", "required"])
+async def test_unary_calls_share_one_connection(world: World, mode: str) -> None:
+    """A refusal arrives whole, and does not cost a connection either."""
+    one, two = await world.node(1, peer_tls=mode), await world.node(2, peer_tls=mode)
+    call = one.caller_of(two)
+    ports = {await call() for _ in range(10)}
+    with pytest.raises(CallFailed) as caught:
+        await call(b"refuse")
+    assert (caught.value.code, caught.value.details) == (StatusCode.NOT_FOUND, b"details")
+    assert len(ports | {caught.value.message.encode(), await call()}) == 1
+
+
+async def test_idle_connections_are_bounded_and_closed(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A burst leaves only a few. They end with their channel, or when they are old."""
+    one, two = await world.node(1), await world.node(2)
+    call, many = one.caller_of(two), reuse.IDLE_MAX + 2
+    burst = asyncio.gather(*(call(b"wait") for _ in range(many)))
+    await until(lambda: len(two.requests) == many)
+    two.go_on.set()
+    assert len(set(await burst)) == many
+    await until(lambda: one.connections == two.connections == reuse.IDLE_MAX)
+    await one.channel.close()
+    assert one.connections == 0
+    await until(lambda: two.connections == 0)
+    monkeypatch.setattr(reuse, "REUSE_MS", 100)
+    await one.caller_of(two)()
+    await until(lambda: one.connections == two.connections == 0)
+
+
+async def test_idle_connections_leave_room_for_streams(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(peer_server, "STREAMS_MAX", 3)
+    one, two = await world.node(1), await world.node(2)
+    await one.stream_to(two)
+    await one.caller_of(two)()
+    await until(lambda: two.connections == 1)
+
+
+@pytest.mark.parametrize("reloaded", [0, 1])
+async def test_a_reloaded_certificate_is_used_by_the_next_call(world: World, reloaded: int) -> None:
+    nodes = [await world.node(1), await world.node(2)]
+    call = nodes[0].caller_of(nodes[1])
+    before = await call()
+    directory.renew(world.root)
+    await nodes[reloaded].reload()
+    assert before != await call() == await call()
+
+
+@pytest.mark.parametrize("informed", [0, 1])
+async def test_a_removed_node_gets_no_call_on_an_idle_connection(
+    world: World, informed: int
+) -> None:
+    """This holds at either end, even before the periodic review closes the connection."""
+    nodes = [await world.node(1), await world.node(2)]
+    call = nodes[0].caller_of(nodes[1])
+    await call(b"before")
+    nodes[informed].network.trust.is_removed = {2 - informed}.__contains__
+    with pytest.raises(CallFailed, match="which was removed"):
+        await call(b"after")
+    assert nodes[1].requests == [b"before"]
+
+
+async def test_a_node_restarts_without_waiting_for_idle_connections(world: World) -> None:
+    """The first call after the restart succeeds."""
+    one, two = await world.node(1), await world.node(2)
+    call = one.caller_of(two)
+    await call()
+    async with asyncio.timeout(PATIENCE_S):
+        await two.listener.close(10 * PATIENCE_MS)
+    again = await world.node(2, two.listener.address)
+    await call(b"once")
+    assert again.requests == [b"once"]
+
+
+async def test_a_silent_connection_gets_no_request(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A machine that vanished does not close its connections. The call is made on a new one."""
+    one, two = await world.node(1), await world.node(2)
+    call = one.caller_of(two)
+    before = await call(b"before")
+    (silent,) = two.network.trust._verified
+    monkeypatch.setattr(silent, "_take", lambda _kind, payload: arrived.append(payload))
+    monkeypatch.setattr(reuse, "ACCEPT_TIMEOUT_MS", 20)
+    arrived: list[bytes] = []
+    assert await call(b"once") != before
+    await silent.closed
+    assert (arrived, two.requests) == ([PORT.encode()], [b"before", b"once"])
+
+
+async def test_a_cancelled_call_does_not_answer_the_next_one(world: World) -> None:
+    one, two = await world.node(1), await world.node(2)
+    call = one.caller_of(two)
+    before = await call()
+    waiting = asyncio.create_task(call(b"wait"))
+    await until(lambda: b"wait" in two.requests)
+    waiting.cancel()
+    await until(lambda: two.connections == 0)
+    assert await call() != before
+
+
+async def test_a_node_of_an_older_release_is_called_without_reuse(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(peer_server, "UNARY_CALLS", "unknown to it")
+    one, two = await world.node(1), await world.node(2)
+    call = one.caller_of(two)
+    assert await call(b"a") != await call(b"b")
+    assert two.requests == [b"a", b"b"]

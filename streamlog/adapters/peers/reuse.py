@@ -1,0 +1,93 @@
+"""Lets unary calls follow each other on one connection, which saves a TLS handshake for each.
+
+The connection carries one stream of the method `UNARY_CALLS`. Each call is this series of messages:
+
+| from | message |
+|---|---|
+| client | the method |
+| server | an empty message, which accepts the call |
+| client | the request |
+| server | the status, encoded as in an END frame |
+| server | the response, if the status is OK |
+
+Invariant: a request is sent only after the server has accepted its call. A connection that broke
+while it was idle therefore never leaves a call's outcome unknown, and the call can use another one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from replication.ports import CallFailed, StatusCode
+from streamlog.adapters.peers.frames import MalformedStream, read_end
+
+if TYPE_CHECKING:
+    from streamlog.adapters.peers.client import ClientConnection
+
+UNARY_CALLS: Final = "/streamlog.peers/UnaryCalls"
+IDLE_MAX: Final = 4
+"""A channel keeps at most this many idle connections."""
+REUSE_MS: Final = 60_000
+"""A connection is reused for this long after it was opened. Then the host is resolved again."""
+ACCEPT_TIMEOUT_MS: Final = 500
+"""An idle connection counts as broken if the server does not accept a call within this time."""
+
+
+async def offer_call(connection: ClientConnection, method: str) -> None:
+    """Wait until the server accepts a call. Raises CallFailed, and then nothing was called."""
+    await connection.send(method.encode("ascii"))
+    await _next_message(connection)
+
+
+async def finish_call(connection: ClientConnection, request: bytes) -> bytes | CallFailed:
+    """Send the request of an accepted call, and return the handler's response or error.
+
+    Raises CallFailed if the connection fails, which cannot be reused then.
+    """
+    await connection.send(request)
+    try:
+        failure = read_end(await _next_message(connection))
+    except MalformedStream as error:
+        raise CallFailed(StatusCode.UNAVAILABLE, f"{connection.peer}: {error}") from error
+    return await _next_message(connection) if failure is None else failure
+
+
+async def _next_message(connection: ClientConnection) -> bytes:
+    message = await connection.receive()
+    if message is None:
+        raise CallFailed(StatusCode.UNAVAILABLE, f"{connection.peer} has ended the connection")
+    return message
+
+
+class IdleConnections:
+    """This pool holds the connections of one channel between their calls."""
+
+    def __init__(self) -> None:
+        self._timers: dict[ClientConnection, asyncio.TimerHandle] = {}
+
+    def keep(self, connection: ClientConnection) -> None:
+        """Keep a connection whose call has ended, or close it if it is too old or there is no room."""
+        loop = asyncio.get_running_loop()
+        until_s = connection.opened_s + REUSE_MS / 1_000
+        if len(self._timers) < IDLE_MAX and loop.time() < until_s:
+            self._timers[connection] = loop.call_at(until_s, self._release, connection)
+        else:
+            connection.release()
+
+    def take(self) -> ClientConnection | None:
+        """Remove and return the connection that was used last, or return None if there is none."""
+        if not self._timers:
+            return None
+        connection, timer = self._timers.popitem()
+        timer.cancel()
+        return connection
+
+    def clear(self) -> None:
+        """Close all idle connections."""
+        for connection in list(self._timers):
+            self._release(connection)
+
+    def _release(self, connection: ClientConnection) -> None:
+        self._timers.pop(connection).cancel()
+        connection.release()

@@ -1,1 +1,1 @@
-"""The same work on this platform and its peers, side by side on one machine."""
+"""This package runs the same work on streamlog and on other systems, on one machine."""

@@ -1,10 +1,10 @@
-"""How a node lives with thousands of connections: most do nothing, the others write.
+"""This benchmark measures a node with thousands of connections, of which most are idle.
 
 Usage: python -m benchmarks.connections [--idle 5000] [--busy 1000] [--records 50000]
 
-Idle clients have made their handshake, as a consumer without records; busy ones publish one record at a
-time, each on a connection of its own, first beside the idle ones and then alone. Takes a minute or
-two, and descriptors for both ends: the node's and those of this process.
+Idle clients have made their handshake, like a consumer without records. Each busy client has its own
+connection and publishes one record at a time, first beside the idle clients and then alone. The run
+takes a minute or two, and needs file descriptors for both ends of each connection.
 """
 
 from __future__ import annotations
@@ -29,29 +29,29 @@ from streamlog.tools.local_cluster import LocalCluster
 
 TOPIC, PARTITIONS = "events", 8
 AT_A_TIME = 50
-"""Connections that are made side by side."""
+"""This many connections are opened concurrently."""
 REST_S = 10.0
-"""How long the idle ones are watched."""
+"""The idle connections are watched for this long."""
 
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """Of one run."""
+    """These are the figures of one run."""
 
     connect_s: float
-    """Until all idle clients had made their handshake."""
+    """All idle clients had made their handshake after this time."""
     idle_kib: float
-    """Memory of the node for one idle connection."""
+    """The node uses this much memory for each idle connection."""
     idle_cpu: float
-    """Cores that the node uses while all are idle."""
+    """The node uses this many cores while all clients are idle."""
     beside: dict[str, float]
-    """The busy ones, beside the idle ones."""
+    """These are the busy clients' figures beside the idle clients."""
     alone: dict[str, float]
-    """The busy ones, after the idle ones left."""
+    """These are the busy clients' figures after the idle clients have left."""
 
 
 async def measure(directory: Path, idle: int, busy: int, records: int, rest_s: float) -> Figures:
-    """One node, all its clients in this process. Raises when a single call fails."""
+    """Measure one node, with all clients in this process. Raises if any call fails."""
     cluster = LocalCluster(directory, nodes=1)
     try:
         await cluster.start()
@@ -92,7 +92,7 @@ async def _measured(
 
 
 async def _all_ready(clients: list[Connection]) -> None:
-    """Each makes its handshake, on the connection that it has, if it has one."""
+    """Have each client make its handshake, on its existing connection if it has one."""
     for first in range(0, len(clients), AT_A_TIME):
         await asyncio.gather(*(each.ready() for each in clients[first : first + AT_A_TIME]))
 
@@ -102,7 +102,7 @@ def _descriptors(pid: int) -> int:
 
 
 def main() -> int:
-    """Measure and print."""
+    """Measure, and print the figures."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--idle", type=int, default=5_000)
     parser.add_argument("--busy", type=int, default=1_000)

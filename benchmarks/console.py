@@ -1,10 +1,10 @@
-"""How long the console's pages take with 10,000 partitions and 500 groups on one node.
+"""This benchmark times the console's pages with 10,000 partitions and 500 consumer groups.
 
     python -m benchmarks.console
 
-Each page is first opened on a console that has just started: "first" is until the last byte of its HTML,
-"complete" until no survey is pending on it any more. Then it is opened OPENS times more, over the time
-in which surveys are renewed. Exit code 1 when a median is above the goal.
+Each page is first opened on a console that has just started. "first" is the time until the last byte
+of its HTML, and "complete" is the time until no survey is pending on it. The page is then opened OPENS
+more times while the surveys are renewed. The exit code is 1 if a median is above the goal.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ PAGES: Final = (
 
 
 async def fill(bootstrap: str, partitions: int, wide: int, groups: int) -> None:
-    """One wide topic and many narrow ones, a record in each partition, and every group behind."""
+    """Create one wide topic, many narrow ones, a record in each partition, and lagging groups."""
     narrow = [f"topic-{n}" for n in range((partitions - wide) // TOPIC_PARTITIONS)]
     counts = {"wide": wide} | dict.fromkeys(narrow, TOPIC_PARTITIONS)
     async with Client(bootstrap, policy=CallPolicy(60_000, 120_000)) as client:
@@ -61,7 +61,7 @@ async def fill(bootstrap: str, partitions: int, wide: int, groups: int) -> None:
 
 @contextmanager
 def console(bootstrap: str) -> Iterator[str]:
-    """A new one, with nothing surveyed; its address."""
+    """Start a console that has surveyed nothing yet, and yield its address."""
     command = [sys.executable, "-m", "streamlog.cli.main", "console", "--bind=127.0.0.1:0"]
     with subprocess.Popen([*command, "-b", bootstrap], stdout=subprocess.PIPE, text=True) as child:
         try:
@@ -74,7 +74,7 @@ def console(bootstrap: str) -> Iterator[str]:
 
 
 def opened(url: str) -> tuple[float, bool]:
-    """Milliseconds, and whether something on the page is pending."""
+    """Return the milliseconds that a page took, and whether something on it is pending."""
     begun = time.perf_counter()
     with urllib.request.urlopen(url, timeout=60) as answer:  # noqa: S310  # on loopback
         html = answer.read()
@@ -82,7 +82,7 @@ def opened(url: str) -> tuple[float, bool]:
 
 
 def measure(bootstrap: str) -> bool:
-    """Print a table; whether the goal is met."""
+    """Print a table, and return whether the goal is met."""
     print("| page | first, ms | complete, ms | median, ms | slowest, ms |\n|---|--:|--:|--:|--:|")
     medians = []
     for page in PAGES:
@@ -105,7 +105,7 @@ def measure(bootstrap: str) -> bool:
 
 
 async def main() -> bool:
-    """Start a node, fill it, measure."""
+    """Start a node, fill it, and measure."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--partitions", type=int, default=10_000)
     parser.add_argument("--wide", type=int, default=1_000, help="partitions of the widest topic")

@@ -1,6 +1,6 @@
-"""The records that every system under test gets: 166-byte JSON events, and incompressible ones.
+"""This module makes the records for all systems: 166-byte JSON events, and incompressible values.
 
-Seeded, so that each run and each system sees the same bytes.
+The generators are seeded, so each run and each system sees the same bytes.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ EVENT_BYTES = 166
 DISTINCT_EVENTS = 20_000
 DISTINCT_KEYS = 100_000
 DISTINCT_RANDOM_BYTES = 2_000_000
-"""More than a batch holds, so that compression finds no value twice."""
+"""This is more than a batch holds, so compression finds no value twice."""
 ACTIONS = ("view", "click", "search", "purchase")
 
 T = TypeVar("T")
 
 
 def json_events() -> list[bytes]:
-    """Distinct click-stream events of exactly EVENT_BYTES each."""
+    """Return distinct click-stream events of exactly EVENT_BYTES each."""
     rng = random.Random(166)
     events = []
     for number in range(DISTINCT_EVENTS):
@@ -41,13 +41,13 @@ def json_events() -> list[bytes]:
 
 
 def keyed_events() -> list[tuple[bytes, bytes]]:
-    """Pairs of a distinct key and an event."""
+    """Return pairs of a distinct key and an event."""
     events = json_events()
     return [(b"user-%d" % n, events[n % len(events)]) for n in range(DISTINCT_KEYS)]
 
 
 def values_of(random_bytes: int) -> list[bytes]:
-    """Random values of so many bytes each; for 0, the JSON events."""
+    """Return random values of `random_bytes` each, or the JSON events if that is 0."""
     if not random_bytes:
         return json_events()
     rng = random.Random(random_bytes)
@@ -55,6 +55,6 @@ def values_of(random_bytes: int) -> list[bytes]:
 
 
 def chunks(records: list[T], count: int) -> Iterator[list[T]]:
-    """The records again and again, `count` in all."""
+    """Yield the records repeatedly, until there were `count` in total."""
     for given in range(0, count, len(records)):
         yield records[: count - given]

@@ -1,4 +1,4 @@
-"""What the hot paths cost alone, in this process: figures beside which the others make sense."""
+"""This module times the hot paths alone in this process, to put the other figures in context."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FORMAT_V1_ZSTD = 1 | 2 << 8
 
 
 def measure_hot_paths() -> list[str]:
-    """One line a path: microseconds per batch of 1,000 events."""
+    """Return a line for each path, with its microseconds per batch of 1,000 events."""
     batch = _batch()
     validator = BatchValidator()
     draft = draft_from_message(batch, batch.payload, 1)

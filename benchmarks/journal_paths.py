@@ -1,15 +1,15 @@
-"""Measures the two ways of an append on a real disk: through the journal, or straight to its segment.
+"""This benchmark compares an append through the journal with one straight to its segment.
 
     python -m benchmarks.journal_paths --directory /data/bench [--seconds 60] [--sizes 65536,...]
 
-For each size of an append, the same load runs through a store whose direct path is off, then
-through one where every append takes it. The load is closed (a few partitions, each with a bounded
-number of appends in flight), of bytes that do not compress, long enough that checkpoints and
-writeback count; old segments are removed as it goes. A second, open load with a fixed rate tells
+For each size of an append, the same load runs on a real disk through a store whose direct path is
+off, and then through one where every append takes it. The load is a closed loop: a few partitions each
+have a bounded number of incompressible appends in flight. It lasts long enough for checkpoints and
+writeback to count, and old segments are removed meanwhile. A second load with a fixed rate measures
 the latency, which a closed loop would hide.
 
-Printed: MB/s, latency of an append until it is durable, and bytes written per byte acknowledged.
-Sources: docs/adr/0005-direct-path-for-large-appends.md has the figures that set the default.
+The output has MB/s, the latency until an append is durable, and the bytes written per byte
+acknowledged. docs/adr/0005-direct-path-for-large-appends.md has the figures that set the default.
 """
 
 from __future__ import annotations
@@ -51,27 +51,27 @@ MIB = 1 << 20
 PARTITIONS = 6
 IN_FLIGHT = 4
 RETAINED_BYTES = 768 * MIB
-"""Of each partition."""
+"""Each partition keeps this many bytes."""
 DRAFTS = 8
 WARM_UP_SHARE = 0.1
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """Of one load."""
+    """An outcome holds the figures of one load."""
 
     megabytes_per_second: float
     latencies_ms: Sequence[float]
     written_per_acknowledged: float
 
     def percentile_ms(self, share: float) -> float:
-        """Latency below which this share of the appends was durable."""
+        """Return the latency within which this share of the appends was durable."""
         ordered = sorted(self.latencies_ms)
         return ordered[min(len(ordered) - 1, int(share * len(ordered)))] if ordered else 0.0
 
 
 class Load:
-    """A LogListener that times appends to a few partitions."""
+    """This LogListener times appends to a few partitions."""
 
     def __init__(self, size_bytes: int) -> None:
         self.logs: list[GroupLog] = []
@@ -89,7 +89,7 @@ class Load:
         ]
 
     def writes_completed(self, completed: Sequence[tuple[GroupId, WriteSequence]]) -> None:
-        """Take the time of everything that became durable."""
+        """Record the latency of every append that became durable."""
         now = time.perf_counter()
         for group_id, sequence in completed:
             number = int(group_id) - 1
@@ -101,11 +101,11 @@ class Load:
                 self._room[number].release()
 
     def storage_failed(self, error: Exception) -> None:
-        """The figures are void."""
+        """Handle a failure of the store, which makes the figures invalid."""
         self.failure = error
 
     def append(self, number: int) -> int:
-        """Append one entry; returns its bytes."""
+        """Append one entry, and return its size in bytes."""
         log = self.logs[number]
         self._writes[number] += 1
         write = self._writes[number]
@@ -122,14 +122,14 @@ class Load:
         return len(frame)
 
     async def closed(self, number: int, until: float) -> None:
-        """As fast as completions come."""
+        """Append as fast as earlier appends complete."""
         while time.perf_counter() < until and self.failure is None:
             await self._room[number].acquire()
             self.append(number)
             await asyncio.sleep(0)
 
     async def open(self, appends_per_second: float, until: float) -> None:
-        """At a fixed rate, whatever completes; one in a second's backlog is not taken."""
+        """Append at a fixed rate, and skip an append while a second's worth is incomplete."""
         number, due = 0, time.perf_counter()
         while time.perf_counter() < until and self.failure is None:
             while due <= time.perf_counter():
@@ -141,7 +141,7 @@ class Load:
 
 
 def creation_of(number: int) -> GroupCreation:
-    """One of the partitions."""
+    """Return the description of one partition."""
     voter = Replica(ReplicaId(1), NodeId(1), DirectoryId(1))
     return GroupCreation(
         GroupId(number + 1), Membership((voter,)), ReplicaId(1), "partition", 1, number
@@ -151,7 +151,7 @@ def creation_of(number: int) -> GroupCreation:
 async def run_load(
     directory: Path, size_bytes: int, *, direct: bool, seconds: float, rate: float | None
 ) -> Outcome:
-    """One load on a fresh store."""
+    """Run one load on a new store."""
     shutil.rmtree(directory, ignore_errors=True)
     disk = RealDisk(directory)
     settings = StoreSettings()
@@ -211,7 +211,7 @@ def _written(before: StoreCounters, after: StoreCounters) -> float:
 
 
 async def measure(directory: Path, sizes: Sequence[int], seconds: float, rate_mb_s: float) -> None:
-    """Print a line for each size and way."""
+    """Print a line for each size and path."""
     print(f"{PARTITIONS} partitions, {IN_FLIGHT} appends in flight each, {seconds:g} s a load")
     print("size KiB  way      load    MB/s   p50 ms   p99 ms  written/acknowledged")
     for size in sizes:
@@ -231,7 +231,7 @@ async def measure(directory: Path, sizes: Sequence[int], seconds: float, rate_mb
 
 
 def main() -> None:
-    """The command."""
+    """Parse the command line, and measure."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--directory", type=Path, required=True, help="made, and removed again")
     parser.add_argument("--seconds", type=float, default=60.0, help="of each load")

@@ -1,4 +1,4 @@
-"""This platform as a system under test: a majority fsyncs before each acknowledgement."""
+"""This module runs streamlog as a system under test."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ POLL_S_A_PARTITION = 25e-6
 
 
 class Platform(System):
-    """Nodes with their default settings, and a listener for Kafka's clients."""
+    """This cluster's nodes have their default settings, and a listener for Kafka's clients."""
 
     name = "streamlog"
     clients = "platform"
@@ -34,7 +34,7 @@ class Platform(System):
         self.variables = self._cluster.client_environment
 
     def admin(self) -> Admin:
-        """With all rights."""
+        """Return an administrative client with all permissions."""
         return Admin(self.bootstrap, security=self._cluster.security)
 
     async def start(self) -> None:
@@ -63,7 +63,7 @@ class Platform(System):
             await admin.delete_topic(topic)
 
     async def fail_over(self, topic: str) -> float:
-        """Kill node 2; seconds until others lead all partitions."""
+        """Kill node 2, and return the seconds until other nodes lead all partitions."""
         async with Admin(self._cluster.addresses[1]) as admin:
             await admin.describe_topic(topic)
             begin = time.perf_counter()
@@ -72,7 +72,7 @@ class Platform(System):
             return time.perf_counter() - begin
 
     async def restart(self, topic: str) -> float:
-        """Kill all nodes and start them; seconds until all partitions are led."""
+        """Kill and restart all nodes, and return the seconds until all partitions have leaders."""
         self.stop()
         begin = time.perf_counter()
         await self.start()
@@ -97,7 +97,7 @@ async def _await_leaders(admin: Admin, topic: str, without: int = 0) -> None:
 
 
 def conditions() -> str:
-    """What figures depend on."""
+    """Describe the machine and the runtime, on which the figures depend."""
     python = f"Python {sys.version_info.major}.{sys.version_info.minor}"
     codec = f"off ({compiled.why_not})" if compiled.codec is None else "on"
     return f"{len(os.sched_getaffinity(0))} cores, {python}, compiled codec {codec}"

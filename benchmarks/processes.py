@@ -1,4 +1,4 @@
-"""Processes: running them so that none is left behind, and what they use."""
+"""This module runs processes so that none is left behind, and measures what they use."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 def run_and_exit(main: Coroutine[Any, Any, int]) -> NoReturn:
-    """Exit with its result. Signals cancel it, so that it ends its servers and removes their data."""
+    """Run `main`, and exit with its result. A signal cancels it, so it can stop its servers."""
     with asyncio.Runner() as runner:
         loop = runner.get_loop()
         task = loop.create_task(main)
@@ -30,9 +30,9 @@ def run_and_exit(main: Coroutine[Any, Any, int]) -> NoReturn:
 
 
 async def output_of(name: str, command: Sequence[str], **variables: str) -> str:
-    """Run a command in a session of its own; it is killed if this is cancelled.
+    """Run a command in its own session, and return its output. Cancelling this kills it.
 
-    When it fails, prints the end of its output and raises RuntimeError with the last line.
+    If the command fails, the end of its output is printed, and RuntimeError has the last line.
     """
     process = await asyncio.create_subprocess_exec(
         *command, stdout=PIPE, stderr=PIPE, env=os.environ | variables, start_new_session=True
@@ -51,7 +51,7 @@ async def output_of(name: str, command: Sequence[str], **variables: str) -> str:
 
 
 def cpu_seconds(pids: Iterable[int]) -> float:
-    """Of all their threads so far, user and system."""
+    """Return the user and system CPU time that these processes have used so far."""
     ticks = 0
     for pid in pids:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
@@ -60,7 +60,7 @@ def cpu_seconds(pids: Iterable[int]) -> float:
 
 
 def stopwatch(pids: Sequence[int]) -> Callable[[int], dict[str, float]]:
-    """Gives, for the records done from now on, their rate and their CPU here and in the nodes."""
+    """Start timing, and return a function that gives the rate and CPU time for a count of records."""
     nodes_cpu, cpu, begin = cpu_seconds(pids), time.process_time(), time.perf_counter()
     return lambda records: {
         "records_per_s": records / (time.perf_counter() - begin),
@@ -70,5 +70,5 @@ def stopwatch(pids: Sequence[int]) -> Callable[[int], dict[str, float]]:
 
 
 def resident_mb(pid: int) -> float:
-    """Resident memory, in millions of bytes."""
+    """Return a process's resident memory, in millions of bytes."""
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * PAGE_BYTES / 1e6

@@ -1,4 +1,4 @@
-"""Workloads of queues: this platform's, RabbitMQ's quorum queues, and Kafka's share groups."""
+"""These workloads run on streamlog's queues, RabbitMQ's quorum queues and Kafka's share groups."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ DAY_S = 86_400
 REST_S = 4.0
 WARM_UP_MESSAGES_MIN = 3_000
 WARM_UP_SHARE = 0.5
-"""Of `java_warm_up_s`: rounds are short, and most of their code is that of the workload before."""
+"""Java workers warm up for this part of `java_warm_up_s`."""
 
 
 async def rate(
@@ -55,13 +55,13 @@ async def rate(
 
 
 async def latency(system: System, amounts: Amounts) -> Figures:
-    """From publishing to delivery, with workers that wait."""
+    """Measure the time from publishing a message until a waiting worker has it."""
     async with _queue(system, "queue-latency") as name:
         return await _run(system, amounts, "latency", name, per_s=PACED_PER_S)
 
 
 async def backlog(system: Platform, amounts: Amounts) -> Figures:
-    """What the same work, and rest, cost with nothing else, a backlog, and delayed messages."""
+    """Measure busy and idle nodes without a backlog, with one, and with scheduled messages."""
     figures: Figures = {}
     for case, waiting, delayed in (
         ("plain", 0, 0),
@@ -84,7 +84,7 @@ async def backlog(system: Platform, amounts: Amounts) -> Figures:
 
 @asynccontextmanager
 async def _queue(system: System, prefix: str) -> AsyncIterator[str]:
-    """A topic, and a queue of the same name on it."""
+    """Yield the name of a new topic, which has a queue of the same name."""
     async with system.topic(prefix, PARTITIONS) as name:
         if isinstance(system, KafkaWithShareGroups):
             await system.create_share_group(name)

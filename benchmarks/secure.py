@@ -46,7 +46,7 @@ UNSECURED = Side("streamlog, unsecured", Platform)
 
 
 async def bulk(system: Platform, records: int, random_bytes: int = 0) -> Figures:
-    """Produce, then consume from the start."""
+    """Produce in bulk, and then consume from the start."""
     async with system.topic("bulk", workloads.PARTITIONS) as topic:
         begin = cpu_seconds(system.pids())
         sent = await system.produce(topic, records, random_bytes)
@@ -62,7 +62,7 @@ async def bulk(system: Platform, records: int, random_bytes: int = 0) -> Figures
 
 
 async def single(system: Platform, records: int) -> Figures:
-    """One client, one record at a time."""
+    """Have one client send one record at a time."""
     async with system.topic("single", 1) as topic:
         sent = await system.client("single", topic, records=records, pids=system.pids())
         await system.read_back(topic, sent["records"])

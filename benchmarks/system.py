@@ -1,4 +1,4 @@
-"""What workloads need of a system under test: a cluster on loopback, and its clients."""
+"""This module defines a system under test, which is a cluster on loopback with its clients."""
 
 from __future__ import annotations
 
@@ -19,28 +19,28 @@ from benchmarks.processes import cpu_seconds, resident_mb
 REPLICAS = 3
 TOPIC_PREFIX = "bench-"
 IDLE_CORES = 0.4
-"""Nodes that use less together are done with what came before."""
+"""The nodes count as idle when they use fewer cores than this together."""
 IDLE_FOR_S = 0.25
 IDLE_WITHIN_S = 8.0
 
 
 class System(ABC):
-    """A cluster. Its methods wait for as long as it takes: callers set the timeouts."""
+    """A system is a cluster. Its methods wait without a limit, so callers set the timeouts."""
 
     name: ClassVar[str]
     clients: ClassVar[str]
-    """Its module in `benchmarks.clients`; empty if it has queues only."""
+    """This names its module in `benchmarks.clients`, and is empty if it has only queues."""
     bulk_share: ClassVar[float] = 1.0
-    """Of the records of a bulk workload, for a system that would take minutes for all."""
+    """A system that would take minutes for a bulk workload gets only this part of the records."""
     bootstrap: str
-    """Addresses of the nodes in order, with commas between them."""
+    """These are the nodes' addresses in order, separated by commas."""
     kafka_bootstrap: str
     """These are the addresses for Kafka's clients, if the system serves them."""
 
     def __init__(self, directory: Path, nodes: int) -> None:
         self.directory, self.nodes = directory, nodes
         self.variables: dict[str, str] = {}
-        """For the environment of its clients."""
+        """Its clients get these environment variables."""
         self.topic_settings: Mapping[str, str] = {}
         """Kafka gives these settings to the topics that it creates."""
         self._topic_numbers = count(1)
@@ -48,7 +48,7 @@ class System(ABC):
     @classmethod
     @asynccontextmanager
     async def running(cls, nodes: int = 3) -> AsyncIterator[Self]:
-        """A new cluster; neither processes nor data are left of it afterwards."""
+        """Yield a new cluster, and remove its processes and data afterwards."""
         with tempfile.TemporaryDirectory(prefix="streamlog-bench-") as scratch:
             system = cls(Path(scratch), nodes)
             try:
@@ -71,15 +71,15 @@ class System(ABC):
 
     @abstractmethod
     def pids(self) -> list[int]:
-        """Of the nodes that run."""
+        """Return the process ids of the running nodes."""
 
     @abstractmethod
     async def create_topic(self, topic: str, partitions: int) -> None:
-        """Create it, and wait until every partition has a leader."""
+        """Create a topic, and wait until every partition has a leader."""
 
     @abstractmethod
     async def delete_topic(self, topic: str) -> None:
-        """Delete it."""
+        """Delete a topic."""
 
     @asynccontextmanager
     async def topic(self, name: str, partitions: int) -> AsyncIterator[str]:
@@ -91,24 +91,24 @@ class System(ABC):
         await self.delete_topic(topic)
 
     async def settle(self) -> None:
-        """Wait until the disk and, if that takes no more than some seconds, the nodes are idle."""
+        """Wait until the disk is idle, and for at most IDLE_WITHIN_S until the nodes are idle."""
         await asyncio.to_thread(os.sync)
         deadline = time.monotonic() + IDLE_WITHIN_S
         while sum(await self.cores_used(IDLE_FOR_S)) > IDLE_CORES and time.monotonic() < deadline:
             pass
 
     async def cores_used(self, seconds: float) -> list[float]:
-        """By each node, in the next `seconds`."""
+        """Return the cores that each node uses during the next `seconds`."""
         before = {pid: cpu_seconds([pid]) for pid in self.pids()}
         await asyncio.sleep(seconds)
         return [(cpu_seconds([pid]) - spent) / seconds for pid, spent in before.items()]
 
     def memory_mb(self) -> float:
-        """Resident memory of the largest node."""
+        """Return the resident memory of the largest node."""
         return max(map(resident_mb, self.pids()))
 
     async def client(self, function: str, topic: str, **arguments: object) -> Figures:
-        """Run a function of its client module, in a process of its own."""
+        """Run a function of the system's client module in a separate process."""
         return await call(
             self.clients,
             function,
@@ -119,7 +119,7 @@ class System(ABC):
         )
 
     async def produce(self, topic: str, records: int, random_bytes: int = 0) -> Figures:
-        """In bulk: JSON events, or random values of `random_bytes` each."""
+        """Produce JSON events in bulk, or random values of `random_bytes` each."""
         return await self.client("produce", topic, records=records, random_bytes=random_bytes)
 
     async def read_back(self, topic: str, written: float) -> Figures:
@@ -128,7 +128,7 @@ class System(ABC):
 
 
 def counted(read: Figures, written: float) -> Figures:
-    """A reader's figures. Raises RuntimeError unless it got as many records as were written."""
+    """Return a reader's figures. Raises RuntimeError unless it got as many records as were written."""
     if read["records"] != written:
         raise RuntimeError(f"{read['records']:,.0f} records were read, {written:,.0f} were written")
     return read

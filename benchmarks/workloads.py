@@ -1,4 +1,4 @@
-"""The work, described once for all systems. Each reads back what it wrote, and returns figures."""
+"""These workloads use each system's own client. Each reads back what it wrote."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ CLIENTS_START_S = 4.0
 
 @dataclass(frozen=True, slots=True)
 class Amounts:
-    """How much work: records, unless the name says otherwise."""
+    """These amounts size the workloads. They count records, unless a name says otherwise."""
 
     events: int
     blobs: int
@@ -125,7 +125,7 @@ async def _produce(
 
 
 async def crowd(system: System, amounts: Amounts, clients: int) -> Figures:
-    """Independent clients, each one record at a time."""
+    """Have independent clients each send one record at a time."""
     async with system.topic(f"crowd-{clients}", PARTITIONS) as topic:
         sent = await system.client(
             "crowd", topic, records=amounts.crowd, clients=clients, pids=system.pids()
@@ -135,7 +135,7 @@ async def crowd(system: System, amounts: Amounts, clients: int) -> Figures:
 
 
 async def single(system: System, amounts: Amounts) -> Figures:
-    """One client, one record at a time."""
+    """Have one client send one record at a time."""
     async with system.topic("single", 1) as topic:
         sent = await system.client("single", topic, records=amounts.singles)
         await system.read_back(topic, sent["records"])
@@ -143,18 +143,18 @@ async def single(system: System, amounts: Amounts) -> Figures:
 
 
 async def costs(system: Platform, _: Amounts) -> Figures:
-    """The client's CPU in the calls that take and give single records."""
+    """Measure the client's CPU time in the calls that send and return single records."""
     async with system.topic("costs", PARTITIONS) as topic:
         return await system.client("costs", topic, records=100_000)
 
 
 async def memory(system: System, _: Amounts) -> Figures:
-    """Of the largest node, after the workloads before this one."""
+    """Measure the memory of the largest node, after the workloads before this one."""
     return {"mb": system.memory_mb()}
 
 
 async def arrow(system: Platform, _: Amounts) -> Figures:
-    """Events from the start into Arrow's columns."""
+    """Read events from the start into Arrow's columns."""
     figures: Figures = {}
     async with system.topic("arrow", PARTITIONS) as topic:
         written = (await system.produce(topic, ARROW_RECORDS))["records"]
@@ -165,7 +165,7 @@ async def arrow(system: Platform, _: Amounts) -> Figures:
 
 
 async def history(system: Platform, amounts: Amounts) -> Figures:
-    """A producer's p99 without and with readers of its partitions' history, in turn."""
+    """Measure a producer's p99 latency without and with readers of its partitions' old records."""
     async with system.topic("history", PARTITIONS) as topic:
         written = (await system.produce(topic, amounts.events))["records"]
         await system.settle()
@@ -202,7 +202,7 @@ async def group(system: System, amounts: Amounts, members: int, variant: Variant
 
 
 async def keyed(system: Platform, amounts: Amounts) -> Figures:
-    """Events in bulk, spread over 1,000 partitions by their keys."""
+    """Produce events in bulk, spread over 1,000 partitions by their keys."""
     async with system.topic("keyed", 1_000) as topic:
         sent = await system.client("produce_keyed", topic, records=amounts.keyed)
         await system.read_back(topic, sent["records"])
@@ -210,7 +210,7 @@ async def keyed(system: Platform, amounts: Amounts) -> Figures:
 
 
 async def failover(system: Platform | Kafka, _: Amounts) -> Figures:
-    """A node is killed, and stays dead."""
+    """Kill a node, and measure the time until all partitions have leaders again."""
     await system.create_topic("failover", 600)
     await system.settle()
     return {"seconds": await system.fail_over("failover")}

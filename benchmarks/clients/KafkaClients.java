@@ -1,5 +1,5 @@
-// The functions of kafka.py with Kafka's Java client, called as in process.py. Each works for
-// warm_up_s before it is timed, which Kafka 4.1's own tools can not do.
+// This program has the functions of kafka.py for Kafka's Java client, and is called as process.py
+// describes. Each function works for warm_up_s before it is timed, which Kafka 4.1's tools cannot do.
 
 import com.fasterxml.jackson.databind.*;
 import java.nio.file.*;

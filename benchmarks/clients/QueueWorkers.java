@@ -1,5 +1,5 @@
-// `rate` and `latency` of queue_workers.py, with RabbitMQ's Java client or Kafka's share consumer. The
-// second needs only bootstrap.servers, a topic, and a share group of that name that reads from its start.
+// This program has `rate` and `latency` of queue_workers.py for RabbitMQ's Java client and Kafka's share
+// consumer. The latter needs a topic, and a share group of the same name that reads from its start.
 // Untimed fills continue for warm_up_s, so that the code of the client and the servers is compiled.
 
 import com.fasterxml.jackson.databind.*;
@@ -112,7 +112,7 @@ public class QueueWorkers {
         latenciesNs.putIfAbsent(stamp, nowNs - stamp);
     }
 
-    /** One quorum queue. All connect to the first node, which leads it because it is declared there. */
+    /** All clients connect to the first node, which leads the quorum queue because it is declared there. */
     static class RabbitMq implements Broker {
         final ConnectionFactory factory = new ConnectionFactory();
         final Channel publisher;

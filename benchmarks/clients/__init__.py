@@ -1,1 +1,1 @@
-"""The clients that do the work, each a process of its own that prints one JSON object."""
+"""These clients do the work. Each runs in its own process, and prints one JSON object."""

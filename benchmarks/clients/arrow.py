@@ -1,4 +1,4 @@
-"""History into an Arrow table, and batch by batch."""
+"""This client reads a topic into Arrow, as one table and batch by batch."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from streamlog.client import Client
 
 
 async def to_arrow(bootstrap: str, topic: str, records: int, threads: int) -> Figures:
-    """Records a second, with this process held to as many cores as it has `threads`."""
+    """Measure records per second, with this process limited to one core for each thread."""
     os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:threads])
 
     async def table() -> int:

@@ -1,4 +1,4 @@
-"""Independent clients with nothing but generated stubs, each one record at a time."""
+"""These independent clients use only generated stubs, and each sends one record at a time."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]
 async def crowd(
     bootstrap: str, topic: str, records: int, clients: int, pids: Sequence[int] = ()
 ) -> Figures:
-    """Each has a connection of its own, to one of the nodes in turn, with one PublishStream."""
+    """Give each client its own connection and PublishStream, and spread them over the nodes."""
     addresses = bootstrap.split(",")
 
     async def send(stream: Any, value: bytes) -> None:

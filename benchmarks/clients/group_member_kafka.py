@@ -1,8 +1,8 @@
-"""Members of a Kafka group (confluent-kafka), run as a process; what it says: `groups.members`.
+"""This process runs confluent-kafka consumers, and reports as `groups.members` describes.
 
 Usage: python -m benchmarks.clients.group_member_kafka BOOTSTRAP GROUP TOPIC NAMES COUNT PROTOCOL
            SESSION_MS
-PROTOCOL: "consumer" (KIP-848; the session timeout is the group's) or "classic".
+PROTOCOL is "classic" or "consumer" (KIP-848), which uses the consumer group's session timeout.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ POLL_S = 0.5
 
 
 class Member:
-    """One, with a thread that polls it."""
+    """A member is one consumer, with a thread that polls it."""
 
     def __init__(self, name: str, topic: str, settings: dict[str, Any]) -> None:
         self._name, self._topic, self._settings = name, topic, settings
@@ -30,15 +30,15 @@ class Member:
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def start(self) -> None:
-        """Join."""
+        """Join the consumer group."""
         self._thread.start()
 
     def leave(self) -> None:
-        """Leave cleanly."""
+        """Leave the consumer group gracefully."""
         self._leaving.set()
 
     def commit(self) -> None:
-        """One position after the other, each when the one before is committed."""
+        """Start committing offsets, each after the previous commit has succeeded."""
         self._timed_from_s = time.monotonic() + COMMITS_WARM_UP_S
         self._committing.set()
 
@@ -90,14 +90,14 @@ _OUTPUT = threading.Lock()
 
 
 def say(kind: str, *words: object) -> None:
-    """A line for whoever measures."""
+    """Write a line to the process that measures."""
     with _OUTPUT:
         sys.stdout.write(line(kind, *words))
         sys.stdout.flush()
 
 
 def main() -> None:
-    """Until the standard input ends."""
+    """Follow the commands on standard input until it ends."""
     bootstrap, group, topic, names, count, protocol, session_ms = sys.argv[1:8]
     settings: dict[str, Any] = {
         "bootstrap.servers": bootstrap,

@@ -1,4 +1,4 @@
-"""Members of a group of this platform, run as a process; what it says: `groups.members`.
+"""This process runs streamlog consumers, and reports as `groups.members` describes.
 
 Usage: python -m benchmarks.clients.group_member_platform BOOTSTRAP GROUP TOPIC NAMES COUNT
            SESSION_MS
@@ -18,7 +18,7 @@ from streamlog.client import ClientClosed, Consumer, TopicPartition
 
 
 class Member:
-    """One, with a task that reads."""
+    """A member is one consumer, with a task that reads from it."""
 
     def __init__(self, name: str, bootstrap: str, group: str, topic: str, session_ms: int) -> None:
         self._name = name
@@ -28,7 +28,7 @@ class Member:
         self._reading: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Join."""
+        """Join the consumer group."""
         bootstrap, group, topic, session_ms = self._settings
         self._say("joining")
         self._consumer = Consumer(
@@ -45,13 +45,13 @@ class Member:
         self._reading = asyncio.ensure_future(self._read(self._consumer))
 
     async def leave(self) -> None:
-        """Leave cleanly."""
+        """Leave the consumer group gracefully."""
         assert self._consumer is not None
         self._say("leaving")
         await self._consumer.close()
 
     async def commit(self) -> None:
-        """One position after the other, each when the one before is committed."""
+        """Commit offsets, each after the previous commit has succeeded."""
         assert self._consumer is not None
         _, _, topic, _ = self._settings
         partition = TopicPartition(topic, next(iter(self._mine)))
@@ -87,7 +87,7 @@ class Member:
 
 
 async def main() -> None:
-    """Until the standard input ends."""
+    """Follow the commands on standard input until it ends."""
     bootstrap, group, topic, names, count, session_ms = sys.argv[1:7]
     members = [
         Member(f"{names}-{number}", bootstrap, group, topic, int(session_ms))

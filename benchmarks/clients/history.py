@@ -1,7 +1,7 @@
-"""A producer at the end of a log, and readers of its history, in three phases from `begin_s` on.
+"""These clients are a producer and readers of old records, which work in three phases.
 
-The readers sleep, then spin, then read. The second phase shows what their CPU alone does to nodes
-on the same cores. Times are of CLOCK_MONOTONIC, which all processes of a machine share.
+From `begin_s` on, the readers sleep, then spin, and then read. The second phase shows what their CPU
+use alone does to nodes on the same cores. All processes share the clock CLOCK_MONOTONIC.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ RECORDS_PER_S = 200
 
 
 async def tail(bootstrap: str, topic: str, begin_s: float, phase_s: float) -> Figures:
-    """The p99 of each phase; what is sent before the first one warms up.
+    """Measure the p99 latency of each phase. Records before the first phase are a warm-up.
 
     Records go out at a fixed rate, acknowledged or not, so that a stall counts for every record
     that it delays.
@@ -47,7 +47,7 @@ async def tail(bootstrap: str, topic: str, begin_s: float, phase_s: float) -> Fi
 
 
 async def replay(bootstrap: str, topic: str, begin_s: float, phase_s: float) -> Figures:
-    """Read from the start as fast as possible, again and again, in the last phase."""
+    """Read the topic from its start repeatedly during the last phase, as fast as possible."""
     got = 0
     async with Client(bootstrap) as client:
         await client.admin().describe_topic(topic)

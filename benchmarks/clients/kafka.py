@@ -1,4 +1,4 @@
-"""Python clients of Kafka (confluent-kafka). All in-sync replicas acknowledge each record."""
+"""These clients use confluent-kafka. All in-sync replicas acknowledge each record."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Settings = Mapping[str, Any]
 def produce(
     bootstrap: str, topic: str, records: int, settings: Settings, pids: Sequence[int] = ()
 ) -> Figures:
-    """In bulk. A tenth more goes before, to connect and get a producer id."""
+    """Produce in bulk. An untimed tenth goes first, to connect and get a producer id."""
     failures: list[KafkaError] = []
     reports = {"delivery.report.only.error": True, "on_delivery": lambda e, _: failures.append(e)}
     producer = Producer({"bootstrap.servers": bootstrap, **reports, **settings})
@@ -75,7 +75,7 @@ def consume(
 
 
 def single(bootstrap: str, topic: str, records: int) -> Figures:
-    """One record at a time, each acknowledged before the next."""
+    """Send one record at a time, each after the previous one is acknowledged."""
     return crowd(bootstrap, topic, records, 1)
 
 
@@ -87,7 +87,7 @@ def crowd(
     pids: Sequence[int] = (),
     settings: Settings = UNBATCHED,
 ) -> Figures:
-    """As `one_at_a_time`, with a producer and a thread for each client."""
+    """Do what `one_at_a_time` does, with a producer and a thread for each client."""
     values = json_events()
     warm_up, each = shares(records, clients)
     producers = [Producer({"bootstrap.servers": bootstrap, **settings}) for _ in range(clients)]

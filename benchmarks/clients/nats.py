@@ -1,4 +1,4 @@
-"""Python clients of NATS JetStream (nats-py). A topic is a stream with one subject of its name."""
+"""These clients use nats-py. A topic is a JetStream stream with one subject of the same name."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PATIENCE_S = 20.0
 
 
 async def produce(bootstrap: str, topic: str, records: int, random_bytes: int = 0) -> Figures:
-    """Pipelined, with as many unacknowledged records as nats-py allows by default."""
+    """Produce with as many unacknowledged records as nats-py allows by default."""
     values = values_of(random_bytes)
     async with await nats.connect(await _leader(bootstrap, topic)) as connection:
         stream = connection.jetstream()
@@ -35,7 +35,7 @@ async def produce(bootstrap: str, topic: str, records: int, random_bytes: int = 
 
 
 async def consume(bootstrap: str, topic: str, records: int) -> Figures:
-    """From the start, by an ordered consumer: it is pushed records, and acknowledges none."""
+    """Read from the start with an ordered push consumer, which acknowledges nothing."""
     got = size = 0
     done = asyncio.Event()
 
@@ -55,14 +55,14 @@ async def consume(bootstrap: str, topic: str, records: int) -> Figures:
 
 
 async def single(bootstrap: str, topic: str, records: int) -> Figures:
-    """One record at a time, each acknowledged before the next."""
+    """Send one record at a time, each after the previous one is acknowledged."""
     return await crowd(bootstrap, topic, records, 1)
 
 
 async def crowd(
     bootstrap: str, topic: str, records: int, clients: int, pids: Sequence[int] = ()
 ) -> Figures:
-    """Independent connections, each one record at a time."""
+    """Have independent connections each send one record at a time."""
     leader = await _leader(bootstrap, topic)
     async with AsyncExitStack() as stack:
         senders = []
@@ -73,7 +73,7 @@ async def crowd(
 
 
 async def _leader(bootstrap: str, topic: str) -> str:
-    """The address of the stream's leader: through another server each record takes a hop more."""
+    """Return the address of the stream's leader. Any other server would add a hop."""
     addresses = bootstrap.split(",")
     async with await nats.connect(addresses) as connection:
         cluster = (await connection.jetstream().stream_info(topic)).cluster

@@ -1,4 +1,4 @@
-"""The loop of asyncio clients that await each acknowledgement before they send the next record."""
+"""This module drives asyncio clients that await each acknowledgement before the next record."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ Send = Callable[[bytes], Awaitable[object]]
 
 
 def shares(records: int, clients: int) -> tuple[int, int]:
-    """How many records each client sends to connect and warm up, and how many are then timed."""
+    """Return how many records each client sends to warm up, and how many are then timed."""
     each = max(1, records // clients)
     return max(1, each // 4), each
 
 
 async def one_at_a_time(clients: Sequence[Send], records: int, pids: Sequence[int] = ()) -> Figures:
-    """Rate over all clients, latencies, and CPU a record here and in the nodes `pids`."""
+    """Measure the total rate, the latencies, and the CPU time per record here and in the nodes."""
     values = json_events()
     warm_up, each = shares(records, len(clients))
     latencies: list[float] = []

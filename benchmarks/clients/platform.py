@@ -1,4 +1,4 @@
-"""Clients of this platform, with its Python library."""
+"""These clients use streamlog's Python library."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ SILENCE_MS = 20_000
 
 
 async def produce(bootstrap: str, topic: str, records: int, random_bytes: int = 0) -> Figures:
-    """Values without keys, as fast as the client takes them."""
+    """Produce values without keys, as fast as the client takes them."""
     return await _produce(bootstrap, topic, records, values_of(random_bytes))
 
 
 async def produce_keyed(bootstrap: str, topic: str, records: int) -> Figures:
-    """Events with keys, as fast as the client takes them."""
+    """Produce events with keys, as fast as the client takes them."""
     return await _produce(bootstrap, topic, records, keyed_events())
 
 
@@ -61,7 +61,7 @@ async def consume(bootstrap: str, topic: str, records: int) -> Figures:
 async def single(
     bootstrap: str, topic: str, records: int, clients: int = 1, pids: Sequence[int] = ()
 ) -> Figures:
-    """Producers with connections of their own, each one record at a time.
+    """Have producers with their own connections each send one record at a time.
 
     A key holds each to one partition, so that none connects to another node while it is timed.
     """
@@ -73,8 +73,10 @@ async def single(
 
 
 async def costs(bootstrap: str, topic: str, records: int) -> Figures:
-    """Microseconds of CPU a record, of the calling thread: `send_nowait` alone; `async for` with
-    all that the event loop does besides."""
+    """Measure this thread's CPU time per record in `send_nowait` and in `async for`.
+
+    The second figure includes everything else that the event loop does.
+    """
     events = json_events()
     chunk = 256
     sent = spent = 0.0

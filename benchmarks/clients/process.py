@@ -1,6 +1,8 @@
-"""A function of a client module, called in a process of its own: both ends of that call.
+"""This module has both ends of a call to a client's function in a separate process.
 
-By hand: python -m benchmarks.clients.MODULE FUNCTION '{"bootstrap": "…", "topic": "…", …}'
+To make such a call yourself, run:
+
+    python -m benchmarks.clients.MODULE FUNCTION '{"bootstrap": "…", "topic": "…", …}'
 """
 
 from __future__ import annotations
@@ -16,13 +18,13 @@ from collections.abc import Callable, Mapping
 from benchmarks.processes import output_of
 
 Figures = dict[str, float]
-"""By name. A client's "records" are all that it wrote or read, those of its warm-up included."""
+"""Figures are keyed by name. "records" counts all that a client wrote or read, even to warm up."""
 
 
 async def call(
     module: str, function: str, variables: Mapping[str, str], /, **arguments: object
 ) -> Figures:
-    """What the function returns, with these in its environment. Raises RuntimeError when it fails."""
+    """Run the function with these environment variables. Raises RuntimeError if it fails."""
     command = [
         sys.executable,
         "-m",
@@ -36,9 +38,9 @@ async def call(
 
 
 def main(*functions: Callable[..., object]) -> None:
-    """Call the one that the command line names, print its result, and exit at once.
+    """Call the function that the command line names, print its result, and exit at once.
 
-    Clients may be left open: grpcio looks at all tasks for each channel that it closes, which takes
+    Clients may be left open. grpcio looks at all tasks for each channel that it closes, which takes
     a minute for a thousand clients.
     """
     name, arguments = sys.argv[1:]

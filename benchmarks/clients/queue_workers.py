@@ -18,7 +18,7 @@ from benchmarks.summary import percentiles_ms
 from streamlog.client import Client, Message, Producer, Queue
 
 STAMP_BYTES = 20
-"""A value begins with the nanosecond of its publishing, which also tells it from others."""
+"""A value begins with the nanosecond at which it was published, which also identifies it."""
 TIMED_SHARE = 0.9
 """Only this part of a fill is timed, because some workers are idle during the rest."""
 TRIAL_SHARE = 0.25
@@ -86,7 +86,7 @@ class Workers:
             self._failures.append(error)
 
     def publish(self) -> None:
-        """One message, without waiting."""
+        """Publish one message without waiting."""
         self._stamp_ns = max(self._stamp_ns + 1, time.monotonic_ns())
         event = self._events[self.published % len(self._events)]
         value = b"%0*d" % (STAMP_BYTES, self._stamp_ns) + event[STAMP_BYTES:]
@@ -94,7 +94,7 @@ class Workers:
         self.published += 1
 
     async def fill(self, messages: int, pids: Sequence[int], waiting: int = 0) -> Figures:
-        """Fill the queue, and take `messages` out of it; `waiting` more stay."""
+        """Fill the queue, and measure how fast `messages` are taken. `waiting` more are left in it."""
         self._open.clear()
         self._held, before = 0, self.published
         for number in range(messages + waiting):
@@ -114,7 +114,7 @@ class Workers:
         return figures
 
     async def until_done(self, messages: float) -> None:
-        """So many different ones, in all."""
+        """Wait until this many distinct messages have arrived in total."""
         while len(self.latencies_ns) < messages:
             await self._pause()
 
@@ -157,7 +157,7 @@ async def latency(
     pids: Sequence[int],
     per_s: float,
 ) -> Figures:
-    """From publishing to a waiting worker, at a steady rate; the first half is not counted."""
+    """Measure the time from publishing to delivery at a steady rate, after an untimed half."""
     crew = Workers(bootstrap, topic, workers, prefetch, ack_every=1)
     await crew.fill(warm_up, pids)
     messages, begin = int(per_s * seconds), time.monotonic()
@@ -169,7 +169,7 @@ async def latency(
 
 
 async def schedule(bootstrap: str, topic: str, messages: int, delay_s: float) -> Figures:
-    """Messages that are due later."""
+    """Schedule messages for later, and count those that the cluster then lists."""
     client, events = Client(bootstrap), json_events()
 
     async def each(first: int) -> None:

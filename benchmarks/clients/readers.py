@@ -1,4 +1,4 @@
-"""Readers of a topic with one partition, for the curves of growth."""
+"""These clients read a topic with one partition, for the growth curves."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from streamlog.model.batch import CONTROL
 
 SEEKS = 40
 ONE_BATCH_BYTES = 65_536
-"""Less than a batch, which then comes alone: reading ahead would delay the next seek."""
+"""This is less than a batch, so each batch comes alone. Reading ahead would delay the next seek."""
 
 
 async def seek(bootstrap: str, topic: str, records: int) -> Figures:
-    """From a seek to its first record: to random offsets, then to the times of those records."""
+    """Measure the time from a seek to its first record, by random offsets and then by time."""
     partition = TopicPartition(topic, 0)
     by_offset, by_time, found = [], [], []
     async with Consumer(
@@ -64,7 +64,7 @@ async def count(bootstrap: str, topic: str) -> Figures:
 async def fan_out(
     bootstrap: str, topic: str, records: int, clients: int, pids: Sequence[int]
 ) -> Figures:
-    """Consumers with connections of their own; a record is sent when all have the one before."""
+    """Measure independent consumers. A record is sent when all have the previous one."""
 
     async def deliver(value: bytes) -> float:
         begin = time.perf_counter()

@@ -1,10 +1,10 @@
-"""How long groups need until everybody reads again, here and at Kafka.
+"""This package measures how soon a consumer group reads again after a change of its members.
 
-| module | does |
+| module | what it does |
 |---|---|
-| `reading` | decides from what members tell when everybody reads again |
-| `members` | processes with members in them |
-| `changes` | a member arrives, leaves, is killed, is frozen: measured |
-| `platform`, `kafka` | the two systems |
-| `measure` | one group on a cluster of either |
+| `reading` | It decides from the members' reports when all partitions are read again. |
+| `members` | It controls the processes in which members run. |
+| `changes` | It has a member arrive, leave, die or freeze, and measures each change. |
+| `platform`, `kafka` | They adapt streamlog's client and Kafka's. |
+| `measure` | It runs one consumer group on a cluster of either system. |
 """

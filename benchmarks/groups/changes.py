@@ -1,9 +1,9 @@
-"""A member arrives, leaves cleanly, is killed, is frozen: how long until everybody reads again.
+"""This module times a consumer group's recovery after a member arrives, leaves, dies or freezes.
 
-The group has some members in one process, which stay. The one that arrives, leaves or dies is a
-process of its own. What is given to somebody gets a record at once; all other partitions get one
-now and then, which shows that they were read all the time. In the end one record goes to every
-partition: who does not deliver it fails the measurement.
+The members that stay share one process, and the member that changes has its own. A partition that is
+assigned gets a record at once. All other partitions get one now and then, which shows that they were
+read throughout. At the end, every partition gets a record, and the measurement fails unless all of
+them are delivered.
 """
 
 from __future__ import annotations
@@ -23,73 +23,73 @@ from benchmarks.groups.members import COMMITS_FOR_S, MemberProcess
 from benchmarks.groups.reading import Change, Reading
 
 CANARIES_PER_S = 50
-"""Records to partitions in turn, whatever happens."""
+"""This many records per second go to the partitions in turn, whatever happens."""
 SETTLED_FOR_S = 1.0
-"""A group is left alone for so long before something happens to it."""
+"""A consumer group is left alone for this long before each change."""
 
 
 class GroupSystem(Protocol):
-    """How a system's groups are used. `benchmarks.clients.{module}` is a member process."""
+    """This protocol adapts one system. `benchmarks.clients.{module}` runs its members."""
 
     module: str
 
     def arguments(self, group: str, topic: str, names: str, count: int) -> list[object]:
-        """Of a process with `count` members."""
+        """Return the arguments of a process with `count` members."""
         ...
 
     def produce(self, topic: str, partitions: Iterable[int]) -> None:
-        """One record to each, now, without waiting; its value is the time in seconds."""
+        """Send one record to each partition without waiting. Its value is the time in seconds."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Took:
-    """What a change took."""
+    """These are the figures of one change."""
 
     seconds: float
     moved: int
-    """Partitions that were given to somebody."""
+    """This many partitions were assigned."""
     stayed_worst_s: float
-    """The longest that a record took on its way in partitions that stayed where they were."""
+    """This is the highest latency of a record in the partitions that kept their owner."""
 
 
 @dataclass(slots=True)
 class Figures:
-    """Of one group, by change."""
+    """These are the figures of one consumer group, by change."""
 
     took: dict[str, Took] = field(default_factory=dict)
     commits_per_s: float = 0.0
-    """Of all members together, if the plan has commits."""
+    """This is the rate of all members together, if the plan has commits."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What is done to a group."""
+    """A plan says what happens to a consumer group."""
 
     members: int
     partitions: int
     with_arrival: bool = False
     """One more member arrives, and leaves gracefully."""
     with_deaths: bool = False
-    """One is killed, and one is frozen."""
+    """One member is killed, and another is frozen."""
     with_commits: bool = False
-    """In the end all members commit for a while."""
+    """At the end, all members commit for a while."""
     within_s: float = 60.0
-    """Longer is a failure."""
+    """A step that takes longer than this fails."""
 
 
 class Watch:
-    """Listens to members, and produces what shows that they read."""
+    """A watch listens to the members, and produces the records that show that they read."""
 
     def __init__(self, system: GroupSystem, topic: str, partitions: int) -> None:
         self._system, self._topic = system, topic
         self.reading = Reading(partitions)
         self.committed: list[list[int]] = []
-        """Of each member: its timed commits, its last offset, and the one that it read back."""
+        """Each entry has a member's timed commits, its last offset, and the one read back."""
         self._changed = asyncio.Event()
 
     def on_line(self, kind: str, at_s: float, rest: list[str]) -> None:
-        """A line of a member process."""
+        """Handle a line from a member process."""
         member, *numbers = rest
         match kind:
             case "assigned":
@@ -104,13 +104,13 @@ class Watch:
         self._changed.set()
 
     async def canaries(self) -> None:
-        """Until it is cancelled."""
+        """Send records to the partitions in turn, until this is cancelled."""
         for number in itertools.count():
             self._system.produce(self._topic, [number % self.reading.partitions])
             await asyncio.sleep(1 / CANARIES_PER_S)
 
     async def all_read(self, within_s: float, processes: Iterable[MemberProcess]) -> None:
-        """Wait for it. Raises RuntimeError after `within_s`, or when a process ended."""
+        """Wait until all partitions are read. Raises RuntimeError if that fails."""
         try:
             async with asyncio.timeout(within_s):
                 while not self.reading.all_read:
@@ -127,11 +127,11 @@ class Watch:
             ) from None
 
     async def balanced(self, members: int, within_s: float) -> None:
-        """Wait until each has its share: at first those that joined first have everything."""
+        """Wait until each member has its share. At first, the earliest members own everything."""
         await self._until(lambda: self.reading.is_balanced(members), within_s)
 
     async def all_committed(self, members: int, within_s: float) -> None:
-        """Wait until so many have told how often they committed, and check that it is stored."""
+        """Wait until this many members have reported their commits, and check the stored offsets."""
         await self._until(lambda: len(self.committed) == members, within_s)
         for _, last, stored in self.committed:
             if stored != last:
@@ -144,7 +144,7 @@ class Watch:
                 await self._changed.wait()
 
     async def everything_is_read(self, within_s: float, processes: list[MemberProcess]) -> None:
-        """Show it: a record to each partition."""
+        """Send a record to each partition, and wait until all of them are delivered."""
         self.reading.begin(time.monotonic())
         self.reading.awaited.update(self.reading.owner)
         self._system.produce(self._topic, range(self.reading.partitions))
@@ -154,7 +154,7 @@ class Watch:
 async def measure_changes(
     system: GroupSystem, group: str, topic: str, plan: Plan, directory: Path
 ) -> Figures:
-    """All changes of the plan, one after the other, in one group."""
+    """Make all changes of the plan in one consumer group, one after the other."""
     figures = Figures()
     watch = Watch(system, topic, plan.partitions)
     names = itertools.count(1)
@@ -168,7 +168,7 @@ async def measure_changes(
 
     @asynccontextmanager
     async def one_more() -> AsyncIterator[MemberProcess]:
-        """A member of its own process that has joined; its arrival is measured."""
+        """Yield a member that has joined from its own process, and measure the first such arrival."""
         await asyncio.sleep(SETTLED_FOR_S)
         member = await start(f"single-{next(names)}", 1)
         try:

@@ -1,8 +1,8 @@
-"""Groups of Kafka 4.1: the new protocol at two heartbeat intervals, and the classic one.
+"""This module runs Kafka's consumer groups, with the new protocol or the classic one.
 
-The heartbeat interval of the new protocol is a setting of the group, 1 ms at the least; brokers
-forbid less than 5 s until their own lower bound is lowered, as it is here. The session timeout is
-that of the classic protocol's lower bound, so that all variants are alike.
+In the new protocol, the heartbeat interval is a setting of the consumer group, and is at least 1 ms.
+Brokers forbid less than 5 s unless their own minimum is lowered, as it is here. The variants that
+measure changes all use the classic protocol's lowest session timeout.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ BROKER_SETTINGS = {
 
 @dataclass(frozen=True, slots=True)
 class Variant:
-    """A protocol and how it is set."""
+    """A variant is a group protocol with its settings."""
 
     name: str
     protocol: str
     settings: dict[str, str]
-    """Of the group."""
+    """These are settings of the consumer group."""
 
 
 DEFAULT = Variant("default", "consumer", {})
@@ -48,7 +48,7 @@ CLASSIC = Variant("classic", "classic", {})
 
 
 class KafkaGroups:
-    """Implements GroupSystem for one variant."""
+    """This class implements GroupSystem for one variant."""
 
     module = "group_member_kafka"
 
@@ -59,7 +59,7 @@ class KafkaGroups:
         )
 
     def prepare(self, group: str) -> None:
-        """Set what the variant sets of a group."""
+        """Give a consumer group the variant's settings."""
         if not self._variant.settings:
             return
         admin = AdminClient({"bootstrap.servers": self._bootstrap, "log_level": 0})
@@ -72,18 +72,18 @@ class KafkaGroups:
             answer.result(30)
 
     def arguments(self, group: str, topic: str, names: str, count: int) -> list[object]:
-        """Of a process with `count` members."""
+        """Return the arguments of a process with `count` members."""
         return [self._bootstrap, group, topic, names, count, self._variant.protocol, SESSION_MS]
 
     def produce(self, topic: str, partitions: Iterable[int]) -> None:
-        """One record to each."""
+        """Send one record to each partition."""
         for partition in partitions:
             value = b"%.6f" % time.monotonic()
             self._producer.produce(topic, value, partition=partition, on_delivery=_check)
         self._producer.poll(0)
 
     def close(self) -> None:
-        """Send what is left."""
+        """Send the records that are left."""
         self._producer.flush(10)
 
 

@@ -1,4 +1,4 @@
-"""One group on a running cluster of either system."""
+"""This module measures one consumer group on a running cluster of either system."""
 
 from __future__ import annotations
 

@@ -1,18 +1,18 @@
-"""Processes with members of a group in them: started, told, listened to, killed.
+"""This module starts, commands and kills the processes in which a consumer group's members run.
 
-A member process says on its standard output, one line each, with the time in seconds:
+A member process writes these lines to its standard output, with the time in seconds:
 
-    ready TIME                      it is up; "go" makes it join
-    joining TIME MEMBER             just before it does
+    ready TIME                      The process is up, and "go" makes its members join.
+    joining TIME MEMBER             The member is about to join.
     assigned TIME MEMBER PARTITION...
     revoked TIME MEMBER PARTITION...
     read TIME MEMBER PARTITION PRODUCED
-    leaving TIME MEMBER             just before it leaves cleanly, told "leave"
+    leaving TIME MEMBER             The member was told "leave", and is about to do so.
     committed TIME MEMBER COUNT LAST STORED
-                                    told "commit": so many commits in COMMITS_FOR_S, the last
-                                    offset that it committed, and the one that it read back
+                                    The member was told "commit". It made COUNT commits in
+                                    COMMITS_FOR_S, committed LAST last, and read STORED back.
 
-and ends when its standard input does.
+The process ends when its standard input does.
 """
 
 from __future__ import annotations
@@ -30,29 +30,29 @@ COMMITS_WARM_UP_S = 3.0
 COMMITS_FOR_S = 5.0
 
 OnLine = Callable[[str, float, list[str]], None]
-"""Kind, time, and the rest of a line."""
+"""This callback gets the kind, the time and the remaining words of a line."""
 
 
 def line(kind: str, *words: object) -> str:
-    """What a member process writes."""
+    """Return a line as a member process writes it."""
     return " ".join(map(str, (kind, f"{time.monotonic():.6f}", *words))) + "\n"
 
 
 class MemberProcess:
-    """One process; `name` is the member's, or the prefix of its members'."""
+    """This class controls one process. `name` is its member's name, or the prefix of their names."""
 
     def __init__(self, name: str, process: asyncio.subprocess.Process, log: Path) -> None:
         self.name, self._process, self._log = name, process, log
         self.is_ready = asyncio.Event()
         self.acted_s: asyncio.Future[float] = asyncio.get_running_loop().create_future()
-        """When it began to do what it was told last."""
+        """This future gives the time at which the process began to follow its last command."""
         self._reading: asyncio.Task[None] | None = None
 
     @classmethod
     async def start(
         cls, name: str, module: str, arguments: Sequence[object], log: Path, on_line: OnLine
     ) -> MemberProcess:
-        """Start it and wait until it is up."""
+        """Start a process, and wait until it is up."""
         with log.open("ab") as errors:
             process = await asyncio.create_subprocess_exec(
                 sys.executable,
@@ -74,32 +74,32 @@ class MemberProcess:
         return self
 
     async def tell(self, word: str) -> float:
-        """Tell it to "go" or to "leave"; when it began to, by its own words."""
+        """Send "go" or "leave", and return the time at which the process says that it began."""
         self.acted_s = asyncio.get_running_loop().create_future()
         await self.say(word)
         return await self.acted_s
 
     async def say(self, word: str) -> None:
-        """Tell it."""
+        """Send a command to the process."""
         assert self._process.stdin is not None
         self._process.stdin.write(word.encode() + b"\n")
         await self._process.stdin.drain()
 
     def signal(self, number: signal.Signals) -> None:
-        """Send it a signal."""
+        """Send a signal to the process."""
         self._process.send_signal(number)
 
     @property
     def has_ended(self) -> bool:
-        """It runs no more."""
+        """Return whether the process has ended."""
         return self._process.returncode is not None
 
     def words(self) -> str:
-        """The end of what it said besides."""
+        """Return the end of the process's log."""
         return self._log.read_text(errors="replace")[-2_000:]
 
     async def end(self) -> None:
-        """Kill it."""
+        """Kill the process."""
         with contextlib.suppress(ProcessLookupError):
             self._process.kill()
         await self._process.wait()

@@ -1,4 +1,4 @@
-"""Groups of this platform."""
+"""This module runs consumer groups with streamlog's own client."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from streamlog.client import ClientError, Producer
 
 
 class PlatformGroups:
-    """Implements GroupSystem."""
+    """This class implements GroupSystem."""
 
     module = "group_member_platform"
 
     def __init__(self, bootstrap: str, producer: Producer, session_ms: int) -> None:
-        """`producer` knows the topic already: `await producer.writer(topic)`."""
+        """Take a producer that already knows the topic, from `await producer.writer(topic)`."""
         self._bootstrap, self._producer, self._session_ms = bootstrap, producer, session_ms
         self.failures: list[ClientError] = []
 
     def arguments(self, group: str, topic: str, names: str, count: int) -> list[object]:
-        """Of a process with `count` members."""
+        """Return the arguments of a process with `count` members."""
         return [self._bootstrap, group, topic, names, count, self._session_ms]
 
     def produce(self, topic: str, partitions: Iterable[int]) -> None:
-        """One record to each."""
+        """Send one record to each partition."""
         for partition in partitions:
             value = b"%.6f" % time.monotonic()
             self._producer.send_nowait(

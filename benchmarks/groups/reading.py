@@ -1,9 +1,8 @@
-"""When does everybody read again? Decided from what the members themselves tell.
+"""This module decides from the members' own reports when all partitions are read again.
 
-A member tells when partitions are given to it and taken from it, and which records it got. After
-a change in the group every partition that went to somebody, be it the one that had it before,
-must deliver a record that was produced after the change; that is when it is read again. Times are
-of CLOCK_MONOTONIC, which all processes of a machine share.
+A member reports which partitions it gains and loses, and which records it gets. After a change, every
+partition that was assigned must deliver a record that was produced after the change, even if it went
+back to its previous owner. All processes share the clock CLOCK_MONOTONIC.
 """
 
 from __future__ import annotations
@@ -14,46 +13,46 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class Change:
-    """A change that is being measured."""
+    """This class holds the progress of the change that is being measured."""
 
     at_s: float
     joined: str | None
-    """The member that arrived: it must be given its part."""
+    """This member arrived, and must be given its share."""
     part: int
-    """How many partitions that is at least."""
+    """Its share is at least this many partitions."""
     moved: int = 0
-    """Partitions that were given to somebody since."""
+    """This many partitions were assigned since the change."""
     read_again_s: float = 0.0
-    """The latest time at which one of them delivered for the first time."""
+    """This is the latest time at which one of them delivered its first record."""
     stayed_worst_s: float = 0.0
-    """The longest that a record took on its way in partitions that were not touched."""
+    """This is the highest latency of a record in the partitions that were not touched."""
 
 
 @dataclass(slots=True)
 class Reading:
-    """Who owns which partition, as members told, and which of them were not read since."""
+    """This class tracks each partition's owner, and which partitions have not been read since."""
 
     partitions: int
     owner: dict[int, str] = field(default_factory=dict)
     awaited: dict[int, str] = field(default_factory=dict)
-    """Given to this member, which has not delivered a record of it that is new enough."""
+    """Each of these partitions was assigned to a member that has not yet had a new record of it."""
     touched: set[int] = field(default_factory=set)
-    """Given or taken since the change."""
+    """These partitions were assigned or revoked since the change."""
     change: Change | None = None
 
     def begin(self, at_s: float, *, joined: str | None = None, part: int = 0) -> Change:
-        """Something happens in the group at `at_s`."""
+        """Begin to measure a change that happens at `at_s`."""
         self.change = Change(at_s, joined, part)
         self.awaited.clear()
         self.touched.clear()
         return self.change
 
     def gone(self, member: str) -> None:
-        """The member reads no more, and can not tell."""
+        """Note that a member has stopped reading, and cannot report that itself."""
         self.revoked(member, [p for p, owner in self.owner.items() if owner == member])
 
     def assigned(self, member: str, partitions: list[int]) -> list[int]:
-        """Given to a member; those of which a record is needed now."""
+        """Note that a member gained partitions, and return those that need a record now."""
         for partition in partitions:
             self.owner[partition] = member
         if self.change is None:
@@ -64,7 +63,7 @@ class Reading:
         return partitions
 
     def revoked(self, member: str, partitions: list[int]) -> None:
-        """Taken from a member. Its next owner may have told first."""
+        """Note that a member lost partitions. Their next owner may have reported first."""
         for partition in partitions:
             if self.owner.get(partition) == member:
                 del self.owner[partition]
@@ -72,7 +71,7 @@ class Reading:
                 self.touched.add(partition)
 
     def read(self, member: str, partition: int, produced_s: float, at_s: float) -> None:
-        """A member got a record."""
+        """Note that a member got a record."""
         change = self.change
         if change is None or produced_s < change.at_s:
             return
@@ -84,7 +83,7 @@ class Reading:
 
     @property
     def all_read(self) -> bool:
-        """Every partition has an owner, and every one that was given has delivered."""
+        """Return whether every partition has an owner, and every assigned one has delivered."""
         if len(self.owner) < self.partitions or self.awaited:
             return False
         change = self.change
@@ -94,12 +93,12 @@ class Reading:
         return mine >= change.part
 
     def is_balanced(self, members: int) -> bool:
-        """So many members each own their share of the partitions."""
+        """Return whether this many members each own their share of the partitions."""
         owned = Counter(self.owner.values())
         return len(owned) == members and min(owned.values()) >= self.partitions // members
 
     def missing(self) -> str:
-        """What is missing, for an error."""
+        """Describe what is missing, for an error message."""
         nobody = sorted(set(range(self.partitions)) - set(self.owner))
         return (
             f"{len(nobody)} partitions without an owner ({nobody[:5]} ...),"

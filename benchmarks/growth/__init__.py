@@ -1,8 +1,8 @@
-"""How costs grow with partitions, records, clients, record size and nodes.
+"""This package measures how costs grow with partitions, records, clients, record size and nodes.
 
-| module | does |
+| module | what it does |
 |---|---|
-| `curve` | what a curve is, its exponents, and when it bends upwards |
-| `curves` | the curves, and how a point of each is measured |
-| `table`, `picture` | Markdown and SVG |
+| `curve` | It defines a curve and its exponents, and decides whether it bends upwards. |
+| `curves` | It lists the curves, and measures their points. |
+| `table`, `picture` | They write Markdown and SVG. |
 """

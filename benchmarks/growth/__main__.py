@@ -30,7 +30,7 @@ Written by `python -m benchmarks.growth`. [README.md](README.md#growth) has the 
 
 
 async def measure(curve: Curve, size: int) -> Point:
-    """One point, with as many of its costs as could be had."""
+    """Measure one point, and keep the costs that were measured before any failure."""
     point, begin = Point(size), time.perf_counter()
     try:
         async with asyncio.timeout(curve.point_within_s):
@@ -59,7 +59,7 @@ def save(directory: Path, name: str, run: Run) -> None:
 
 
 async def main(arguments: argparse.Namespace) -> int:
-    """Measure, print and save each curve; 1 if a point failed."""
+    """Measure, print and save each curve. Return 1 if a point failed."""
     failed = False
     for name in arguments.curves or CURVES:
         curve = CURVES[name]

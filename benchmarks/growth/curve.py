@@ -1,4 +1,4 @@
-"""Costs over sizes, and their arithmetic. A cost with exponent e grows as size ** e."""
+"""This module defines curves of costs over sizes. A cost with exponent e grows as size ** e."""
 
 from __future__ import annotations
 
@@ -11,65 +11,65 @@ from statistics import linear_regression
 from benchmarks.clients.process import Figures
 
 TOLERANCE = 2
-"""A cost may be so many times what is expected: single measurements are noisy."""
+"""A cost may be this many times the expected one, because single measurements are noisy."""
 
 Values = Sequence[tuple[int, float]]
-"""Sizes in ascending order, each with its cost."""
+"""Values are sizes in ascending order, each with its cost."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """Something of which less is better."""
+    """A cost is a figure for which less is better."""
 
     key: str
     title: str
     expected: int
-    """The highest exponent that is fine: 0 is flat, 1 is proportional."""
+    """This is the highest acceptable exponent. 0 is flat, and 1 is proportional."""
     goals: Mapping[int, float] = field(default_factory=dict)
-    """The most that it may be, by size."""
+    """The cost should not exceed these values, by size."""
 
 
 @dataclass(frozen=True, slots=True)
 class Curve:
-    """Something that grows, and what that costs."""
+    """A curve names a size that grows, and the costs that are measured for it."""
 
     title: str
     sizes: Sequence[int]
     measure: Callable[[int], AsyncGenerator[tuple[str, float], None]]
-    """Yields the costs at one size by their keys, so that a failure leaves those before it."""
+    """This function yields the costs at one size by key, so a failure keeps the earlier ones."""
     costs: Sequence[Cost]
     point_within_s: float = 60.0
 
 
 @dataclass(slots=True)
 class Point:
-    """What was measured at one size."""
+    """A point holds the figures that were measured at one size."""
 
     size: int
     figures: Figures = field(default_factory=dict)
     failure: str = ""
-    """Why figures are missing: "timed out", "not run", or "failed: " and the reason."""
+    """This says why figures are missing: "timed out", "not run", or "failed: " and the reason."""
 
     @property
     def short_failure(self) -> str:
-        """Without the reason."""
+        """Return the failure without its reason."""
         return self.failure.partition(":")[0]
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A curve as it was measured."""
+    """A run holds the measured points of a curve."""
 
     conditions: str
     points: Sequence[Point]
 
     def values(self, cost: Cost) -> Values:
-        """Those that were measured, and have a logarithm."""
+        """Return the values of a cost that were measured and have a logarithm."""
         return [(p.size, p.figures[cost.key]) for p in self.points if p.figures.get(cost.key)]
 
 
 def exponents(values: Values) -> tuple[str, str]:
-    """Overall (least squares of the logarithms) and of the last step, as they are shown."""
+    """Return the least-squares exponent and that of the last step, both as text."""
 
     def slope(some: Values) -> str:
         line = linear_regression([log(x) for x, _ in some], [log(y) for _, y in some])
@@ -79,9 +79,10 @@ def exponents(values: Values) -> tuple[str, str]:
 
 
 def bends_upwards(values: Values, expected: int) -> bool:
-    """Some cost is beyond the tolerance of what the expected exponent makes of an earlier one.
+    """Return whether a cost exceeds what the expected exponent predicts from an earlier point.
 
-    An overall exponent would hide a cliff behind a fixed cost; that of a step, a steady rise.
+    An overall exponent would hide a cliff behind a fixed cost, and the exponent of a single step
+    would hide a steady rise.
     """
     return any(
         later > TOLERANCE * earlier * (large / small) ** expected

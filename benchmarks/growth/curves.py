@@ -1,4 +1,4 @@
-"""The curves. Each point has a new cluster, and reads back what it wrote."""
+"""This module lists the curves. Each point has a new cluster, and reads back what it wrote."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Costs = AsyncGenerator[tuple[str, float], None]
 
 TOPIC = "growth"
 REST_S = 30.0
-"""Includes each of a node's regular rounds over its replicas (`retention.check.ms`)."""
+"""This time includes each of a node's regular passes over its replicas (`retention.check.ms`)."""
 AFTER_CREATION_S = 100.0
 """Many new logs keep a node busy until their first checkpoint, which may begin a minute later."""
 KEYED_RECORDS = 500_000
@@ -23,7 +23,7 @@ SMALL_RECORD_BYTES = 16
 
 
 async def partitions(count: int) -> Costs:
-    """One topic on three nodes."""
+    """Measure one topic with `count` partitions on three nodes."""
     async with Platform.running() as system:
         begin = time.perf_counter()
         await system.create_topic(TOPIC, count)
@@ -39,7 +39,7 @@ async def partitions(count: int) -> Costs:
 
 
 async def records(count: int) -> Costs:
-    """Small random records in one partition."""
+    """Measure one partition with `count` small random records."""
     async with Platform.running() as system:
         await system.create_topic(TOPIC, 1)
         cpu = cpu_seconds(system.pids())
@@ -58,7 +58,7 @@ async def records(count: int) -> Costs:
 
 
 async def producers(count: int) -> Costs:
-    """Each sends one record at a time, to one of six partitions."""
+    """Measure producers that each send one record at a time, to one of six partitions."""
     async with Platform.running() as system:
         await system.create_topic(TOPIC, 6)
         sent = await system.client(
@@ -72,7 +72,7 @@ async def producers(count: int) -> Costs:
 
 
 async def consumers(count: int) -> Costs:
-    """Each gets every record of one partition, as it is written."""
+    """Measure consumers that each get every record of one partition as it is written."""
     async with Platform.running() as system:
         await system.create_topic(TOPIC, 1)
         read = await system.client(
@@ -84,7 +84,7 @@ async def consumers(count: int) -> Costs:
 
 
 async def record_size(size: int) -> Costs:
-    """Random values in bulk, to six partitions: 200 MB, or a million records if that is less."""
+    """Measure random values in bulk on six partitions: 200 MB, but at most a million records."""
     count = min(1_000_000, 200_000_000 // size)
     async with Platform.running() as system:
         await system.create_topic(TOPIC, 6, {"max.batch.bytes": "16MiB"})
@@ -100,7 +100,7 @@ async def record_size(size: int) -> Costs:
 
 
 async def nodes(count: int) -> Costs:
-    """The same 90 partitions with three replicas each, on more nodes."""
+    """Measure 90 partitions with three replicas each on `count` nodes."""
     async with Platform.running(count) as system:
         await system.create_topic(TOPIC, 90)
         await system.settle()

@@ -1,4 +1,4 @@
-"""The curves as SVG: a panel for each cost, both axes logarithmic, values beside the points."""
+"""This module draws the curves as SVG, with a panel for each cost and logarithmic axes."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from benchmarks.summary import figure
 COLUMNS = 3
 PANEL_WIDTH, PANEL_HEIGHT, HEADING_HEIGHT, MARGIN = 310, 190, 34, 12
 LEFT, RIGHT, TOP, BOTTOM = 34, 266, 62, 146
-"""Of the points within a panel."""
+"""These are the bounds of the points within a panel."""
 BLUE, RED, GREEN, GREY = "#0b62a4", "#c62828", "#2e7d32", "#666"
 LEGEND = "Both axes are logarithmic, and lower is better. Green bars are goals."
 
 
 def picture(runs: Sequence[tuple[Curve, Run]]) -> str:
-    """The whole document."""
+    """Return the whole SVG document."""
     parts = [_text(MARGIN, 20, LEGEND, GREY, anchor="start")]
     top = 24
     for curve, run in runs:

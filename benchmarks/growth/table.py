@@ -1,4 +1,4 @@
-"""A curve as a Markdown table."""
+"""This module writes a curve as a Markdown table."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from benchmarks.summary import figure
 
 
 def table(curve: Curve, run: Run) -> str:
-    """A section with a row for each cost, and below it why points failed."""
+    """Return a section with a row for each cost, followed by the reasons why points failed."""
     sizes = [f"{point.size:,}" for point in run.points]
     head = ["cost", *sizes, "exponent", "of the last step", "expected", ""]
     rows = [head, ["---"] * len(head)]

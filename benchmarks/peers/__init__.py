@@ -1,1 +1,1 @@
-"""Peers that the benchmark starts on this machine."""
+"""This package installs and starts the systems that streamlog is compared with."""

@@ -1,7 +1,7 @@
-"""Apache Kafka 4.1 in KRaft mode on loopback: its jars, three brokers, its Java tools.
+"""This module runs Apache Kafka 4.1 in KRaft mode on loopback. It needs Java 17 and Maven.
 
-The jars come from Maven Central by `kafka-pom.xml` (about ten seconds, once). Needs Java 17 and
-Maven. Brokers run with Kafka's defaults (no fsync), replication 3, min.insync.replicas 2.
+The jars that `kafka-pom.xml` names are downloaded once from Maven Central. Topics have three replicas
+and min.insync.replicas=2. By default, the brokers do not fsync.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ HEAP_MB = 1_024
 LIBS = CACHE / f"kafka-{VERSION}"
 JAVA = ("java", "-cp", f"{LIBS}/*")
 QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx512m")
-"""Flags for a JVM whose speed is not measured."""
+"""These flags are for a JVM whose speed is not measured."""
 
 
 async def install() -> None:
@@ -36,7 +36,7 @@ async def install() -> None:
 
 
 class Kafka(Peer):
-    """Brokers that are also the controllers."""
+    """This cluster's brokers are also its controllers."""
 
     name = "Kafka"
     clients = "kafka"
@@ -115,7 +115,7 @@ class Kafka(Peer):
         await asyncio.wrap_future(admin.delete_topics([topic])[topic])
 
     async def fail_over(self, topic: str) -> float:
-        """Kill broker 2; seconds until others lead all partitions."""
+        """Kill broker 2, and return the seconds until other brokers lead all partitions."""
         begin = time.perf_counter()
         self._processes[2].kill()
         await self._await_leaders(topic, without=2)
@@ -132,7 +132,7 @@ class Kafka(Peer):
 
 
 class KafkaWithShareGroups(Kafka):
-    """They are a preview in 4.1, and off unless asked for."""
+    """This cluster enables share groups, which are a preview in Kafka 4.1."""
 
     features = ("share.version=1",)
     settings: Mapping[str, object] = {
@@ -146,7 +146,7 @@ class KafkaWithShareGroups(Kafka):
     }
 
     async def create_share_group(self, group: str) -> None:
-        """One that reads its topics from their start."""
+        """Configure a share group to read its topics from the start."""
         entry = ConfigEntry(
             "share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET
         )

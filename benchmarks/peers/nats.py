@@ -1,6 +1,6 @@
-"""NATS JetStream on loopback: file storage, replication 3, an fsync for every write.
+"""This module runs NATS JetStream on loopback, with three replicas and an fsync for every write.
 
-`go install` builds the server (about a minute, once); this version needs Go 1.26.
+`go install` builds the server once, in about a minute. This version needs Go 1.26.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ SERVER = CACHE / f"nats-{VERSION}" / "nats-server"
 
 
 class Nats(Peer):
-    """A topic is one stream: streams have no partitions."""
+    """In this cluster a topic is one stream, because streams have no partitions."""
 
     name = "NATS"
     clients = "nats"

@@ -1,4 +1,4 @@
-"""What peers share: a cache of downloads, and server processes with their logs."""
+"""This module gives all peers a cache of downloads, and server processes with their logs."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ READY_WITHIN_S = 90.0
 
 
 def require(tool: str, package: str) -> None:
-    """Raises RuntimeError unless the tool is installed."""
+    """Raise RuntimeError unless the tool is installed."""
     if shutil.which(tool) is None:
         raise RuntimeError(f"{tool} is missing; install {package}")
 
 
 async def install_jars(pom_name: str, folder: str) -> None:
-    """Bring all jars that a file of this folder names into one of CACHE, or none. Raises RuntimeError."""
+    """Download all jars of a POM file into a folder of CACHE, or none. Raises RuntimeError."""
     require("java", "Java 17 or newer")
     libs = CACHE / folder
     if not libs.exists():
@@ -43,7 +43,7 @@ async def install_jars(pom_name: str, folder: str) -> None:
 
 
 class Peer(System):
-    """Servers 1 to `nodes`, each with an address for clients and one for the other servers."""
+    """A peer has servers 1 to `nodes`, each with an address for clients and one for other servers."""
 
     def __init__(self, directory: Path, nodes: int) -> None:
         super().__init__(directory, nodes)
@@ -55,15 +55,15 @@ class Peer(System):
 
     @abstractmethod
     async def _install(self) -> None:
-        """Bring it into the cache, unless it is there. Raises RuntimeError."""
+        """Download the server into the cache, unless it is there. Raises RuntimeError."""
 
     @abstractmethod
     async def _configure(self, number: int) -> Sequence[str]:
-        """Write a server's files; the command that starts it."""
+        """Write a server's files, and return the command that starts it."""
 
     @abstractmethod
     async def _is_ready(self) -> bool:
-        """All servers are in the cluster."""
+        """Return whether all servers have joined the cluster."""
 
     async def start(self) -> None:
         await self._install()

@@ -49,7 +49,7 @@ async def install_client() -> None:
 
 
 class RabbitMq(Peer):
-    """It has queues only, which its client declares."""
+    """This cluster has only queues, which its client declares and deletes."""
 
     name = "RabbitMQ"
     clients = ""

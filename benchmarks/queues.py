@@ -22,7 +22,7 @@ WAITING = 1_000_000
 DELAYED = 10_000
 DAY_S = 86_400
 REST_S = 4.0
-WARM_UP_MESSAGES_MIN = 3_000
+WARM_UP_MESSAGES_MIN = 1_500
 WARM_UP_SHARE = 0.5
 """Java workers warm up for this part of `java_warm_up_s`."""
 
@@ -112,7 +112,7 @@ async def _run(
         **more,
         "workers": workers,
         "prefetch": prefetch,
-        # In each round every worker must get messages, however they are spread over partitions.
+        # In each fill every worker must get messages, however they are spread over partitions.
         "warm_up": max(3 * workers * prefetch, WARM_UP_MESSAGES_MIN),
         "seconds": amounts.queue_s,
         "pids": system.pids(),

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from benchmarks import kafka_drivers as kafka
 from benchmarks.clients.process import Figures
 from benchmarks.groups.changes import Plan
-from benchmarks.groups.kafka import DEFAULT, Variant
+from benchmarks.groups.kafka import COMMITTING, Variant
 from benchmarks.groups.measure import measure_group
 from benchmarks.peers.kafka import Kafka
 from benchmarks.platform import Platform
@@ -185,7 +185,7 @@ async def history(system: Platform, amounts: Amounts) -> Figures:
 async def commits(system: System, amounts: Amounts, *, kafka_client: bool = False) -> Figures:
     """Have 100 members of one consumer group each make one commit at a time."""
     plan = Plan(100, amounts.group_partitions, with_commits=True)
-    found = await measure_group(system, "commits", plan, DEFAULT, kafka_client=kafka_client)
+    found = await measure_group(system, "commits", plan, COMMITTING, kafka_client=kafka_client)
     return {"per_s": found.commits_per_s}
 
 

@@ -1,7 +1,7 @@
 """This process runs confluent-kafka consumers, and reports as `groups.members` describes.
 
 Usage: python -m benchmarks.clients.group_member_kafka BOOTSTRAP GROUP TOPIC NAMES COUNT PROTOCOL
-           SESSION_MS
+           SESSION_MS AUTO_COMMIT
 PROTOCOL is "classic" or "consumer" (KIP-848), which uses the consumer group's session timeout.
 """
 
@@ -98,12 +98,13 @@ def say(kind: str, *words: object) -> None:
 
 def main() -> None:
     """Follow the commands on standard input until it ends."""
-    bootstrap, group, topic, names, count, protocol, session_ms = sys.argv[1:8]
+    bootstrap, group, topic, names, count, protocol, session_ms, auto_commit = sys.argv[1:]
     settings: dict[str, Any] = {
         "bootstrap.servers": bootstrap,
         "group.id": group,
         "group.protocol": protocol,
         "auto.offset.reset": "earliest",
+        "enable.auto.commit": auto_commit.lower(),
     }
     if protocol == "classic":
         settings["session.timeout.ms"] = int(session_ms)

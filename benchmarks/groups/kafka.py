@@ -32,9 +32,11 @@ class Variant:
     protocol: str
     settings: dict[str, str]
     """These are settings of the consumer group."""
+    auto_commit: bool = True
 
 
-DEFAULT = Variant("default", "consumer", {})
+COMMITTING = Variant("committing", "consumer", {}, auto_commit=False)
+"""An automatic commit could overwrite the last timed one before it is read back."""
 NEW = Variant("new", "consumer", {"consumer.session.timeout.ms": str(SESSION_MS)})
 NEW_FASTEST = Variant(
     f"new-{HEARTBEAT_MS_MIN}ms",
@@ -73,7 +75,8 @@ class KafkaGroups:
 
     def arguments(self, group: str, topic: str, names: str, count: int) -> list[object]:
         """Return the arguments of a process with `count` members."""
-        return [self._bootstrap, group, topic, names, count, self._variant.protocol, SESSION_MS]
+        settings = self._variant.protocol, SESSION_MS, self._variant.auto_commit
+        return [self._bootstrap, group, topic, names, count, *settings]
 
     def produce(self, topic: str, partitions: Iterable[int]) -> None:
         """Send one record to each partition."""

@@ -161,18 +161,27 @@ def client_of(target: Target, **changes: Any) -> Client:
     return Client(**target.connection(), policy=replace(policy(), **changes))
 
 
-def run(work: Coroutine[Any, Any, ResultT], target: Target, *, reach: bool = True) -> ResultT:
+def run(
+    work: Coroutine[Any, Any, ResultT],
+    target: Target,
+    *,
+    reach: bool = True,
+    missing_topic: str = "",
+) -> ResultT:
     """Run a command's coroutine, and turn its errors into CommandFailed.
 
-    With `reach`, first check that some node accepts connections.
+    With `reach`, first check that some node accepts connections. `missing_topic` is advice that
+    is added to the error about an unknown topic.
     """
     try:
-        return _run(work, target, reach)
+        return _run(work, target, reach, missing_topic)
     finally:
         work.close()  # Ctrl-C may have arrived before the coroutine started.
 
 
-def _run(work: Coroutine[Any, Any, ResultT], target: Target, reach: bool) -> ResultT:
+def _run(
+    work: Coroutine[Any, Any, ResultT], target: Target, reach: bool, missing_topic: str
+) -> ResultT:
     from streamlog.client import ClientError, GroupUnknown, QueueUnknown, TopicUnknown
     from streamlog.client.connections.process import on_loop_error
 
@@ -200,7 +209,10 @@ def _run(work: Coroutine[Any, Any, ResultT], target: Target, reach: bool) -> Res
         try:
             return await work
         except TopicUnknown as error:
-            raise CommandFailed(f"{error}{await _suggestion('topic', error, target)}") from error
+            message = f"{error}{await _suggestion('topic', error, target)}"
+            if missing_topic and "topic create" not in message:
+                message += f"{'' if message.endswith('?') else ';'} {missing_topic}"
+            raise CommandFailed(message) from error
         except QueueUnknown as error:
             raise CommandFailed(f"{error}{await _suggestion('queue', error, target)}") from error
         except GroupUnknown as error:

@@ -288,6 +288,8 @@ def test_files_are_read_offline(shell: Shell, tmp_path: Path) -> None:
     ("line", "code", "words"),
     [
         ("topic create", 2, "Missing argument 'TOPIC'; see 'streamlog topic create --help'"),
+        ("produce xyz", 1, "; 'streamlog topic create xyz' creates it"),
+        ("produce number", 1, "? 'streamlog topic create number' creates it"),
         ("topic create ../up", 1, "1 to 249 characters"),
         ("topic create numbers", 1, "TOPIC_EXISTS: topic 'numbers' exists"),
         ("topic create t -p many", 2, "'many' is not a whole number, 0 to 10000"),

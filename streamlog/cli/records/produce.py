@@ -268,7 +268,7 @@ def produce(
                 raise typer.Exit(end.exit_code) from None
         echo(production.outcome() + _speed(progress), err=True)
 
-    run(work(), target)
+    run(work(), target, missing_topic=f"'streamlog topic create {topic}' creates it")
 
 
 class OldRecords(logging.Handler):

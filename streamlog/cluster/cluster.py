@@ -208,6 +208,11 @@ class Cluster:
         return self._registration.is_applied
 
     @property
+    def awaits_cluster(self) -> bool:
+        """Whether this node has no data, and waits for a cluster to appear or to be formed."""
+        return self._discovery.is_waiting
+
+    @property
     def lost_replicas(self) -> Sequence[Partition]:
         """Partitions whose replica was on this node and is gone, or may have forgotten votes."""
         return self._replicas.lost

@@ -97,6 +97,8 @@ class Discovery:
         self._config, self._identity, self._boot_id = config, identity, boot_id
         self._view, self._host, self._local = view, host, local
         self._channels, self._random, self._claims = channels, random, claims
+        self.is_waiting = False
+        """Whether this node has no data, and has asked the controllers without finding a cluster."""
 
     async def refuse_duplicate(self) -> int:
         """Wait until no other process with this identity is seen, or raise IDENTITY_IN_USE.
@@ -145,7 +147,9 @@ class Discovery:
                     await self._local.save(
                         bootstrap_record=record, metadata_replica_id=own.replica_id
                     )
+                self.is_waiting = False
                 return record
+            self.is_waiting = True
             rounds += 1
             if rounds % REPORT_EVERY == 0:
                 self._report(answers)

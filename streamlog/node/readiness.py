@@ -59,6 +59,11 @@ def judge(
     """Decide whether the node is ready. `parts` and `survey` may be None while it starts."""
     details: dict[str, Any] = {"node": node_id, "phase": phase.value, "problems": dict(problems)}
     reasons = list(problems.values())
+    if phase is Phase.STARTING and parts is not None and parts.cluster.awaits_cluster:
+        reasons.append(
+            "the node has no data and has found no cluster to join; to form a new one, all"
+            " controllers must run with the same list, and the first must have new.cluster set"
+        )
     if phase is not Phase.SERVING or parts is None or survey is None:
         return Readiness((f"the node is {phase.value}", *reasons), details)
     cluster = parts.cluster

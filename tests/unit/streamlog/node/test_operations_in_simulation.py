@@ -22,6 +22,7 @@ from streamlog.client.errors import NotReady
 from streamlog.client.produce.producer import Producer
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.operations import Operations as ClusterOperations
+from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics import survey
 from streamlog.node.metrics.catalog import METRICS
 from streamlog.node.node import Node
@@ -378,3 +379,20 @@ def test_what_operators_wish_and_what_follows_is_told(world: World) -> None:
         copied += metrics["streamlog_replication_copied_bytes_total",]
     # One thousand random bytes, again and again, compressed, from one replica to another.
     assert copied > PARTITIONS * 1_000
+
+
+def test_a_blank_node_says_that_it_waits_for_new_cluster() -> None:
+    class Unformed(World):
+        def configured(self, _number: int, config: NodeConfig) -> NodeConfig:
+            return replace(config, bootstrap=False)
+
+        def wait(self, _condition: Callable[[], bool], _seconds: float = 0) -> None:
+            self.run(2.0)  # These nodes never serve.
+
+    with silence():
+        world = Unformed()
+        status, body = world.readyz(1)
+        world.dispose()
+    assert status == 503
+    assert body["reasons"][0] == "the node is starting"
+    assert "new.cluster" in body["reasons"][1]

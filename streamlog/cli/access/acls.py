@@ -25,12 +25,14 @@ from streamlog.cli.access.changes import Force, altering, change
 from streamlog.cli.access.rows import only, row_of
 from streamlog.cli.command import Command, Group
 from streamlog.cli.options import DryRun
-from streamlog.cli.output import Output, OutputOption, show
+from streamlog.cli.output import Output, OutputOption, note, show
 from streamlog.cli.target import Target
 from streamlog.model.access.entries import ANY, Acl
+from streamlog.model.internal_topics import is_internal
+from streamlog.model.text import nearest
 
 if TYPE_CHECKING:
-    from streamlog.client import Admin
+    from streamlog.client import AccessChange, Admin
 
 
 def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
@@ -52,10 +54,31 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         acls = acls_of(
             principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
         )
-        change(target, altering(put=acls, force=force), output, dry_run=dry_run)
+
+        async def alter(admin: Admin, validate_only: bool) -> AccessChange:
+            made = await admin.alter_access(put=acls, force=force, validate_only=validate_only)
+            if topics and not prefix:
+                await _note_missing_topics(admin, topics)
+            return made
+
+        change(target, alter, output, dry_run=dry_run)
 
     add.__doc__ = help_text
     return add
+
+
+async def _note_missing_topics(admin: Admin, names: list[str]) -> None:
+    """Point out names that may be typing errors. An ACL may be added before its topic exists."""
+    from streamlog.client import ClientError
+
+    try:
+        known = [topic.name for topic in await admin.list_topics()]
+    except ClientError:
+        return  # The ACLs are stored, so the command must not fail.
+    for name in dict.fromkeys(names):
+        if name != ANY and name not in known and not is_internal(name):
+            guess = f" (did you mean {near[0]!r}?)" if (near := nearest(name, known)) else ""
+            note(f"you can see no topic {name!r}{guess}; the ACL also applies to a future topic")
 
 
 def delete(

@@ -236,3 +236,11 @@ def test_completion_logs_in_and_never_asks(name: str, monkeypatch: pytest.Monkey
     context: type = SimpleNamespace
     assert completion.complete_topics(context(params={}), name) == [name]
     assert completion.complete_topics(context(params={"user": "other"}), name) == []
+
+
+def test_an_acl_for_a_missing_topic_gets_a_note(typed: Typed) -> None:
+    typed("user create % --no-password")
+    assert "note" not in typed("acl allow % --producer --topic % --topic '*'")
+    said = typed("acl allow % --producer --topic %x")
+    assert "added: allow" in said
+    assert "note: you can see no topic '%x' (did you mean '%'?)" in said

@@ -272,3 +272,14 @@ def test_a_field_that_is_hidden_by_a_built_in_column_is_pointed_out(shell, clien
     assert f"the field Key of the values of {topic} is the column value_Key" in hidden.stderr
     found = shell.run("query", f'select value_Key from "{topic}"')
     assert ("PROJ-1" in found.stdout, found.stderr) == (True, "")
+
+
+def test_json_values_are_pointed_out_unless_a_form_was_chosen(shell):
+    def suggests(*arguments):
+        done = shell.run("export", *arguments, "--to", "o.parquet", "--overwrite")
+        assert done.returncode == 0, done.stderr
+        return done.stderr.count("--values json")
+
+    assert suggests("orders") == 1
+    assert suggests("orders", "--values", "bytes") == 0
+    assert suggests("odd-ones", "--from", "-3") == 0

@@ -84,6 +84,7 @@ KeepInvalid = Annotated[
 
 
 def export(
+    context: typer.Context,
     topics: Annotated[
         list[str],
         typer.Argument(metavar="TOPIC...", help="Topics to read.", autocompletion=complete_topics),
@@ -135,8 +136,11 @@ def export(
             *(["--keep-invalid"] if keep_invalid else []),
         ]
     )
+    origin = context.get_parameter_source("value_form")
+    by_default = origin is not None and origin.name == "DEFAULT"
     with partial_export(to, request, note, overwrite=overwrite, start_over=start_over) as partial:
-        records = run(export_topics(source, choices, file_format, partial), target)
+        work = export_topics(source, choices, file_format, partial, suggest_json=by_default)
+        records = run(work, target)
     size_bytes = to.stat().st_size
     say(
         f"exported {counted(records, 'record')} to {to} ({size_text(size_bytes)})",

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import functools
+import json
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import Final
 
@@ -26,10 +27,17 @@ CHECKPOINT_EVERY_S: Final = 1.0
 
 
 async def export_topics(
-    source: Source, choices: Sequence[TopicChoice], file_format: str, partial: PartialExport
+    source: Source,
+    choices: Sequence[TopicChoice],
+    file_format: str,
+    partial: PartialExport,
+    *,
+    suggest_json: bool,
 ) -> int:
-    """Export the topics, and return the number of records. Raises CommandFailed, ClientError and
-    OSError.
+    """Export the topics, and return the number of records.
+
+    With `suggest_json`, print a note if the first value is a JSON object. Raises CommandFailed,
+    ClientError and OSError.
     """
     state = partial.checkpoint
     if state is None or not state.result:
@@ -46,7 +54,8 @@ async def export_topics(
             async with aclosing(
                 reading.iter_arrow(values, keep_invalid=source.keep_invalid)
             ) as batches:
-                await _append(batches, file_format, partial, state, source.reporter)
+                checked = _suggesting_json(batches, source.reporter) if suggest_json else batches
+                await _append(checked, file_format, partial, state, source.reporter)
         state.result = partial.data.name
         if file_format == "parquet":
             await _convert(
@@ -56,6 +65,22 @@ async def export_topics(
         partial.save(state)
     partial.publish(state.result)
     return state.records
+
+
+async def _suggesting_json(
+    batches: AsyncIterator[pa.RecordBatch], reporter: Reporter
+) -> AsyncIterator[pa.RecordBatch]:
+    """Pass the batches on, and mention `--values json` if the first value is a JSON object."""
+    is_first = True
+    async for batch in batches:
+        if is_first and len(batch):
+            is_first = False
+            with suppress(ValueError, RecursionError):
+                if isinstance(json.loads(batch["value"][0].as_py() or b""), dict):
+                    reporter.note(
+                        "the values look like JSON; --values json gives each field a column"
+                    )
+        yield batch
 
 
 def _fields(values: Values) -> str:

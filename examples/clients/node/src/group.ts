@@ -10,6 +10,7 @@ import { detailsOf, Interrupted, Patience, Refusal } from "./errors.js";
 import type { Flags } from "./flags.js";
 import { Error as Told } from "./generated/streamlog/v1/error.js";
 import {
+  MemberHeartbeat,
   MemberJoin,
   type AssignedPartition,
   type MemberAssignment,
@@ -169,12 +170,12 @@ class Member {
   #heartbeat(): void {
     const sequence = ++this.#sequence;
     this.#heartbeats.set(sequence, performance.now());
-    const value = {
+    const value = MemberHeartbeat.fromPartial({
       sequence,
       memberEpoch: this.#epoch,
       assignedCount: this.#assignedCount,
       handledCount: this.#handled,
-    };
+    });
     this.#send({ $case: "heartbeat", value });
   }
 

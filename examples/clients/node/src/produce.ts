@@ -7,7 +7,11 @@ import { ask, type Cluster } from "./cluster.js";
 import { CALL_TIMEOUT_MS, Interrupted, Patience, Refusal } from "./errors.js";
 import type { Flags } from "./flags.js";
 import type { RecordBatch } from "./generated/streamlog/v1/batch.js";
-import type { InitProducerResponse, ProduceResult } from "./generated/streamlog/v1/log_service.js";
+import {
+  ProduceRequest,
+  type InitProducerResponse,
+  type ProduceResult,
+} from "./generated/streamlog/v1/log_service.js";
 import type { Record } from "./generated/streamlog/v1/record.js";
 import { FIRST_MS, recordOf, say, secondsSince } from "./output.js";
 import { responses, writer } from "./streams.js";
@@ -94,7 +98,7 @@ class PartitionProducer {
     // A request is named by its sequence, which is unique among the few that are unanswered.
     const send = (batch: RecordBatch): void => {
       const requestId = BigInt(batch.baseSequence);
-      write({ entries: [{ requestId, topicId, expectedEndOffset: undefined, batch }] });
+      write(ProduceRequest.fromPartial({ entries: [{ requestId, topicId, batch }] }));
     };
     this.#pump = () => {
       while (this.#unanswered.length < IN_FLIGHT_MAX && this.#waiting.length > 0) {

@@ -215,6 +215,7 @@ impl Member {
             member_epoch: self.epoch,
             assigned_count: self.assigned_count,
             handled_count: self.handled,
+            ..MemberHeartbeat::default()
         };
         session.send(Request::Heartbeat(heartbeat)).await;
     }

@@ -137,7 +137,11 @@ async fn send(stream: &Stream, topic_id: u64, batch: RecordBatch) {
         batch: Some(batch),
     };
     let entries = vec![entry];
-    stream.send(ProduceRequest { entries }).await;
+    let request = ProduceRequest {
+        entries,
+        ..ProduceRequest::default()
+    };
+    stream.send(request).await;
 }
 
 /// Fills batches: by the key of a record; those without one go where a batch is being filled.

@@ -3,13 +3,14 @@
 A proposal costs every replica a step of Raft, a journal frame and a message, however small it is.
 So a batch waits for others while the partition is busy anyway:
 
-| uncommitted proposals | a new batch is proposed |
+| uncommitted batches | a new batch is proposed |
 |---|---|
 | none | at once |
-| fewer than `PROPOSALS_MAX` | in the next iteration of the event loop |
-| more | when one of them ends |
+| fewer than `BUSY_BATCHES` | in the next iteration of the event loop |
+| more | when fewer are left |
 
-No timer is involved. Each batch remains an entry of its own, so readers see no difference.
+No timer is involved. Each batch remains an entry of its own, so readers see no difference. A batch
+never waits if its idempotent producer has uncommitted ones, because that would shrink its window.
 
 Invariants:
 - Batches reach the log in the order in which they were added.
@@ -32,8 +33,8 @@ from replication.raft.effects import Role
 from streamlog.model.batch import HAS_PRODUCER, BatchDraft
 from streamlog.model.errors import StreamlogError
 
-PROPOSALS_MAX: Final = 2
-"""With this many uncommitted proposals, small batches wait until one of them ends."""
+BUSY_BATCHES: Final = 2
+"""With this many uncommitted batches, small ones wait. Two producers never wait for each other."""
 WAITING_BYTES_MAX: Final = 64 << 10
 """A larger proposal would save little more, so it is made without waiting."""
 
@@ -72,12 +73,13 @@ class _Waiting:
 class Proposer:
     """Proposes the batches of one partition, which have passed all checks."""
 
-    __slots__ = ("_group", "_proposals", "_uncommitted", "_waiting")
+    __slots__ = ("_batches", "_group", "_uncommitted", "_waiting")
 
     def __init__(self, group: ReplicatedGroup) -> None:
         self._group = group
         self._waiting: _Waiting | None = None
-        self._proposals = 0
+        self._batches = 0
+        """The number of uncommitted batches. `_uncommitted` has it for each idempotent producer."""
         self._uncommitted: dict[int, int] = {}
 
     def uncommitted_batches(self, producer_id: int) -> int:
@@ -93,19 +95,20 @@ class Proposer:
         size_bytes = draft.size_bytes
         has_producer = draft.format_and_flags & HAS_PRODUCER
         waiting = self._waiting
-        is_alone = not may_wait or size_bytes > WAITING_BYTES_MAX
+        is_pipelined = has_producer and draft.producer_id in self._uncommitted
+        is_alone = not may_wait or is_pipelined or size_bytes > WAITING_BYTES_MAX
         if waiting is not None and (
             is_alone or waiting.size_bytes + size_bytes > WAITING_BYTES_MAX
         ):
             self.flush()
             waiting = None
         if waiting is None:
-            if is_alone or not self._proposals:
+            if is_alone or not self._batches:
                 proposal = self._propose((draft,), (draft.producer_id,) if has_producer else ())
                 return Append(proposal.committed, proposal.base)
             loop = asyncio.get_running_loop()
             waiting = self._waiting = _Waiting(loop.create_future())
-            if self._proposals < PROPOSALS_MAX:
+            if self._batches < BUSY_BATCHES:
                 loop.call_soon(self._flush_if_due)
         append = Append(waiting.ready)
         waiting.drafts.append(draft)
@@ -136,7 +139,7 @@ class Proposer:
             offset += draft.last_offset_delta + 1
 
     def _flush_if_due(self) -> None:
-        if self._proposals < PROPOSALS_MAX:
+        if self._batches < BUSY_BATCHES:
             self.flush()
 
     def _propose(
@@ -149,16 +152,20 @@ class Proposer:
         if group.role is not Role.LEADER:
             raise NotLeader(group.creation.group_id, group.term, group.leader)
         proposal = group.propose(*drafts)
-        self._proposals += 1
+        self._batches += len(drafts)
         for producer_id in producers:
             uncommitted[producer_id] = uncommitted.get(producer_id, 0) + 1
-        proposal.committed.add_done_callback(partial(self._ended, producers, ready))
+        proposal.committed.add_done_callback(partial(self._ended, len(drafts), producers, ready))
         return proposal
 
     def _ended(
-        self, producers: Sequence[int], ready: Future[None] | None, committed: Future[None]
+        self,
+        batches: int,
+        producers: Sequence[int],
+        ready: Future[None] | None,
+        committed: Future[None],
     ) -> None:
-        self._proposals -= 1
+        self._batches -= batches
         uncommitted = self._uncommitted
         for producer_id in producers:
             if left := uncommitted.pop(producer_id) - 1:

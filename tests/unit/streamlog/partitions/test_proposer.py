@@ -9,7 +9,7 @@ from replication.errors import DiskFull, LeadershipLost, NotLeader
 from streamlog.model import batch as format_
 from streamlog.model.errors import Reason
 from streamlog.model.record_set import draft_of_values
-from streamlog.partitions.proposer import PROPOSALS_MAX, WAITING_BYTES_MAX
+from streamlog.partitions.proposer import BUSY_BATCHES, WAITING_BYTES_MAX
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.v1.record_pb2 import RecordSet
 from tests.support.simulated.closed_world import ClosedWorld
@@ -120,10 +120,12 @@ def test_the_retry_of_a_waiting_batch_is_stored_once(world):
     assert list(world.stored().values()) == [b"first", b"0", b"1"]
 
 
-def test_a_waiting_batch_counts_in_its_producers_window(world):
+def test_a_producer_that_pipelines_does_not_wait_and_keeps_its_window(world):
     def appending():
+        world.append(batch(b"first"))
         for n in range(5):
             world.append(batch(b"x", producer=7, sequence=n))
+        assert world.proposals == [1] * 6
         with pytest.raises(Exception, match="has 5 uncommitted batches"):
             world.append(batch(b"x", producer=7, sequence=5))
 
@@ -184,9 +186,9 @@ def test_a_full_disk_refuses_all_waiting_batches_and_their_retries_are_stored(wo
 def test_without_a_majority_nothing_is_acknowledged_and_waiting_batches_are_not_stored(world):
     world.block_followers()
     end, appends = world.partition.log.end.end, []
-    for _ in range(PROPOSALS_MAX + 3):
+    for _ in range(BUSY_BATCHES + 3):
         appends.append(world.on_leader(lambda: world.append(batch(b"x"))))
         world.run(0.001)
     errors = [type(each.error) for each in world.settle(appends)]
-    assert errors == [LeadershipLost] * PROPOSALS_MAX + [NotLeader] * 3
-    assert world.partition.log.end.end == end + PROPOSALS_MAX
+    assert errors == [LeadershipLost] * BUSY_BATCHES + [NotLeader] * 3
+    assert world.partition.log.end.end == end + BUSY_BATCHES

@@ -250,13 +250,11 @@ def test_without_a_majority_nothing_is_acknowledged_or_shown(world):
     for sequence in range(5):
         writer.send(producing(numbered(sequence), acks=1))
     assert world.produce(batch(), timeout_ms=20).error_code == ErrorCode.REQUEST_TIMED_OUT
-    assert world.partition().log.end.end >= end + 4
+    assert world.partition().log.end.end >= end + 5
     found = world.fetch(0)
     assert (found.error_code, found.high_watermark, found.records) == (0, 0, b"")
     assert world.look_up(LATEST) == ErrorCode.NOT_LEADER_OR_FOLLOWER
-    *codes, last = (produced(writer.answer()).error_code for _ in range(5))
-    assert codes == [ErrorCode.REQUEST_TIMED_OUT] * 4
-    assert last == ErrorCode.NOT_LEADER_OR_FOLLOWER, "it waited for a commit, and was not stored"
+    assert {produced(writer.answer()).error_code for _ in range(5)} == {ErrorCode.REQUEST_TIMED_OUT}
     assert fetched(waiter.answer()).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert world.scheduler.now - began < 30
     assert world.parts(world.leader).data.produce_budget.used == 0

@@ -21,6 +21,8 @@ import struct
 from collections.abc import Callable
 from dataclasses import field, fields
 from functools import cache
+from itertools import groupby
+from operator import attrgetter
 from typing import Any, ClassVar, Final, TypeVar
 
 from streamlog.model.varint import varint
@@ -41,6 +43,7 @@ _FORMATS: Final = {
 }
 _INT16: Final = struct.Struct(">h")
 _INT32: Final = struct.Struct(">i")
+_SHORT_LENGTHS: Final = tuple(varint(size + 1) for size in range(0x7F))
 
 
 class Malformed(Exception):
@@ -126,16 +129,21 @@ class Reader:
     def take(self, size: int) -> bytes:
         start, self.at = self.at, self.at + size
         if self.at > len(self.data):
-            raise Malformed(f"{size} bytes are expected at byte {start} of {len(self.data)}")
+            raise self.cut_short(size)
         return self.data[start : self.at]
 
+    def cut_short(self, size: int) -> Malformed:
+        """Return the error for a value of this size, which ends at `at` and beyond the data."""
+        return Malformed(f"{size} bytes are expected at byte {self.at - size} of {len(self.data)}")
+
     def varint(self) -> int:
-        if self.at < len(self.data) and (value := self.data[self.at]) < 0x80:
-            self.at += 1
-            return value
         value = 0
         for shift in (0, 7, 14, 21, 28):
-            (byte,) = self.take(1)
+            self.at += 1
+            try:
+                byte = self.data[self.at - 1]
+            except IndexError:
+                raise self.cut_short(1) from None
             value |= (byte & 0x7F) << shift
             if byte < 0x80:
                 return value
@@ -156,10 +164,12 @@ class Reader:
         return range(count)
 
     def skip_tagged_fields(self) -> None:
-        if count := self.varint():
-            for _ in self.counted(count):
-                self.varint()
-                self.take(self.varint())
+        if self.at < len(self.data) and not self.data[self.at]:
+            self.at += 1
+            return
+        for _ in self.counted(self.varint()):
+            self.varint()
+            self.take(self.varint())
 
 
 _Put = Callable[[bytes], None]
@@ -172,43 +182,80 @@ def _structure(kind: type, version: int, flexible: bool) -> _Codec:
     for each in fields(kind):
         if after := each.metadata["after"]:
             in_order.insert([other.name for other in in_order].index(after) + 1, each)
-    steps = [
-        (each.name, *_codec(spec["kind"], version, flexible, version >= spec["null_since"]))
-        for each in in_order
-        if version in (spec := each.metadata)["versions"]
-    ]
+    present = [each for each in in_order if version in each.metadata["versions"]]
+    # Consecutive fields of fixed size are one step, with one `struct` call.
+    reads: list[tuple[Any, struct.Struct | None, Any]] = []
+    writes: list[tuple[Callable[[object], Any], struct.Struct | None, Any]] = []
+    for is_fixed, run in groupby(present, lambda each: _is_fixed(each.metadata["kind"])):
+        if is_fixed:
+            kinds = {each.name: each.metadata["kind"] for each in run}
+            form = struct.Struct(">" + "".join(_FORMATS[each] for each in kinds.values()))
+            reads.append((tuple(kinds), form, None))
+            writes.append((attrgetter(*kinds), form, len(kinds) > 1))
+            continue
+        for each in run:
+            spec = each.metadata
+            codec = _codec(spec["kind"], version, flexible, version >= spec["null_since"])
+            reads.append((each.name, None, codec[0]))
+            writes.append((attrgetter(each.name), None, codec[1]))
+    return _structure_reader(kind, reads, flexible), _structure_writer(writes, flexible)
+
+
+def _is_fixed(kind: object) -> bool:
+    return isinstance(kind, str) and kind in _FORMATS
+
+
+def _structure_reader(
+    kind: type, steps: list[tuple[Any, struct.Struct | None, Any]], flexible: bool
+) -> Callable[[Reader], Any]:
+    """Each step is a field's name and its reader, or several names and their format."""
 
     def read(reader: Reader) -> object:
-        value = kind()
-        for name, read_field, _ in steps:
-            setattr(value, name, read_field(reader))
+        value, data = kind(), reader.data
+        for names, form, read_field in steps:
+            if form is None:
+                setattr(value, names, read_field(reader))
+                continue
+            at = reader.at
+            reader.at = at + form.size
+            if reader.at > len(data):
+                raise reader.cut_short(form.size)
+            for index, number in enumerate(form.unpack_from(data, at)):
+                setattr(value, names[index], number)
         if flexible:
             reader.skip_tagged_fields()
         return value
+
+    return read
+
+
+def _structure_writer(
+    steps: list[tuple[Callable[[object], Any], struct.Struct | None, Any]], flexible: bool
+) -> Callable[[_Put, Any], None]:
+    """Each step is a getter with a field's writer, or with a format and whether it has several."""
 
     def write(put: _Put, value: object) -> None:
         if type(value) is bytes:
             put(value)
             return
-        for name, _, write_field in steps:
-            write_field(put, getattr(value, name))
+        for get, form, how in steps:
+            if form is None:
+                how(put, get(value))
+            else:
+                put(form.pack(*get(value)) if how else form.pack(get(value)))
         if flexible:
             put(b"\0")
 
-    return read, write
+    return write
 
 
 def _codec(kind: Any, version: int, flexible: bool, nullable: bool = False) -> _Codec:
     if isinstance(kind, type):
         structure = _structure(kind, version, flexible)
         return _or_null(structure) if nullable else structure
-    if isinstance(kind, list):
-        return _sized(_array(*_codec(kind[0], version, flexible)), _INT32, flexible, nullable)
-    if kind == "bytes":
-        return _sized((Reader.take, _put), _INT32, flexible, nullable)
-    if kind == "string":
-        read, write = _sized((Reader.string, _put), _INT16, flexible, nullable)
-        return read, lambda put, text: write(put, text and _utf8(text))
+    if not _is_fixed(kind):
+        item = _codec(kind[0], version, flexible) if isinstance(kind, list) else None
+        return _sized(kind == "string", item, flexible, nullable)
     form = struct.Struct(">" + _FORMATS[kind])
     pack, unpack, size = form.pack, form.unpack, form.size
     return lambda reader: unpack(reader.take(size))[0], lambda put, value: put(pack(value))
@@ -225,39 +272,49 @@ def _or_null(structure: _Codec) -> _Codec:
     return lambda reader: read_structure(reader) if reader.take(1) < b"\x80" else None, write
 
 
-_Content = tuple[Callable[[Reader, int], Any], Callable[[_Put, Any], None]]
-
-
-def _sized(content: _Content, length: struct.Struct, flexible: bool, nullable: bool) -> _Codec:
-    read_content, write_content = content
+def _sized(is_string: bool, item: _Codec | None, flexible: bool, nullable: bool) -> _Codec:
+    """Return the codec of a value that follows its length: a string, an array of items, or bytes."""
+    length = _INT16 if is_string else _INT32
+    read_item, write_item = item or (None, None)
+    null = varint(0 if nullable else 1) if flexible else length.pack(-1 if nullable else 0)
 
     def read(reader: Reader) -> object:
-        size = reader.varint() - 1 if flexible else length.unpack(reader.take(length.size))[0]
-        if size >= 0:
-            return read_content(reader, size)
-        if not nullable:
-            raise Malformed(f"the field before byte {reader.at} must not be null")
-        return None
+        data, at = reader.data, reader.at
+        if not flexible:
+            (size,) = length.unpack(reader.take(length.size))
+        elif at < len(data) and (size := data[at] - 1) < 0x7F:
+            reader.at = at + 1
+        else:
+            size = reader.varint() - 1
+        if size < 0:
+            if not nullable:
+                raise Malformed(f"the field before byte {reader.at} must not be null")
+            return None
+        if read_item is None:
+            return reader.string(size) if is_string else reader.take(size)
+        items = []
+        for _ in reader.counted(size):
+            items.append(read_item(reader))  # noqa: PERF401 - a comprehension is one more call
+        return items
 
     def write(put: _Put, value: Any) -> None:
-        size = (-1 if nullable else 0) if value is None else len(value)
-        put(varint(size + 1) if flexible else length.pack(size))
-        if size > 0:
-            write_content(put, value)
+        if value is None:
+            put(null)
+            return
+        if is_string:
+            value = _utf8(value)
+        size = len(value)
+        if not flexible:
+            put(length.pack(size))
+        else:
+            put(_SHORT_LENGTHS[size] if size < 0x7F else varint(size + 1))
+        if write_item is None:
+            put(value)
+        else:
+            for each in value:
+                write_item(put, each)
 
     return read, write
-
-
-def _array(read_item: Callable[[Reader], Any], write_item: Callable[[_Put, Any], None]) -> _Content:
-    def write(put: _Put, items: Any) -> None:
-        for item in items:
-            write_item(put, item)
-
-    return lambda reader, count: [read_item(reader) for _ in reader.counted(count)], write
-
-
-def _put(put: _Put, data: bytes) -> None:
-    put(data)
 
 
 def _utf8(text: str) -> bytes:

@@ -43,8 +43,10 @@ class Frame:
 
         Only ApiVersions may have a version that is not served (KIP-511).
         """
-        reader = Reader(data)
-        _, version, correlation_id, size = _HEADER.unpack(reader.take(_HEADER.size))
+        reader = Reader(data, _HEADER.size)
+        if len(data) < _HEADER.size:
+            raise reader.cut_short(_HEADER.size)
+        _, version, correlation_id, size = _HEADER.unpack_from(data)
         client_id = reader.take(max(size, 0))[:CLIENT_ID_BYTES_MAX].decode(errors="replace")
         if version not in kind.VERSIONS:
             if kind is ApiVersionsRequest:

@@ -40,6 +40,8 @@ LINGER_S: Final = 5.0
 the last response.
 """
 _LENGTH_BYTES: Final = 4
+_JOIN_BELOW_BYTES: Final = 256 << 10
+"""A larger message is not joined to its length, because the copy costs more than a system call."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -196,9 +198,12 @@ class _Stream(asyncio.Protocol):
         return frame
 
     async def send(self, message: bytes) -> None:
-        if not self._transport.is_closing():
-            self._transport.write(len(message).to_bytes(_LENGTH_BYTES) + message)
-            await self._writable.wait()
+        length = len(message).to_bytes(_LENGTH_BYTES)
+        for part in (length + message,) if len(message) < _JOIN_BELOW_BYTES else (length, message):
+            if self._transport.is_closing():
+                return
+            self._transport.write(part)
+        await self._writable.wait()
 
     def try_send(self, message: bytes) -> bool:
         if not self._writable.is_set():

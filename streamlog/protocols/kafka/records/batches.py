@@ -16,8 +16,10 @@ from typing import Final, NamedTuple
 import google_crc32c
 
 from streamlog.model.batch import (
+    APPEND_TIME,
     CODEC_GZIP,
     CODEC_LZ4,
+    CODEC_MASK,
     CODEC_NONE,
     CODEC_SHIFT,
     CODEC_SNAPPY,
@@ -57,13 +59,17 @@ class _Checked(NamedTuple):
 
 def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
     """Return the Kafka header that precedes a stored payload in a Fetch response."""
-    producer = (header.producer_id, header.producer_epoch, header.base_sequence)
+    flags = header.format_and_flags
+    has_producer = flags & HAS_PRODUCER
     checked = _CHECKED.pack(
-        CODECS.index(header.codec) | (_LOG_APPEND_TIME if header.append_time else 0),
+        CODECS.index((flags & CODEC_MASK) >> CODEC_SHIFT)
+        | (_LOG_APPEND_TIME if flags & APPEND_TIME else 0),
         header.last_offset_delta,
         header.first_timestamp_ms,
         header.max_timestamp_ms,
-        *(producer if header.has_producer else (-1, -1, -1)),
+        header.producer_id if has_producer else -1,
+        header.producer_epoch if has_producer else -1,
+        header.base_sequence if has_producer else -1,
         header.record_count,
     )
     return _header(header.base_offset, checked, payload)
@@ -127,32 +133,24 @@ def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
         raise StreamlogError(
             Reason.CORRUPT_BATCH, f"the batch's CRC is {crc:#010x}, its bytes give {found:#010x}"
         )
-    fields = _Checked._make(_CHECKED.unpack(checked))
-    if fields.attributes >= len(CODECS):
-        allowed = "0 to 4, a compression: no append time, transactional or control batches"
-        raise invalid("attributes", fields.attributes, allowed)
-    if not 1 <= (count := fields.record_count) <= KAFKA_RECORDS_PER_BATCH_MAX:
-        raise invalid("the record count", count, f"1 to {KAFKA_RECORDS_PER_BATCH_MAX}")
-    if fields.last_offset_delta != count - 1:
-        raise invalid("the last offset delta", fields.last_offset_delta, f"{count - 1}")
-    draft = BatchDraft(
-        topic_id=topic_id,
-        partition=partition,
-        format_and_flags=KAFKA_FORMAT_VERSION | CODECS[fields.attributes] << CODEC_SHIFT,
-        last_offset_delta=count - 1,
-        record_count=count,
-        first_timestamp_ms=fields.first_timestamp_ms,
-        max_timestamp_ms=0,
-        uncompressed_bytes=0,
-        payload=payload,
-        payload_checksum=0,
+    attributes, last_delta, first_ms, _, producer_id, epoch, sequence, count = _CHECKED.unpack(
+        checked
     )
-    if fields.producer_id >= 0:
-        if (least := min(fields.producer_epoch, fields.base_sequence)) < 0:
-            raise invalid("the producer's epoch or sequence", least, "0 or more")
+    if attributes >= len(CODECS):
+        allowed = "0 to 4, a compression: no append time, transactional or control batches"
+        raise invalid("attributes", attributes, allowed)
+    if not 1 <= count <= KAFKA_RECORDS_PER_BATCH_MAX:
+        raise invalid("the record count", count, f"1 to {KAFKA_RECORDS_PER_BATCH_MAX}")
+    if last_delta != count - 1:
+        raise invalid("the last offset delta", last_delta, f"{count - 1}")
+    flags = KAFKA_FORMAT_VERSION | CODECS[attributes] << CODEC_SHIFT
+    # The zeros are filled in when the records are checked. Keywords would double the cost.
+    draft = BatchDraft(topic_id, partition, flags, last_delta, count, first_ms, 0, 0, payload, 0)
+    if producer_id >= 0:
+        if epoch < 0 or sequence < 0:
+            raise invalid("the producer's epoch or sequence", min(epoch, sequence), "0 or more")
         draft.format_and_flags |= HAS_PRODUCER
-        draft.producer_id, draft.producer_epoch = fields.producer_id, fields.producer_epoch
-        draft.base_sequence = fields.base_sequence
+        draft.producer_id, draft.producer_epoch, draft.base_sequence = producer_id, epoch, sequence
     return draft
 
 

@@ -20,7 +20,14 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from replication.types import Offset
-from streamlog.model.batch import KAFKA_FORMAT_VERSION, read_header
+from streamlog.model.batch import (
+    CONTROL,
+    KAFKA_FORMAT_VERSION,
+    PREFIX_BYTES,
+    VERSION_AT,
+    VERSION_MASK,
+    read_header,
+)
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.watermarks import Follower
@@ -45,8 +52,11 @@ from streamlog.protocols.native.log.fetch import (
 
 TOPIC_IDS_SINCE: Final = 13
 PARTITIONS_PER_TURN: Final = 256
+BATCHES_PER_TURN: Final = 512
 TURN_BYTES: Final = 64 * 1024
-"""A request yields to the event loop after this many bytes, or PARTITIONS_PER_TURN partitions."""
+"""A request yields to the event loop after this many bytes, or as many partitions or batches as the
+limits above say.
+"""
 
 
 @dataclass(slots=True, eq=False)
@@ -198,7 +208,9 @@ class _Poll:
             room = min(self._room_bytes, wanted.partition_max_bytes - cursor.size_bytes)
             # A batch that is read and does not fit is read in vain, so the last half is not filled.
             is_full = self._size_bytes and room <= cursor.size_bytes
-            if is_full or not self._take(cursor, await self._read(partition, cursor, room), room):
+            if is_full or not await self._take(
+                cursor, await self._read(partition, cursor, room), room
+            ):
                 self._min_bytes = 0
                 return
             if self._turn_bytes >= TURN_BYTES:
@@ -211,7 +223,8 @@ class _Poll:
         if not (data.racks.serves(follower, offset, self._rack) if follower else partition.leads):
             raise data.partitions.not_leading(partition)
 
-    async def _read(self, partition: Partition, cursor: _Cursor, room: int) -> list[bytes]:
+    async def _read(self, partition: Partition, cursor: _Cursor, room: int) -> bytes:
+        """Return frames from the cursor on. The first one is in Kafka's format or a control batch."""
         data, offset = self._parts.data, Offset(cursor.offset)
         limit = max(1, min(room, RESPONSE_BYTES_DEFAULT))
         user = self._call.principal.user
@@ -221,25 +234,37 @@ class _Poll:
                 self._parts.counters.disk_fetches += 1
                 stored = await partition.read(offset, limit)
             self._turn_bytes += len(stored)
-            return await data.conversions.frames_in(KAFKA_FORMAT_VERSION, stored, offset, limit)
+            if stored and stored[VERSION_AT] == KAFKA_FORMAT_VERSION:
+                return stored
+            frames = await data.conversions.frames_in(KAFKA_FORMAT_VERSION, stored, offset, limit)
+            return b"".join(frames)
         finally:
             data.fetch_budget.give(limit, user)
 
-    def _take(self, cursor: _Cursor, frames: list[bytes], room: int) -> bool:
-        """Add the frames that fit to the response, and return whether there may be room for more."""
-        for frame in frames:
-            header = read_header(frame)
-            if not header.control:
+    async def _take(self, cursor: _Cursor, frames: bytes, room: int) -> bool:
+        """Add the frames that fit to the response, and return whether there may be room for more.
+
+        This stops before a native batch, which the next read converts.
+        """
+        at, count, chunks = 0, 0, cursor.chunks
+        while at < len(frames):
+            if (count := count + 1) % BATCHES_PER_TURN == 0:
+                await asyncio.sleep(0)
+            header = read_header(frames, at)
+            if not header.format_and_flags & CONTROL:
+                if header.format_and_flags & VERSION_MASK != KAFKA_FORMAT_VERSION:
+                    break
                 size_bytes = HEADER_BYTES + header.payload_bytes
                 self._room_bytes -= size_bytes  # Count skipped batches too, to bound the work.
                 if (room := room - size_bytes) < 0 and self._size_bytes:
                     return False
-                payload = header.payload(frame, 0)
-                cursor.chunks += kafka_header(header, payload), payload
+                payload = frames[at + PREFIX_BYTES : at + PREFIX_BYTES + header.payload_bytes]
+                chunks += kafka_header(header, payload), payload
                 cursor.records += header.record_count
                 cursor.size_bytes += size_bytes
                 self._size_bytes += size_bytes
-            cursor.offset = header.end_offset
+            cursor.offset = header.base_offset + header.last_offset_delta + 1
+            at += header.frame_bytes
         return bool(frames)
 
     def response(self) -> FetchResponse:

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
+from streamlog.model.batch import payload_crc32c
 from streamlog.model.cluster_version import KAFKA
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -19,10 +20,13 @@ from streamlog.protocols.kafka.messages.produce import (
     ProduceRequest,
     TopicProduceData,
 )
+from streamlog.protocols.kafka.records import fetch
 from streamlog.protocols.kafka.records.offsets import EARLIEST, LATEST, MAX_TIMESTAMP
 from streamlog.protocols.kafka.topic_ids import NO_UUID, uuid_of
 from streamlog.v1.log_service_pb2 import OFFSET_SPEC_RECORD
+from streamlog.v1.record_pb2 import RecordSet
 from tests.support.kafka_batches import BASE_MS, KINDS, Event, batch, read_batches
+from tests.support.processes.raw_client import good_batch
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.kafka_world import ClosedKafkaWorld
 
@@ -292,6 +296,29 @@ def test_only_the_first_batch_exceeds_max_bytes(world):
     assert counts(each=25_000) == [2, 2]
     assert counts(max_bytes=45_000) == [3, 1]
     assert world.scheduler.now - began < 30
+
+
+def test_a_fetch_returns_many_batches_of_both_formats_in_order(world, monkeypatch):
+    monkeypatch.setattr(fetch, "BATCHES_PER_TURN", 2)
+    values = [b"%d" % n for n in range(12)]
+    for n, value in enumerate(values):
+        if n % 4 == 3:
+            entry = {"topic_id": world.topic_id, "batch": native_batch(value)}
+            assert (
+                not world.open("Produce", world.admin).ask(entries=[entry]).results[0].error.message
+            )
+        else:
+            assert world.produce(batch([Event(value)])).error_code == 0
+    for skipped in range(5):
+        assert world.values(1 + skipped) == values[skipped:]
+
+
+def native_batch(value):
+    payload = RecordSet(records=[{"value": value}]).SerializeToString()
+    made = good_batch(payload=payload, uncompressed_bytes=len(payload))
+    made.record_count, made.last_offset_delta = 1, 0
+    made.payload_crc32c = payload_crc32c(made, payload)
+    return made
 
 
 def test_control_entries_are_no_lag_and_stop_nobody(world):

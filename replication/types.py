@@ -6,7 +6,7 @@ record. Ends are exclusive everywhere, so an empty log that starts at 0 also end
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, NewType, TypeVar, dataclass_transform
 
@@ -191,6 +191,8 @@ class EntryMeta:
     control: bool = False
     membership: Membership | None = None
     log_start: Offset | None = None
+    parsed: object = field(default=None, compare=False, repr=False)
+    """What the codec read from the frame, so that the log need not read it again."""
 
 
 def halves(identity: int) -> tuple[int, int]:

@@ -22,7 +22,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from typing import assert_never
 
-from replication.errors import InvariantViolation, invariant
+from replication.errors import InvariantViolation, violate
 from replication.group import GroupObserver
 from replication.log import EntryDraft, ReplicaLog
 from replication.multiraft.context import NodeContext
@@ -208,13 +208,13 @@ class ReplicaDriver(ABC):
     # -- writes --------------------------------------------------------------------------------
 
     def _wrote(self, write: WriteSequence) -> None:
-        invariant(
-            write == self._written + 1,
-            "writes are numbered without gaps",
-            group_id=self.group_id,
-            write=write,
-            before=self._written,
-        )
+        if write != self._written + 1:
+            violate(
+                "writes are numbered without gaps",
+                group_id=self.group_id,
+                write=write,
+                before=self._written,
+            )
         if self._written == self._durable:
             self.node.writes.began(self.group_id, self.node.clock.monotonic_ms())
         self._written = write

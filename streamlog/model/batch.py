@@ -498,7 +498,7 @@ def read_header(buffer: bytes, position: int = 0) -> BatchHeader:
     )
     if PREFIX_BYTES + payload > size:
         raise CorruptFrame(position, f"payload of {payload} bytes in a frame of {size}")
-    return BatchHeader._make((size, *fields[3:-2], payload))
+    return tuple.__new__(BatchHeader, (size, *fields[3:-2], payload))  # `_make` is a call more.
 
 
 def check_frame(buffer: bytes, position: int, header: BatchHeader) -> None:

@@ -48,8 +48,9 @@ class ByteBudget:
 
     async def take(self, size: int, user: str = ANONYMOUS) -> None:
         """Take `size` bytes, waiting until they fit. Cancelling takes nothing."""
-        if self.fits(size, user):
-            self._shares.take(user, size)
+        shares = self._shares
+        if (not self._waiters and shares.used + size <= shares.limit) or self.fits(size, user):
+            shares.take(user, size)
             return
         self.waits += 1
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -74,9 +75,10 @@ class ByteBudget:
 
     def give(self, size: int, user: str = ANONYMOUS) -> None:
         """Give back `size` bytes that the user took."""
-        self._shares.give(user, size)
+        self._shares.take(user, -size)
         assert self._shares.held(user) >= 0, (user, size)
-        self._wake()
+        if self._waiters:
+            self._wake()
 
     def _has_room(self, size: int, user: str) -> bool:
         shares = self._shares

@@ -120,9 +120,10 @@ class BatchEntryCodec:
                     )
                 if header.term < last_term or header.term == 0:
                     raise CorruptFrame(position, f"term {header.term} after {last_term}")
-                entries.append(entry_meta(group.group_id, frame, header))
+                entry = entry_meta(group.group_id, frame, header)
+                entries.append(entry)
                 parts.append(frame)
-                position, expected_base, last_term = end, header.end_offset, header.term
+                position, expected_base, last_term = end, entry.end, entry.term
         except CorruptFrame as error:
             where = f"byte {error.position} of a run of {len(frames)}"
             raise LogCorrupt(group.group_id, where, error.detail) from error
@@ -170,17 +171,20 @@ def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMet
         )
     membership: Membership | None = None
     log_start: Offset | None = None
-    control = header.control
+    control = bool(header.format_and_flags & CONTROL)
     if control:
         membership, log_start = _read_control(group_id, frame, header)
+    base = header.base_offset
+    end = base + header.last_offset_delta + 1
     return EntryMeta(
-        base=Offset(header.base_offset),
-        end=Offset(header.end_offset),
-        term=Term(header.term),
-        size_bytes=header.frame_bytes,
-        control=control,
-        membership=membership,
-        log_start=log_start,
+        Offset(base),
+        Offset(end),
+        Term(header.term),
+        header.frame_bytes,
+        control,
+        membership,
+        log_start,
+        header,
     )
 
 

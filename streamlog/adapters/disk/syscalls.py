@@ -97,6 +97,7 @@ def _write_fully(descriptor: int, buffers: Sequence[bytes], offset: int, flags: 
     next call raises the error.
     """
     rest: Sequence[bytes | memoryview] = gathered(buffers)
+    end = offset + sum(map(len, rest))
     while rest:
         if flags is None:
             written = os.pwritev(descriptor, rest, offset)
@@ -105,7 +106,7 @@ def _write_fully(descriptor: int, buffers: Sequence[bytes], offset: int, flags: 
         if written == 0:
             raise OSError(errno.EIO, "the disk took no bytes of a write")
         offset += written
-        rest = _after(rest, written)
+        rest = _after(rest, written) if offset < end else ()
 
 
 def _after(buffers: Sequence[bytes | memoryview], written: int) -> list[bytes | memoryview]:

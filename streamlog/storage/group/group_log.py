@@ -23,7 +23,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from replication.errors import LogCorrupt, StorageFailed, invariant
+from replication.errors import LogCorrupt, StorageFailed, invariant, violate
 from replication.log import LogInstaller
 from replication.types import (
     EntryMeta,
@@ -249,14 +249,10 @@ class GroupLog:
     ) -> None:
         segments = self.segment_log
         begin = segments.end
-        invariant(
-            entries and entries[0].base == begin.end,
-            "an append connects to the end",
-            base=entries[0].base if entries else None,
-            end=begin.end,
-        )
-        size = sum(map(len, frames))
+        if not entries or entries[0].base != begin.end:
+            violate("an append connects to the end", first=entries[:1], end=begin.end)
         place = segments.append(frames, entries)
+        size = place.length
         self._host.appended(size)
         for entry in entries:
             if entry.membership is not None:

@@ -79,11 +79,11 @@ class PendingFrame:
     content: Sequence[bytes]
     on_durable: Callable[[PendingFrame], None] | None = None
     lsn: int = 0
+    total_bytes: int = field(init=False)
+    """The size of the header plus the content."""
 
-    @property
-    def total_bytes(self) -> int:
-        """The size of the header plus the content."""
-        return FRAME_HEADER_BYTES + sum(map(len, self.content))
+    def __post_init__(self) -> None:
+        self.total_bytes = FRAME_HEADER_BYTES + sum(map(len, self.content))
 
 
 @dataclass(slots=True)
@@ -265,13 +265,13 @@ class Journal:
         current = await self._file_for_next_frame()
         frames, buffers, size = self._encode(current)
         at = current.at
-        current.at += padded(size)
+        current.at += size
         await current.open_file.file.write_durable(at, buffers)
         self._durable_lsn = self._last_lsn
         counters = self.counters
         counters.flushes += 1
         counters.frames += len(frames)
-        counters.bytes_written += padded(size)
+        counters.bytes_written += size
         for frame in frames:
             if frame.on_durable is not None:
                 frame.on_durable(frame)
@@ -282,7 +282,7 @@ class Journal:
             counters.marks_alone += 1
 
     def _encode(self, current: _Current) -> tuple[list[PendingFrame], list[bytes], int]:
-        """Dequeue and encode one flush. Return its frames, its buffers and its unpadded size."""
+        """Dequeue and encode one flush. Return its frames, its buffers and its padded size."""
         left = self._settings.file_bytes - current.at
         size = MARK_FRAME_BYTES
         frames: list[PendingFrame] = []
@@ -301,9 +301,9 @@ class Journal:
             frame.lsn = self._encode_one(
                 current, frame.kind, frame.group_id, frame.content, buffers
             )
-        if padded(size) > size:
-            buffers.append(bytes(padded(size) - size))
-        return frames, buffers, size
+        if padding := padded(size) - size:
+            buffers.append(bytes(padding))
+        return frames, buffers, size + padding
 
     def _encode_one(
         self,

@@ -188,7 +188,7 @@ class LogState:
         data_end, producer = self._data_end, None
         flags = header.format_and_flags
         if not flags & CONTROL:
-            self._data_end = header.end_offset
+            self._data_end = header.base_offset + header.last_offset_delta + 1
             if flags & HAS_PRODUCER:
                 producer = self._apply_producer(header)
         return StateUndo(data_end, producer)
@@ -199,7 +199,7 @@ class LogState:
             header.base_sequence,
             (header.base_sequence + header.last_offset_delta) % SEQUENCE_COUNT,
             header.base_offset,
-            header.end_offset - 1,
+            header.base_offset + header.last_offset_delta,
             header.max_timestamp_ms,
         )
         before = self._producers.pop(producer_id, None)

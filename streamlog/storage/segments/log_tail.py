@@ -123,7 +123,7 @@ class LogTail:
             "runs are written in order",
         )
         self._written += len(run)
-        self.pending_bytes -= sum(len(frame.frame) for frame in run)
+        self.pending_bytes -= sum([len(frame.frame) for frame in run])
         self._memory.add(self, run)
 
     def pop_from(self, end: int) -> list[TailFrame]:

@@ -183,7 +183,7 @@ class Segment:
         control = header.format_and_flags & CONTROL
         timestamp_ms = None if control else header.max_timestamp_ms
         self.index.append(header.base_offset, self.size, frame, timestamp_ms)
-        self.end = header.end_offset
+        self.end = header.base_offset + header.last_offset_delta + 1
         self.size += len(frame)
 
     def seal(self) -> None:

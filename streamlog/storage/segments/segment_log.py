@@ -28,9 +28,9 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Final
 
-from replication.errors import LogCorrupt, OffsetOutOfRange, invariant
+from replication.errors import LogCorrupt, OffsetOutOfRange, invariant, violate
 from replication.types import EntryMeta, LogPosition, Offset, Term
-from streamlog.model.batch import iterate_frames, read_header
+from streamlog.model.batch import BatchHeader, iterate_frames, read_header
 from streamlog.storage.segments.log_state import LogState, restore_log_state
 from streamlog.storage.segments.log_tail import LogTail, TailFrame
 from streamlog.storage.segments.retention import (
@@ -139,7 +139,7 @@ class SegmentLog:
         end = self.segments[-1].end
         if end <= self.start.end:
             return self.start
-        return LogPosition(Term(self.state.last_term), Offset(end))
+        return LogPosition(Term(self.directory.state.last_term), Offset(end))
 
     @property
     def state(self) -> LogState:
@@ -186,31 +186,39 @@ class SegmentLog:
         the files of the deleted records in the same way.
         """
         total = sum(map(len, frames))
-        moves_start = any(entry.log_start is not None for entry in entries)
+        moves_start = False
+        for entry in entries:
+            moves_start |= entry.log_start is not None
         if self._must_roll(total, moves_start):
             self.roll()
-        active, state, tail = self.segments[-1], self.state, self.tail
+        active, state, tail = self.segments[-1], self.directory.state, self.tail
         index = active.index
         assert index is not None
         begin = active.size
-        invariant(begin + total <= SEGMENT_FILE_BYTES_MAX, "a segment stays below 2 GiB")
+        if begin + total > SEGMENT_FILE_BYTES_MAX:
+            violate("a segment stays below 2 GiB")
         for frame, entry in zip(frames, entries, strict=True):
-            header = read_header(frame)
-            end = header.end_offset
-            invariant(
-                header.base_offset == active.end == entry.base
+            header = entry.parsed
+            if type(header) is not BatchHeader:
+                header = read_header(frame)
+            base = header.base_offset
+            end = base + header.last_offset_delta + 1
+            if not (
+                base == active.end == entry.base
                 and end == entry.end
-                and header.frame_bytes == len(frame),
-                "appended frames connect to the end and are what their metas say",
-                base=header.base_offset,
-                end=active.end,
-                entry=entry,
-            )
+                and header.frame_bytes == len(frame)
+            ):
+                violate(
+                    "appended frames connect to the end and are what their metas say",
+                    base=base,
+                    end=active.end,
+                    entry=entry,
+                )
             tail.push(
                 TailFrame(
                     active.base,
                     active.size,
-                    header.base_offset,
+                    base,
                     end,
                     frame,
                     index.open_crc,
@@ -242,7 +250,7 @@ class SegmentLog:
         self._bases.append(segment.base)
 
     def _must_roll(self, size: int, moves_start: bool) -> bool:
-        active = self.active
+        active = self.segments[-1]
         if active.end == active.base:
             return False
         if moves_start:
@@ -439,7 +447,7 @@ class SegmentLog:
                 return found
 
     def _check_range(self, start: Offset, end: Offset, first: int) -> Offset:
-        log_end = Offset(self.active.end)
+        log_end = Offset(self.segments[-1].end)
         if not first <= start <= log_end:
             raise OffsetOutOfRange(start, self.start.end, log_end)
         return min(end, log_end)

@@ -64,7 +64,7 @@ class TrafficCounters:
         self.produce_ms = Histogram()
         """The time from receiving a batch to its result, including waits for memory."""
         self.commit_ms = Histogram()
-        """The time from proposing a batch to its commit."""
+        """The time from accepting a batch to its commit."""
         self.refused: dict[tuple[str, str], int] = {}
         """The number of errors returned within streams or for whole calls, by method and reason."""
         self.stream_budget_waits = 0

@@ -2,13 +2,20 @@
 
 import asyncio
 import json
+from contextlib import suppress
 
 import confluent_kafka
 import pytest
 
+from jepsen_like.kafka_wire import request_frame, response_of
 from streamlog.client import Admin
+from streamlog.protocols.kafka.messages.produce import (
+    PartitionProduceData,
+    ProduceRequest,
+    TopicProduceData,
+)
 from streamlog.tools.local_cluster import LocalCluster
-from tests.support.kafka_batches import BASE_MS, COMPRESSIONS, KINDS, Event
+from tests.support.kafka_batches import BASE_MS, COMPRESSIONS, KINDS, Event, batch
 from tests.support.patience import PATIENT
 from tests.support.processes import kafka_traffic as traffic
 from tests.support.processes.cli_shell import Shell
@@ -58,6 +65,33 @@ async def test_what_is_sent_with_acks_0_just_before_closing_is_stored(kafka_node
     async with asyncio.timeout(WAIT_SECONDS):
         while list((await traffic.native_read(kafka_node, topic)).values()) != KINDS * 51:
             await asyncio.sleep(0.1)
+
+
+async def test_answers_keep_their_order_for_a_client_that_reads_late(kafka_node, topic):
+    """Refusals are known at once, and their long topic names fill the socket."""
+    await traffic.native_write(kafka_node, topic, KINDS)
+    reader, writer = await asyncio.open_connection(*kafka_node.kafka_bootstrap.split(":"))
+    requests = [
+        ProduceRequest(
+            None, -1, 60_000, [TopicProduceData(name, [PartitionProduceData(0, batch())])]
+        )
+        for name in (topic, "x" * 30_000) * 400
+    ]
+    for number, request in enumerate(requests):
+        frame = request_frame(request, 9, number, b"")
+        writer.write(len(frame).to_bytes(4) + frame)
+    with suppress(TimeoutError):
+        await asyncio.wait_for(writer.drain(), 0.5)
+    offsets = []
+    async with asyncio.timeout(WAIT_SECONDS):
+        for number, request in enumerate(requests):
+            frame = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
+            assert int.from_bytes(frame[:4]) == number
+            (answer,) = response_of(request, 9, frame).responses[0].partition_responses
+            assert bool(answer.error_code) == number % 2
+            offsets.append(answer.base_offset)
+    writer.close()
+    assert offsets[::2] == sorted(set(offsets[::2]))
 
 
 async def test_a_failover_loses_and_doubles_nothing(tmp_path, monkeypatch):

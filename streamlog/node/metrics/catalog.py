@@ -240,7 +240,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_commit_latency_seconds",
                 _H,
-                "Time from proposing a batch until a majority has fsynced it.",
+                "Time from accepting a batch until a majority has fsynced it.",
                 "If streamlog_fsync_seconds is also high, this node's disk is slow. Otherwise,"
                 " check the followers' disks and the network.",
             ),

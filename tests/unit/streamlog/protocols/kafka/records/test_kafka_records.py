@@ -264,6 +264,22 @@ def test_without_a_majority_nothing_is_acknowledged_or_shown(world):
     assert world.parts(world.leader).data.produce_budget.used == 0
 
 
+@of_three
+def test_batches_hold_their_memory_until_they_are_settled(world):
+    """Neither a timeout nor the end of the connection releases it, because the batches remain."""
+    budget = world.parts(world.leader).data.produce_budget
+    for node in world.followers():
+        world.cluster.kill(node, power_cut=False)
+    for _ in range(4):
+        assert world.produce(batch(), timeout_ms=5).error_code == ErrorCode.REQUEST_TIMED_OUT
+    world.client.close()
+    world.run(0.05)
+    assert budget.used > 4 * len(batch())
+    world.wait(lambda: not world.partition().leads)
+    world.run(0.05)
+    assert budget.used == 0
+
+
 def test_a_long_poll_ends_with_enough_bytes_or_in_time(world):
     waiter = world.another()
     waiter.send(fetching(0, 0, min_bytes=3 * len(batch()), max_wait_ms=30_000))

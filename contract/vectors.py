@@ -52,7 +52,7 @@ Vector = dict[str, Any]
 
 
 def checksums() -> list[Vector]:
-    """Return the CRC32C vectors of RFC 3720, and a long one."""
+    """CRC32C: those of RFC 3720, and a long one."""
     inputs = [
         b"",
         b"a",
@@ -123,7 +123,7 @@ def some_records() -> list[Record]:
 
 
 def records() -> list[Vector]:
-    """Return records with their encodings in a RecordSet."""
+    """Records, and how each stands in a RecordSet."""
     made = []
     for record in some_records():
         tail = Record(timestamp_delta_ms=record.timestamp_delta_ms).SerializeToString()
@@ -271,7 +271,7 @@ def record_set_of(batch: RecordBatch) -> bytes:
 
 
 def batches() -> list[Vector]:
-    """Return vectors of batches as producers send them."""
+    """Batches as producers send them."""
     return [
         {
             "name": name,
@@ -297,7 +297,7 @@ def batches() -> list[Vector]:
 
 
 def refused() -> list[Vector]:
-    """Return batches that a node refuses, with the reasons."""
+    """Batches that a node refuses, and why."""
     sound = sound_batches()["zstd"].SerializeToString()
     made: list[Vector] = []
 
@@ -331,7 +331,7 @@ def refused() -> list[Vector]:
 
 
 def partitions() -> list[Vector]:
-    """Return keys with the partitions that the routing function "crc32" gives them."""
+    """Keys, and where the routing function "crc32" sends them."""
     keys = [b"", b"k", b"key-1", b"key-2", b"bike-1", b"\x00\xff", "größe".encode(), b"x" * 1_000]
     return [
         {
@@ -344,7 +344,7 @@ def partitions() -> list[Vector]:
 
 
 def coordinators() -> list[Vector]:
-    """Return consumer groups with their partitions of __consumer_offsets."""
+    """Groups, and which partition of __consumer_offsets has each."""
     groups = ["g", "billing", "Team-A.payments_2", "x" * 249]
     return [
         {
@@ -357,7 +357,7 @@ def coordinators() -> list[Vector]:
 
 
 def sequences() -> list[Vector]:
-    """Return batches with the sequence number that follows each."""
+    """Which sequence follows a batch."""
     given = [
         (0, 1),
         (0, 500),
@@ -390,7 +390,7 @@ def told(batch: RecordBatch, base_offset: int, append_time_ms: int | None = None
 
 
 def fetches() -> list[Vector]:
-    """Return fetch responses with the results that a consumer should produce."""
+    """Responses of a node, with what a consumer makes of them."""
     sound = sound_batches()
     plain, zstd = sound["the example of the page"], sound["zstd"]
     drafts = [draft_from_message(each, each.payload, TOPIC_ID) for each in (plain, zstd)]
@@ -452,7 +452,7 @@ def fetches() -> list[Vector]:
 
 
 def statuses() -> list[Vector]:
-    """Return the contents of the trailer `grpc-status-details-bin` of failed calls."""
+    """What stands in the trailer `grpc-status-details-bin` of failed calls."""
     hints = {"leader_node_id": "2", "leader_address": "host-2:9092", "leader_term": "4"}
     given: list[tuple[Reason, str, dict[str, str], int]] = [
         (Reason.NOT_LEADER, "node 1 does not lead it", hints, 0),

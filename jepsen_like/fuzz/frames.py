@@ -20,7 +20,7 @@ from replication.types import DirectoryId, NodeId
 from replication.v1 import peer_service_mapping as mapping
 from replication.v1 import peer_service_pb2 as pb
 from streamlog.adapters.peers import frames as peer_frames
-from streamlog.adapters.peers.client import ClientConnection
+from streamlog.adapters.peers.client_connection import ClientConnection
 from streamlog.adapters.peers.frames import FrameType, frame_header
 from streamlog.adapters.peers.protocol import PeerConnection
 from streamlog.adapters.peers.server import NodeListener, ServerConnection

@@ -17,13 +17,11 @@ while it was idle therefore never leaves a call's outcome unknown, and the call 
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from replication.ports import CallFailed, StatusCode
+from streamlog.adapters.peers.client_connection import ClientConnection
 from streamlog.adapters.peers.frames import MalformedStream, read_end
-
-if TYPE_CHECKING:
-    from streamlog.adapters.peers.client import ClientConnection
 
 UNARY_CALLS: Final = "/streamlog.peers/UnaryCalls"
 IDLE_MAX: Final = 4

@@ -25,7 +25,8 @@ from streamlog.adapters.peers import client as peer_client
 from streamlog.adapters.peers import endpoints as peer_endpoints
 from streamlog.adapters.peers import protocol as peer_protocol
 from streamlog.adapters.peers import server as peer_server
-from streamlog.adapters.peers.client import ClientConnection, PeerChannel
+from streamlog.adapters.peers.client import PeerChannel
+from streamlog.adapters.peers.client_connection import ClientConnection
 from streamlog.adapters.peers.endpoints import SERVICE
 from streamlog.adapters.peers.frames import (
     SERVER_PREFACE,

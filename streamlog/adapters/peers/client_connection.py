@@ -1,0 +1,138 @@
+"""The calling end of one connection to another node's peer port."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from replication.errors import invariant
+from replication.ports import CallFailed, StatusCode
+from streamlog.adapters.peers.frames import (
+    FrameType,
+    MalformedStream,
+    MessageTooLarge,
+    client_preface,
+    frame_header,
+    read_end,
+    read_server_preface,
+)
+from streamlog.adapters.peers.protocol import PeerConnection
+
+GIVEN_UP: Final = "the call was given up here"
+
+_LOG = logging.getLogger(__name__)
+
+
+class ClientConnection(PeerConnection):
+    """Implements `replication.ports.ClientStream` on a connection of its own."""
+
+    _GONE = "the server has ended the call"
+
+    def __init__(
+        self,
+        address: str,
+        listener_id: int,
+        method: str,
+        message_bytes_max: int,
+        verify: Callable[[ClientConnection, asyncio.BaseTransport], None] | None = None,
+    ) -> None:
+        """Prepare a call. With TLS, `verify` must raise CallFailed if the wrong node answers."""
+        super().__init__(message_bytes_max)
+        self._verify = verify
+        self._address = address
+        self._listener_id = listener_id
+        self._method = method
+        self._half_closed = False
+        self.opened_s = self._loop.time()
+
+    @property
+    def broken(self) -> bool:
+        """Whether the connection failed for a reason other than the peer ending the call."""
+        return self._failure is not None and not self._no_more
+
+    async def send(self, message: bytes) -> None:
+        """Send a message. Cancelling the send cancels the whole call."""
+        invariant(not self._half_closed, "a message after the half-close", method=self._method)
+        try:
+            await super().send(message)
+        except asyncio.CancelledError:
+            self.cancel()
+            raise
+
+    async def receive(self) -> bytes | None:
+        """Receive a message. Cancelling the receive cancels the whole call."""
+        try:
+            return await super().receive()
+        except asyncio.CancelledError:
+            self.cancel()
+            raise
+
+    async def done_sending(self) -> None:
+        if not self._closed_for_sending and self._failure is None:
+            assert self._transport is not None
+            self._half_closed = self._closed_for_sending = True
+            self._transport.write(frame_header(FrameType.HALF_CLOSE, 0))
+
+    def cancel(self) -> None:
+        self._discard()
+        self._fail(CallFailed(StatusCode.CANCELLED, GIVEN_UP))
+        self.abort()
+
+    def release(self) -> None:
+        """Close a connection that has no call in progress. That does not make it `broken`."""
+        self._no_more = self._no_more or self._failure is None
+        self.cancel()
+
+    # -- hooks -------------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        assert self._transport is not None
+        try:
+            if self._verify is not None:
+                self._verify(self, transport)
+        except CallFailed as failure:
+            self._fail(failure)
+        if self._failure is not None:
+            self._discard()
+            self._loop.call_soon(self.abort)
+        else:
+            self._transport.write(client_preface(self._listener_id, self._method))
+
+    def _take_preface(self, data: bytes) -> int | None:
+        return read_server_preface(data)
+
+    def _take_control(self, kind: FrameType, payload: bytes) -> None:
+        if kind is not FrameType.END:
+            raise MalformedStream(f"an unexpected frame of type {kind.name}")
+        failure = read_end(payload)
+        self._no_more = self._closed_for_sending = True
+        if failure is not None:
+            self._fail(failure)
+        self._wake_all()
+        self.close_soon()
+
+    def _malformed(self, error: MalformedStream) -> None:
+        _LOG.warning(
+            "peer_stream_malformed",
+            extra={"peer": self._address, "method": self._method, "reason": str(error)},
+        )
+        too_large = isinstance(error, MessageTooLarge)
+        code = StatusCode.RESOURCE_EXHAUSTED if too_large else StatusCode.UNAVAILABLE
+        self._discarding = True
+        self._fail(CallFailed(code, f"{self._address}: {error}"))
+        self.abort()
+
+    def _lost(self, error: Exception | None) -> None:
+        if not self._no_more:
+            reason = str(error) if error is not None else "it was closed"
+            if self._verify is not None and self._preface == b"":
+                # In TLS 1.3 a client's handshake ends before its certificate is verified.
+                reason += "; if it refuses this certificate, its log says why (peer_tls_refused)"
+            self._fail(
+                CallFailed(
+                    StatusCode.UNAVAILABLE, f"the connection to {self._address} broke: {reason}"
+                )
+            )

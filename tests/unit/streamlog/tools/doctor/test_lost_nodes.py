@@ -88,7 +88,9 @@ def test_a_partition_that_lost_its_majority_continues_with_what_is_left(cluster_
 @pytest.mark.long
 @proves("replicas_lost", "partition moves")
 def test_the_replicas_of_an_old_copy_are_listed_while_they_are_replaced(cluster_of):
-    world = cluster_of(3)
+    world = cluster_of(
+        3, move_bytes_per_second=1 << 20
+    )  # The copy must last long enough to be seen.
     node = world.node(3)
     old_copy = node.disk.crash_image(random.Random(1))
     world.write(20, value=random.Random(1).randbytes(100_000))
@@ -97,9 +99,9 @@ def test_the_replicas_of_an_old_copy_are_listed_while_they_are_replaced(cluster_
     node.disk = old_copy
     world.cluster.start(node)
     world.wait(lambda: node.is_serving)
-    seen = []
-    for _ in range(200):
-        found = [each for each in world.findings() if each.check == "replicas_lost"]
+    found, seen = [], []
+    for _ in range(200):  # The finding ends when the replacement begins.
+        found = found or [each for each in world.findings() if each.check == "replicas_lost"]
         seen += [json.loads(world.type(f"{each.command} -o json")) for each in found]
         if any(seen):
             break

@@ -16,7 +16,7 @@ RERUNS ?= 0
 # Tests start hundreds of nodes and commands. Without bytecode, each would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install proto kafka-protocol pages proto-baseline buf toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
+.PHONY: help install proto kafka-protocol pages proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
   test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults \
   test-engines test-kafka test-queues test-sqs test-console docs pictures wheels sanitize crash-states storm fuzz bench cluster clean
 
@@ -80,6 +80,11 @@ buf: $(BUF)
 # After a release, record proto/ as the baseline that later changes must not break.
 proto-baseline: $(BUF)
 	cd proto && $(BUF) build --exclude-source-info -o $(BASELINE)
+
+# Compile the TypeScript example, which notices most changes of proto/ that break an example. Needs npm.
+typescript-example: install
+	$(BIN)/python -c 'from contract import clients, toolchains; \
+	  clients.build(next(each for each in toolchains.LANGUAGES if each.name == "node"))'
 
 # List the tools that the clients in other languages lack. INSTALL=1 installs those that Debian has.
 toolchains: install

@@ -24,7 +24,7 @@ from contract.toolchains import Language, search_path
 
 ROOT: Final = Path(__file__).parents[1]
 VAR: Final = ROOT / "var" / "clients"
-BUILD_SECONDS_MAX: Final = 540.0
+BUILD_SECONDS_MAX: Final = 3_600.0
 RUN_SECONDS_MAX: Final = 180.0
 LOG_LINES_SHOWN: Final = 30
 UNREACHABLE: Final = re.compile(

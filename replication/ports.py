@@ -234,6 +234,13 @@ class Permit:
     def watch(self, changed: Callable[[], None]) -> None:
         """Call `changed` whenever the permissions may have changed, until the stream ends."""
 
+    def take_turn_now(self) -> bool:
+        """Count a request for data against the caller's quotas, unless that needs a wait."""
+        return True
+
+    async def take_turn(self) -> None:
+        """Wait until the caller's quotas allow a request for data, and count it."""
+
 
 @dataclass(frozen=True, slots=True)
 class Call:

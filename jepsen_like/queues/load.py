@@ -27,7 +27,7 @@ ROUNDING_S: Final = 0.002
 CHANGES: Final[dict[str, tuple[str | int, ...]]] = {
     "lease.ms": (1_000, 2_000, 4_000),
     "max.deliveries": (DELIVERIES_MIN, 5, -1),
-    "priority.levels": (1, 2, 3),
+    "priority.levels": (1, 1, 1, 2, 3),  # Only one level allows runs and early leases.
     "backoff": ("fixed", "exponential"),
 }
 BRAKES: Final[dict[str, tuple[str | int, ...]]] = {
@@ -186,6 +186,9 @@ class QueueLoad:
                 note(how, _now(), BACKOFF_MS / 1_000 if delay_s is None else delay_s)
                 if await message.nack(delay=delay_s):
                     note("settled")
+            elif how == "ack" and rng.random() < 0.2:
+                note(how)
+                message.ack_nowait()
             elif how != "forget":
                 note(how)
                 if await getattr(message, how)():

@@ -122,7 +122,7 @@ class AccessControl:
             why = "only a node's certificate may call this, on the port for nodes"
             self._audit.refusal("access_denied", call, USER + user, why)
             raise StreamlogError(Reason.PERMISSION_DENIED, f"{why}: give --node-certs-dir")
-        permit = UserPermit(call, identity, rule, self._view, self._audit)
+        permit = UserPermit(call, identity, rule, self._view, self._audit, self._quotas)
         principal = Principal(PrincipalKind.USER, user)
         return replace(call, principal=principal, authorization="", permit=permit), permit
 
@@ -141,14 +141,13 @@ class AccessControl:
             amounts = {Usage.CHANGE: 1, Usage.PRODUCE: size_bytes, Usage.FETCH: 0}
             await quotas.take_soon(user, rule.usage, amounts[rule.usage])
 
-    async def _poll_for_turn(self, user: str, poll: ReceiveRequest) -> bool:
+    async def _poll_for_turn(self, permit: UserPermit, poll: ReceiveRequest) -> bool:
         """Spend a long poll's time on the quotas first. Return False if none is left."""
         now_s = asyncio.get_running_loop().time
         end_s = now_s() + poll.wait_ms / 1_000
         try:
             async with asyncio.timeout_at(end_s):
-                await self._quotas.take(user, Usage.CALL, 1)
-                await self._quotas.take(user, Usage.FETCH, 0)
+                await permit.take_turn()
         except TimeoutError:
             return False
         poll.wait_ms = max(1, round(1_000 * (end_s - now_s())))
@@ -162,7 +161,7 @@ class AccessControl:
             has_turn, user = True, permit.identity.user
             if self._quotas.apply_to(user):
                 if (poll := _long_poll(call, request)) is not None:
-                    has_turn = await self._poll_for_turn(user, poll)
+                    has_turn = await self._poll_for_turn(permit, poll)
                     request = poll.SerializeToString()
                 else:
                     await self._take_turn(rule, given, user, len(request))

@@ -17,10 +17,11 @@ from replication.errors import invariant
 from replication.ports import Call, Permit
 from streamlog.access.audit import Audit
 from streamlog.access.authenticator import Identity
+from streamlog.access.quotas import Quotas
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import ANY, USER, resource_text
 from streamlog.model.access.policy import Policy
-from streamlog.model.access.rules import Right, Rule
+from streamlog.model.access.rules import Right, Rule, Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.redaction import redacted_start
 
@@ -33,10 +34,17 @@ class UserPermit(Permit):
     """The permissions of one user's call. It audits each denial and raises it as StreamlogError."""
 
     def __init__(
-        self, call: Call, identity: Identity, rule: Rule, view: ClusterView, audit: Audit
+        self,
+        call: Call,
+        identity: Identity,
+        rule: Rule,
+        view: ClusterView,
+        audit: Audit,
+        quotas: Quotas,
     ) -> None:
         self.identity, self.method = identity, call.method
         self._call, self._rule, self._view, self._audit = call, rule, view, audit
+        self._quotas = quotas
         self._policy: Policy | None = None
         self._principals: list[str] = []
         self._allowed: set[str | int] = set()
@@ -61,6 +69,14 @@ class UserPermit(Permit):
 
     def watch(self, changed: Callable[[], None]) -> None:
         self._changed = changed
+
+    def take_turn_now(self) -> bool:
+        user, take_now = self.identity.user, self._quotas.take_now
+        return take_now(user, Usage.FETCH, 0) and take_now(user, Usage.CALL, 1)
+
+    async def take_turn(self) -> None:
+        await self._quotas.take(self.identity.user, Usage.CALL, 1)
+        await self._quotas.take(self.identity.user, Usage.FETCH, 0)
 
     def check_request(self, request: object) -> None:
         """Raise unless the user has every permission that the rule requires for this request."""

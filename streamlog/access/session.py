@@ -88,7 +88,7 @@ class Session:
         if call is None or call.client_id != client_id:
             call = replace(self._connection, method=method, client_id=client_id)
             if (identity := self._identity) is not None:
-                permit = UserPermit(call, identity, rule, self._view, self._audit)
+                permit = UserPermit(call, identity, rule, self._view, self._audit, self._quotas)
                 principal = Principal(PrincipalKind.USER, identity.user)
                 call = replace(call, principal=principal, permit=permit)
             self._calls[method] = call

@@ -2,6 +2,9 @@
 
 A producer cannot distinguish a node that throttles it from a dead node. If a Produce stream sets
 `report_throttling`, the node therefore reports each delay, and the client extends its timeouts.
+
+A Consume stream also carries settlements, which must not wait, and the leases of its messages are
+already running. It is therefore only charged here, and waits for its turn before it gets leases.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from streamlog.model.access.rules import Usage
 from streamlog.v1.log_service_pb2 import ProduceRequest, ProduceResponse
 
 PRODUCE: Final = "/streamlog.v1.LogService/Produce"
+CONSUME: Final = "/streamlog.v1.QueueService/Consume"
 REPORT_MS: Final = 500
 
 
@@ -27,13 +31,13 @@ class StreamThrottle:
 
     def __init__(self, stream: ServerStream, user: str, usage: Usage, quotas: Quotas) -> None:
         self._stream, self._user, self._usage, self._quotas = stream, user, usage, quotas
-        self._unreported_ms = 0.0
+        self._unreported_ms, self._is_consume = 0.0, stream.call.method == CONSUME
         self._sending = asyncio.Lock()
         """The handler sends its results from another task, and gRPC takes one message at a time."""
 
     async def admit(self, request: bytes) -> None:
         """Wait until a request that has arrived may be handled."""
-        if self._usage is Usage.CALL or not self._quotas.apply_to(self._user):
+        if self._usage is Usage.CALL or self._is_consume or not self._quotas.apply_to(self._user):
             return
         size_bytes = len(request) if self._usage is Usage.PRODUCE else 0
         for usage, amount in ((Usage.CALL, 1), (Usage.PRODUCE, size_bytes)):
@@ -43,7 +47,9 @@ class StreamThrottle:
 
     async def wait_to_send(self, response: bytes) -> None:
         """Wait until a response may leave."""
-        if self._usage is Usage.FETCH and self._quotas.apply_to(self._user):
+        if self._is_consume:
+            self._quotas.charge(self._user, Usage.FETCH, len(response))
+        elif self._usage is Usage.FETCH and self._quotas.apply_to(self._user):
             await self._take(Usage.FETCH, len(response))
 
     async def send(self, response: bytes) -> None:

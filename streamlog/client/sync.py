@@ -565,6 +565,13 @@ class Queue(_Blocking, aio=aio_queue.Queue):
     release = _waits(aio_queue.Queue.release)
     extend = _waits(aio_queue.Queue.extend)
 
+    @documented_as(aio_queue.Queue.ack_nowait)
+    def ack_nowait(self, messages: aio_queue.Messages) -> None:
+        async def hand_over() -> None:
+            self._aio.ack_nowait(messages)
+
+        self._worker.run(hand_over())
+
     @_like(aio_queue.Queue.receive)
     def receive(self, *args: Any, **kwargs: Any) -> list[Message[bool]]:
         messages: list[Message[Any]] = self._worker.run(self._aio.receive(*args, **kwargs))

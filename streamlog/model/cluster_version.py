@@ -13,6 +13,7 @@ previous release.
 | 4 | batches in Kafka's format, consumer groups of Kafka's clients, reading from followers |
 | 5 | queues |
 | 6 | queues that hold retention back |
+| 7 | runs of messages and reservations in the stored state of queues |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -25,7 +26,8 @@ ACCESS: Final = 3
 KAFKA: Final = 4
 QUEUES: Final = 5
 RETENTION_HOLDS: Final = 6
-NEWEST: Final = 6
+QUEUE_RUNS: Final = 7
+NEWEST: Final = 7
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

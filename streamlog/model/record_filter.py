@@ -5,6 +5,7 @@ Filters have no regular expressions, so the time that a match takes is bounded.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from math import inf
 from typing import Final
 
@@ -18,6 +19,11 @@ WORDS_MAX: Final = 32
 the rest.
 """
 NUMBER_BYTES_MAX: Final = 64
+
+Token = bytes | tuple[str] | tuple[str, bytes]
+"""A fact about a record that an index can look up: a word of its key, the name of a header, or the
+name and the value of a header.
+"""
 
 
 def check_filter(wanted: RecordFilter) -> None:
@@ -47,6 +53,27 @@ def passes(wanted: RecordFilter, record: Record) -> bool:
         and (not wanted.any_of or any(_holds(each, record) for each in wanted.any_of))
         and not any(_holds(each, record) for each in wanted.none_of)
     )
+
+
+def tokens_of(record: Record) -> Iterator[Token]:
+    """Yield the record's tokens."""
+    yield from record.key.split(b".", WORDS_MAX - 1)
+    for header in record.headers:
+        yield (header.name,)
+        yield header.name, header.value
+
+
+def needed_tokens(wanted: RecordFilter) -> list[list[Token]]:
+    """Return lists of tokens. A record that passes the filter has a token of each list."""
+
+    def token_of(condition: HeaderCondition) -> Token:
+        is_exact = condition.WhichOneof("test") == "equals"
+        return (condition.name, condition.equals) if is_exact else (condition.name,)
+
+    words = wanted.key_pattern.encode().split(b".") if wanted.key_pattern else []
+    needed: list[list[Token]] = [[w] for w in words if w != b"#" and not w.endswith(b"*")]
+    needed += ([token_of(each)] for each in wanted.all_of)
+    return [*needed, list(map(token_of, wanted.any_of))] if wanted.any_of else needed
 
 
 def _key_matches(pattern: bytes, key: bytes) -> bool:

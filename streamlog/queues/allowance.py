@@ -68,7 +68,7 @@ class Allowance:
 
     def count_open_messages(self) -> None:
         """Charge the owner for the open messages, and limit them to what the owner may still take."""
-        shares, count = self._limits.open_messages, len(self._queue.open.messages)
+        shares, count = self._limits.open_messages, self._queue.open.count
         shares.take(self._user, count - self._open_messages)
         self._open_messages = count
         self._queue.open.limit_to(max(OPEN_MESSAGES_ALWAYS, count + shares.room(self._user)))

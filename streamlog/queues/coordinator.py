@@ -38,6 +38,7 @@ from streamlog.queues.core.state import (
     key_of,
 )
 from streamlog.queues.queue import Queue
+from streamlog.queues.tails import Tails
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.topics import ends_of, require_topics
 from streamlog.queues.v1.owner_pb2 import Owner
@@ -102,7 +103,7 @@ class Leading:
             while True:
                 await self._view.changed()
                 for queue in self.running.values():
-                    queue.follow_topics()
+                    queue.follow_metadata()
         finally:
             await self._tasks.stop()
 
@@ -133,6 +134,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         clock: ClusterClock,
         settings: LiveSettings,
         topic_access: TopicAccess,
+        tails: Tails,
         random: Random,
         limits: NodeLimits,
         caught_up: asyncio.Event,
@@ -144,8 +146,8 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
             clock,
             limits,
         )
-        self._caught_up = caught_up
-        """It is set once the node has the metadata that it missed while it was down."""
+        self._tails, self._caught_up = tails, caught_up
+        """The event is set once the node has the metadata that it missed while it was down."""
 
     def begin(self) -> Leading:
         def make(stored: QueueState) -> Queue:
@@ -157,7 +159,13 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
             head.next_message_id = max(head.next_message_id, first_id)
             stored = replace(stored, head=head)
             return Queue(
-                stored, self.execute, self._topic_access, self._clock, self._random, self._limits
+                stored,
+                self.execute,
+                self._topic_access,
+                self._tails,
+                self._clock,
+                self._random,
+                self._limits,
             )
 
         return Leading(lambda: self.state, make, self._topic_access)
@@ -229,6 +237,7 @@ class QueueCoordinators(Coordinators[QueueCoordinator]):
             clock=clock,
             settings=settings,
             topic_access=topic_access,
+            tails=Tails(topic_access),
             random=random,
             limits=NodeLimits(),
             caught_up=cluster.caught_up,

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from itertools import islice
 from typing import Final
 
 from replication.ports import Clock
@@ -56,7 +55,7 @@ class DeadLetters:
     @property
     def waiting(self) -> int:
         """The number of dead messages that are not stored yet."""
-        return sum(len(self._queue.open.by_phase[phase]) for phase in (DEAD, SENDING))
+        return self._queue.open.counts[DEAD] + self._queue.open.counts[SENDING]
 
     def look_for_work(self) -> None:
         """Wake `run` if dead messages are waiting."""
@@ -93,10 +92,12 @@ class DeadLetters:
         to = topic.topic_id, partition_of(queue.head.name, len(topic.partitions))
         fenced_append = await self._topic_access.next_fenced_append(queue.head.outbox, to)
         queue.head.outbox.CopyFrom(fenced_append)
-        room = BATCH_BYTES
-        for number, id_ in enumerate(list(islice(queue.open.by_phase[DEAD], BATCH_RECORDS))):
+        room, id_, dead = BATCH_BYTES, -1, queue.open.by_phase[DEAD]
+        for number in range(min(BATCH_RECORDS, queue.open.counts[DEAD])):
+            id_ = id_ + 1 if number and id_ + 1 in dead else next(iter(dead))
             if (room := room - queue.open.messages[id_].size_bytes) < 0 and number:
                 break
+            queue.open.split(id_, 1)
             queue.open.put(id_, queue.open.delivery(id_)._replace(phase=SENDING))
 
     async def _send(self) -> None:
@@ -112,9 +113,13 @@ class DeadLetters:
             return
         if topic is None:
             raise unavailable("this node does not know the dead-letter topic yet")
-        records = await self._topic_access.records([queue.open.messages[id_] for id_ in ids])
+        found = await self._topic_access.records([queue.open.messages[id_] for id_ in ids])
         self._check_permissions(topic.name)
-        letters = [self._letter(i, r) for i, r in zip(ids, records, strict=True) if r is not None]
+        letters = [
+            self._letter(id_, stored.records[0], stored.timestamps_ms[0])
+            for id_, stored in zip(ids, found, strict=True)
+            if stored.records
+        ]
         if letters:
             await self._topic_access.append(queue.head.outbox, letters)
         for id_ in list(queue.open.by_phase[SENDING]):  # A forced recovery may have closed some.
@@ -130,7 +135,7 @@ class DeadLetters:
         if why := why or self._lacking(topic):
             raise StreamlogError(Reason.PERMISSION_DENIED, why)
 
-    def _letter(self, id_: int, record: Record) -> Record:
+    def _letter(self, id_: int, record: Record, timestamp_ms: int) -> Record:
         """Build a dead letter. It omits the record's id, expiry and timestamp, which would
         otherwise take effect again.
         """
@@ -152,7 +157,7 @@ class DeadLetters:
         )
         headers += (
             (QUEUE_HEADER, self._queue.head.name.encode()),
-            (TIMESTAMP_HEADER, b"%d" % message.timestamp_ms),
+            (TIMESTAMP_HEADER, b"%d" % timestamp_ms),
         )
         return Record(
             key=record.key if record.HasField("key") else None,

@@ -1,7 +1,8 @@
 """Reads a queue's topics and opens their records as messages, as far as there is room.
 
 Each priority level reads each partition by itself, so an urgent message is found behind any backlog.
-The partitions of a level take turns.
+The partitions of a level take turns. Where the queue allows it, consecutive records of similar size
+and age are opened as one run.
 """
 
 from __future__ import annotations
@@ -9,26 +10,36 @@ from __future__ import annotations
 import asyncio
 import logging
 import zlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import count, repeat
 from typing import Final
 
 from replication.tasks import TaskOwner
+from streamlog.model.cluster_version import QUEUE_RUNS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_filter import passes
 from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.core.definition import bound_topics
-from streamlog.queues.core.dispatcher import Dispatcher, Now
+from streamlog.queues.core.dispatcher import Dispatcher, Now, allows_runs
 from streamlog.queues.core.state import Message, key_of
+from streamlog.queues.tails import Sleeper, Tails
 from streamlog.queues.topic_access import Batch, TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 from streamlog.v1.queue_service_pb2 import RecordFilter
 from streamlog.v1.record_pb2 import Record
 
 TURN_RECORDS: Final = 500
+RUN_SPAN_MS: Final = 1_000
+"""How far the timestamps of a run may be from that of its first record."""
+RUN_SIZE_MARGIN: Final = 256
+"""A run takes no record that exceeds twice its batch's average size by more than these bytes."""
 ENDS_S: Final = 2.0
+SKIPS_EVERY: Final = 15
+"""After this many times ENDS_S, the cursors move past the records that the filters left out."""
 RETRY_S: Final = (0.05, 1.0)
 """The first and the longest pause between retries."""
 
@@ -42,12 +53,16 @@ class Intake:
         self,
         dispatcher: Dispatcher,
         topic_access: TopicAccess,
+        tails: Tails,
         tasks: TaskOwner,
         now: Callable[[], Now],
         on_read: Callable[[], None],
     ) -> None:
         self._queue, self._topic_access, self._tasks = dispatcher, topic_access, tasks
-        self._now, self._on_read = now, on_read
+        self._tails, self._now, self._on_read = tails, now, on_read
+        self._sleepers: dict[Sleeper, None] = {}
+        self.runs_forbidden = 0
+        """The number of changes of the definition that are waiting for all runs to be described."""
         self._readers: dict[tuple[PartitionId, range], asyncio.Task[None] | None] = {}
         """The reader tasks, keyed by partition and by the priorities of a level."""
         self._filters: dict[int, list[RecordFilter]] = {}
@@ -68,6 +83,7 @@ class Intake:
     def follow_topics(self) -> None:
         """Update cursors and readers after the definition or the cluster's metadata has changed."""
         queue, view = self._queue, self._topic_access.view
+        self.wake()
         names, self._filters = bound_topics(queue.definition), {}
         for topic in filter(None, map(view.topic, names)):
             filters = [
@@ -82,8 +98,7 @@ class Intake:
                 self._forget(topic_id)
         for partition in queue.cursors:
             self.follow_recovery(partition)
-        top = queue.config.priority_levels - 1
-        levels = [*(range(n, n + 1) for n in range(top)), range(top, PRIORITIES)]
+        levels = self._levels()
         before, self._readers = self._readers, {}
         read = () if queue.held else [at for at in queue.cursors if at[0] in self._filters]
         for key in ((at, each) for at in read for each in levels):
@@ -92,6 +107,17 @@ class Intake:
             )
         for task in filter(None, before.values()):
             task.cancel()
+
+    @property
+    def stores_runs(self) -> bool:
+        """Whether all nodes understand runs and reservations."""
+        state = self._topic_access.view.state
+        return state is not None and state.cluster_version >= QUEUE_RUNS
+
+    def wake(self) -> None:
+        """Wake the readers that sleep, which first skip the records that the filters left out."""
+        for sleeper in list(self._sleepers):
+            self._tails.wake(sleeper)
 
     def follow_recovery(self, partition: PartitionId) -> None:
         """Go back to where a forced recovery has cut the log, if there was one."""
@@ -108,7 +134,7 @@ class Intake:
     def look_for_room(self) -> None:
         """Wake the readers of each level that has room again."""
         for level in range(self._queue.config.priority_levels):
-            if self._queue.open.has_room(level):
+            if self._queue.open.room(level):
                 self._room[level].set()
 
     async def read_for(self, partitions: frozenset[PartitionId]) -> bool:
@@ -122,20 +148,42 @@ class Intake:
             for at, level in self._readers
             if at in partitions
             and self._position(at, level) < self.ends.get(at, 0)
-            and self._queue.open.has_room(level[0], is_wanted=True)
+            and self._queue.open.room(level[0], is_wanted=True)
         )
         if key := max(unread, key=lambda each: each[1][0], default=None):
             self._readers[key] = self._readers.pop(key)  # The others come first next time.
             await self._load(*key)
             if key in self._readers:
-                self._take_turn(*key, partial(self._queue.open.has_room, key[1][0], is_wanted=True))
+                self._take_turn(*key, self._queue.open.room(key[1][0], is_wanted=True))
                 self._on_read()
         return key is not None
+
+    async def read_reserved(self) -> None:
+        """Read the reserved offsets that exist, whether there is room or not.
+
+        Raises StreamlogError.
+        """
+        reserved = self._queue.reservation.offsets
+        for partition in list(reserved):
+            end = await self._topic_access.end(partition)
+            for level in self._levels():
+                while partition in reserved and partition[0] in self._filters:
+                    last = reserved[partition][-1]
+                    left = min(end, last.offset + last.length) - self._position(partition, level)
+                    if left <= 0:
+                        break
+                    if self._topic_access.cached(partition, self._position(partition, level)):
+                        self._take_turn(partition, level, left)
+                        self._on_read()
+                    else:
+                        await self._load(partition, level)
+            if partition in reserved and partition[0] not in self._filters:
+                raise unavailable("this node does not know the queue's topics yet")
 
     def has_reached(self, ends: Mapping[PartitionId, int]) -> bool:
         """Return whether every reader has reached these ends or has no room to continue."""
         return all(
-            self._position(at, level) >= ends.get(at, 0) or not self._queue.open.has_room(level[0])
+            self._position(at, level) >= ends.get(at, 0) or not self._queue.open.room(level[0])
             for at, level in self._readers
         )
 
@@ -158,6 +206,9 @@ class Intake:
         is_current = len(bounds.recoveries) == len(self._topic_access.recoveries.get(partition, ()))
         if partition in self._queue.cursors and is_current:
             self._record_bytes[partition] = bounds.size_bytes / max(1, bounds.end - bounds.start)
+            for sleeper in [each for each in self._sleepers if each.partition == partition]:
+                if sleeper.offset < bounds.end:
+                    self._tails.wake(sleeper)
             self._follow_log(partition, bounds.start, bounds.end)
 
     async def follow_ends(self) -> None:
@@ -165,8 +216,11 @@ class Intake:
 
         Only the readers that wait at the end of a log learn of new records by themselves.
         """
-        while True:
+        for turn in count(1):
             await asyncio.sleep(ENDS_S)
+            for sleeper in () if turn % SKIPS_EVERY else list(self._sleepers):
+                if self._tails.has_skipped(sleeper):
+                    self._tails.wake(sleeper)
             if self._saw_control_entry or self._is_behind():
                 self._saw_control_entry = False
                 for partition in list(self._queue.cursors):
@@ -176,7 +230,7 @@ class Intake:
 
     def _is_behind(self) -> bool:
         queue, topics = self._queue, map(self._topic_access.view.topic_by_id, self._filters)
-        has_room = all(map(queue.open.has_room, range(queue.config.priority_levels)))
+        has_room = all(map(queue.open.room, range(queue.config.priority_levels)))
         is_sized = any(each.config.retention_bytes > 0 for each in topics if each)
         return bool(
             queue.held or self.unread() or not has_room or (is_sized and queue.open.messages)
@@ -209,17 +263,19 @@ class Intake:
             try:
                 # Slow loads happen outside the lock, so they do not block other partitions.
                 is_at_end = self._position(partition, level) >= self.ends.get(partition, 0)
+                if is_at_end and partition in self.ends and not await self._sleep(partition, level):
+                    continue
                 if is_at_end or pause_s > RETRY_S[0]:
                     await self._load(partition, level)
                     if self._pass_control_entries(partition, level):
                         continue
                 async with self._turns[level[0]]:
-                    while not self._queue.open.has_room(level[0]):
+                    while not self._queue.open.room(level[0]):
                         room.clear()
                         await room.wait()
                     if self._position(partition, level) < self.ends.get(partition, 0):
                         await self._load(partition, level)
-                    self._take_turn(partition, level, partial(self._queue.open.has_room, level[0]))
+                    self._take_turn(partition, level, self._queue.open.room(level[0]))
                     self._on_read()
                     await asyncio.sleep(0)
                 pause_s = RETRY_S[0]
@@ -227,6 +283,35 @@ class Intake:
                 self.problems[partition] = error.message
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, RETRY_S[1])
+
+    async def _sleep(self, partition: PartitionId, level: range) -> bool:
+        """Wait for a record that concerns the queue. Return False if the wait ended without one."""
+        offset, woken = self._position(partition, level), asyncio.get_running_loop().create_future()
+        skip_to = partial(self._skip, partition, offset)
+        sleeper = Sleeper(partition, offset, self._filters.get(partition[0], ()), skip_to, woken)
+        if self._topic_access.cached(partition, offset) or not self._tails.join(sleeper):
+            return True
+        self.problems.pop(partition, None)
+        self._sleepers[sleeper] = None
+        try:
+            news = await woken
+        finally:
+            del self._sleepers[sleeper]
+            self._tails.leave(sleeper)
+        if isinstance(news, StreamlogError):
+            raise news
+        if news is not None and partition in self._queue.cursors:
+            self._follow_log(partition, *news)
+        return self._position(partition, level) < self.ends.get(partition, 0)
+
+    def _skip(self, partition: PartitionId, start: int, end: int) -> None:
+        """Move past records that passed no filter, unless the levels are at different offsets."""
+        if partition in self._queue.cursors:
+            self.ends[partition] = max(end, self.ends.get(partition, 0))
+        if self._queue.cursors.get(partition) == (start,) * PRIORITIES:
+            self._queue.move(partition, (end,) * PRIORITIES)
+            self._queue.counted["filtered"] += end - start
+            self._on_read()
 
     async def _load(self, partition: PartitionId, level: range) -> None:
         offset = self._position(partition, level)
@@ -253,7 +338,7 @@ class Intake:
         Every log begins with a control entry, so the cursor then shows that the queue has looked.
         """
         before = self._position(partition, level)
-        self._take_turn(partition, level, has_room=lambda: False)
+        self._take_turn(partition, level, room=0)
         if has_moved := self._position(partition, level) > before:
             self._on_read()
         return has_moved
@@ -265,62 +350,107 @@ class Intake:
                 "queue_records_deleted", extra={"queue": self._queue.head.name, "count": deleted}
             )
 
-    def _take_turn(
-        self, partition: PartitionId, level: range, has_room: Callable[[], bool]
-    ) -> None:
-        offset, now, seen = self._position(partition, level), self._now(), 0
-        stop, cursor = offset + TURN_RECORDS, self._queue.cursors[partition]
+    def _take_turn(self, partition: PartitionId, level: range, room: int) -> None:
+        """Open up to `room` messages from the cached batches, and move the level's cursor."""
+        queue, offset, now, seen = self._queue, self._position(partition, level), self._now(), 0
+        stop, cursor = offset + TURN_RECORDS, queue.cursors[partition]
+        rows: list[Message] = []
         last = None
         while batch := self._topic_access.cached(partition, offset):
             end = batch.header.end_offset
             offsets = range(offset, min(stop, end))
             if batch.records:
-                offset, taken = self._admit(partition, level, batch, offsets, now, has_room)
+                offset, taken, room = self._gather(partition, level, batch, offsets, rows, room)
                 seen, last = seen + taken, batch
             else:  # A control entry counts as a record of the lowest priority.
                 offset, self._saw_control_entry = offsets.stop, True
                 seen += len(offsets) if 0 in level and offsets.start >= cursor[0] else 0
-            if offset < end:
+            if offset < end or offset >= stop:
                 break
+        for row in rows:
+            queue.admit(row, now)
         if last is not None:
             record = last.records[min(offset - last.header.base_offset, len(last.records) - 1)]
             self._read_until_ms.setdefault(partition, {})[level[0]] = last.timestamp_ms(record)
-        moved = tuple(max(at, offset * (n in level)) for n, at in enumerate(cursor))
+        moved = tuple([max(at, offset) if n in level else at for n, at in enumerate(cursor)])
         if moved != cursor:
-            self._count_deleted(self._queue.advance(partition, moved, seen))
+            self._count_deleted(queue.advance(partition, moved, seen))
 
-    def _admit(
+    def _gather(
         self,
         partition: PartitionId,
         level: range,
         batch: Batch,
         offsets: range,
-        now: Now,
-        has_room: Callable[[], bool],
-    ) -> tuple[int, int]:
-        """Open records of a batch; return the next offset, and how many were opened or filtered."""
+        rows: list[Message],
+        room: int,
+    ) -> tuple[int, int, int]:
+        """Add records of a batch to `rows`.
+
+        Return the next offset, the number of records that were added or filtered, and the room that
+        is left.
+        """
         queue, filters, base = self._queue, self._filters[partition[0]], batch.header.base_offset
         cursor, seen = queue.cursors[partition], 0
         records = batch.records[offsets.start - base : offsets.stop - base]
+        is_plain = allows_runs(queue.config) and max(cursor) <= offsets.start
+        makes_runs = is_plain and self.stores_runs and not self.runs_forbidden
+        takes_all = makes_runs and room > 0 and not filters
+        if takes_all and (run := _run_of(partition, offsets.start, batch, records[:room])):
+            _add(rows, run)
+            return offsets.start + run.run, run.run, room - run.run
         for offset, record in enumerate(records, start=offsets.start):
-            if not has_room():
-                return offset, seen
+            if room <= 0:
+                return offset, seen, room
             priority = priority_of(record)
             if priority not in level or offset < cursor[priority]:
                 continue
             seen += 1
             if filters and not any(passes(each, record) for each in filters):
                 queue.counted["filtered"] += 1
-            else:
-                queue.admit(message_of(partition, offset, batch, record, priority), now)
-        return offsets.stop, seen
+                continue
+            run = _run_of(partition, offset, batch, [record]) if makes_runs else None
+            at_ms = batch.timestamp_ms(record)
+            _add(rows, run or message_of(partition, offset, at_ms, record, priority))
+            room -= 1
+        return offsets.start + len(records), seen, room
+
+    def _levels(self) -> list[range]:
+        """Return the priorities of each level."""
+        top = self._queue.config.priority_levels - 1
+        return [*(range(n, n + 1) for n in range(top)), range(top, PRIORITIES)]
 
     def _position(self, partition: PartitionId, level: range) -> int:
         return min(self._queue.cursors[partition][level.start : level.stop])
 
 
+def _run_of(
+    at: PartitionId, offset: int, batch: Batch, records: Sequence[Record]
+) -> Message | None:
+    """Return a run for these records, or None if one expires or is unlike the others."""
+    largest, times_ms = max(map(Record.ByteSize, records)), batch.timestamps_ms(records)
+    if (
+        largest > 2 * batch.header.uncompressed_bytes // len(batch.records) + RUN_SIZE_MARGIN
+        or max(times_ms) - min(times_ms) > RUN_SPAN_MS
+        or any(map(Record.HasField, records, repeat("expires_at_ms")))
+    ):
+        return None
+    return Message(*at, offset, largest, 0, 0, times_ms[0], 0, len(records))
+
+
+def _add(rows: list[Message], row: Message) -> None:
+    """Append a row, or join it to the run that it continues."""
+    if row.run and rows and (last := rows[-1]).run and last.offset + last.run == row.offset:
+        smaller, larger = sorted((last.size_bytes, row.size_bytes))
+        is_close = abs(row.timestamp_ms - last.timestamp_ms) <= RUN_SPAN_MS
+        if is_close and larger <= 2 * smaller + RUN_SIZE_MARGIN:
+            rows[-1] = last._replace(size_bytes=larger, run=last.run + row.run)
+            return
+    rows.append(row)
+
+
 def message_of(
-    at: PartitionId, offset: int, batch: Batch, record: Record, priority: int
+    at: PartitionId, offset: int, timestamp_ms: int, record: Record, priority: int
 ) -> Message:
     """Build the message for a record. A collision of key hashes only makes two keys wait for each
     other.
@@ -331,7 +461,7 @@ def message_of(
         record.ByteSize(),
         zlib.crc32(record.key) + 1 if record.HasField("key") else 0,
         priority,
-        batch.timestamp_ms(record),
+        timestamp_ms,
         max(1, record.expires_at_ms) if record.HasField("expires_at_ms") else 0,
     )
 

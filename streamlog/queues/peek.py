@@ -6,8 +6,8 @@ the order of messages as it is.
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Collection
-from itertools import islice
 from typing import Final
 
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
@@ -29,26 +29,33 @@ async def oldest_messages(
     Messages whose records were deleted are left out. Raises StreamlogError.
     """
     check_range("max_messages", count, 0, RECEIVE_MESSAGES_MAX)
-    messages, deliveries, room = list[Message](), list[Delivery](), RECEIVE_BYTES
-    for id_, message in islice(queue.open.messages.items(), count or 1):
-        if (room := room - message.size_bytes) < 0 and messages:
+    messages, deliveries = list[Message](), list[Delivery]()
+    left, room = count or 1, RECEIVE_BYTES
+    for id_ in heapq.nsmallest(left, queue.open.messages):
+        row = queue.open.messages[id_]
+        length = min(left, row.length, max(room // max(1, row.size_bytes), not messages))
+        if length <= 0:
             break
-        messages.append(message)
+        messages.append(row.part(0, length))
         deliveries.append(queue.open.delivery(id_))
-    records, response = await topic_access.records(messages), pb.PeekResponse()
-    for message, delivery, record in zip(messages, deliveries, records, strict=True):
-        if record is None or (topic := topic_access.view.topic_by_id(message.topic_id)) is None:
+        left, room = left - length, room - length * row.size_bytes
+    found, response = await topic_access.records(messages), pb.PeekResponse()
+    for row, delivery, stored in zip(messages, deliveries, found, strict=True):
+        if (topic := topic_access.view.topic_by_id(row.topic_id)) is None:
             continue
-        name, partition, offset, original = as_delivered(queue, topic.name, message, record)
-        if name in topics:
-            shown = pb.QueueMessage(
-                topic=name,
-                partition=partition,
-                offset=offset,
-                timestamp_ms=message.timestamp_ms,
-                record=original,
-                deliveries=delivery.attempts,
-                first_delivered_at_ms=delivery.first_at_ms,
-            )
-            response.messages.add(message=shown, state=_STATES.get(delivery.phase, "dead"))
+        pairs = zip(stored.records, stored.timestamps_ms, strict=True)
+        for skipped, (record, timestamp_ms) in enumerate(pairs, row.length - len(stored.records)):
+            message = row.part(skipped, 1)
+            name, partition, offset, original = as_delivered(queue, topic.name, message, record)
+            if name in topics:
+                shown = pb.QueueMessage(
+                    topic=name,
+                    partition=partition,
+                    offset=offset,
+                    timestamp_ms=timestamp_ms,
+                    record=original,
+                    deliveries=delivery.attempts,
+                    first_delivered_at_ms=delivery.first_at_ms,
+                )
+                response.messages.add(message=shown, state=_STATES.get(delivery.phase, "dead"))
     return response

@@ -1,22 +1,26 @@
 """Runs one queue at its coordinator, in rounds that make decisions and then commit them.
 
-Invariant: a caller learns of a decision only after the change that contains it is committed. If a
-change fails, the `Queue` ends, and a new one starts from the committed state.
+A round commits at once if it has leased messages, or if a caller waits for it. Other decisions wait
+up to LAZY_MS for the next such round.
+
+Invariant: a caller learns of a decision only after the change that contains it is committed, except
+for a lease that a committed reservation covers. If a change fails, the `Queue` ends, and a new one
+starts from the committed state.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import struct
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from itertools import islice
 from math import inf
-from typing import Final
+from typing import Any, Final
 
 from replication.ports import Clock, Random
 from replication.tasks import TaskOwner
+from replication.wakeup import Wakeup
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings import queue as limits
@@ -30,43 +34,52 @@ from streamlog.queues.core.definition import (
     check_range,
     named_topics,
 )
-from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
+from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now, allows_runs
 from streamlog.queues.core.open_messages import Only
+from streamlog.queues.core.reservation import CONSUMERS_MAX
 from streamlog.queues.core.state import READY, QueueState
 from streamlog.queues.dead_letters import DeadLetters
+from streamlog.queues.deliveries import UNREADABLE_MS, Deliveries, one_by_one
+from streamlog.queues.inheritance import Inheritance
 from streamlog.queues.intake import Intake
 from streamlog.queues.peek import oldest_messages
-from streamlog.queues.redrive import Redrive, as_delivered
+from streamlog.queues.receipts import checked_settlements, leases_in
+from streamlog.queues.receivers import Receiver, Receivers
+from streamlog.queues.redrive import Redrive
+from streamlog.queues.runs import describe_some
 from streamlog.queues.status import Status
+from streamlog.queues.tails import Tails
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.topics import bounds_of, ends_of, require_topics
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange
 from streamlog.v1 import queue_service_pb2 as pb
-from streamlog.v1.record_pb2 import Record
 
 RECEIVERS_MAX: Final = 10_000
-"""The calls that may wait at one queue. Their users divide this limit."""
-ROUND_MESSAGES: Final = 2_000
-"""A round serves no further receivers once it has leased this many messages."""
+"""The calls and streams that may wait at one queue. Their users divide this limit."""
+LAZY_MS: Final = 50
+"""The longest time for which a decision that holds nobody up stays uncommitted."""
 CURSORS_MS: Final = 1_000
 """The interval between commits while only the cursors have moved."""
 CATCH_UP_S: Final = 2.0
-UNREADABLE_MS: Final = 1_000
-"""The redelivery delay of messages whose records cannot be read at the moment."""
-_RECEIPT: Final = struct.Struct(">QQQ")
-"""The layout of a receipt: queue id, message id and lease."""
 
 _LOG = logging.getLogger(__name__)
 
 
-@dataclass(slots=True, eq=False)
-class _Receiver:
-    request: pb.ReceiveRequest
-    only: Only
-    served: asyncio.Event = field(default_factory=asyncio.Event)
-    leases: Sequence[Lease] = ()
-    leased_at_ms: float = 0.0
+class _Call(Receiver):
+    """A Receive call."""
+
+    def __init__(self, request: pb.ReceiveRequest, only: Only) -> None:
+        self.credit, self.only = request.max_messages or 1, only
+        self.lease_ms = request.lease_ms if request.HasField("lease_ms") else None
+        self.several_per_key = request.several_per_key
+        self.served = asyncio.Event()
+        self.leases: Sequence[Lease] = ()
+        self.leased_for_ms, self.leased_at_ms = 0, 0.0
+
+    def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
+        self.leases, self.leased_for_ms, self.leased_at_ms = leases, lease_ms, now_ms
+        self.served.set()
 
 
 class Queue:
@@ -77,28 +90,41 @@ class Queue:
         stored: QueueState,
         execute: Callable[[QueueChange], Awaitable[object]],
         topic_access: TopicAccess,
+        tails: Tails,
         clock: Clock,
         random: Random,
         node_limits: NodeLimits,
     ) -> None:
         self._execute, self._topic_access, self._clock = execute, topic_access, clock
-        self._queue = Dispatcher(stored, self._now(), random.random)
+        queue = self._queue = Dispatcher(stored, self.moment(), random.random)
         self._tasks = TaskOwner(self._task_failed)
-        self._due, self._has_read = asyncio.Event(), asyncio.Event()
-        self._intake = Intake(self._queue, topic_access, self._tasks, self._now, self._on_read)
-        self._dead_letters = DeadLetters(self._queue, topic_access, clock, self._commit)
-        self._redrive = Redrive(self._queue, topic_access, self._now)
-        self._allowance = Allowance(self._queue, topic_access.view, node_limits)
-        self._status = Status(self._queue, self._intake, self._dead_letters, topic_access.view)
-        self._receivers: dict[_Receiver, None] = {}
-        self._receiver_shares = Shares(RECEIVERS_MAX)
-        self._committed, self._committed_at_ms = stored.head.revision, -inf
-        self._awaited: dict[int, asyncio.Event] = {}
-        """The events on which callers wait for a commit, by revision."""
+        self._wakeup, self._is_due, self._has_read = Wakeup(), False, asyncio.Event()
+        self._intake = Intake(queue, topic_access, tails, self._tasks, self.moment, self._on_read)
+        self._inheritance = Inheritance(queue, self._intake, self.moment, self.commit_soon)
+        self.deliveries = Deliveries(queue, topic_access, self.moment, self._wake)
+        self._dead_letters = DeadLetters(queue, topic_access, clock, self._commit)
+        self._redrive = Redrive(queue, topic_access, self.moment)
+        self._allowance = Allowance(queue, topic_access.view, node_limits)
+        self._status = Status(queue, self._intake, self._dead_letters, topic_access.view)
+        self._receivers, self._receiver_shares = Receivers(queue), Shares(RECEIVERS_MAX)
+        self._attached: dict[Receiver, Callable[[], None]] = {}
+        """All receivers, each with the function that wakes it when the queue ends."""
+        self._consumers: dict[Receiver, None] = {}
+        """The streams whose start is being committed or was committed."""
+        self.committed, self._committed_at_ms = stored.head.revision, -inf
+        """The last revision that is known to be committed."""
+        self._commit_by_ms = inf
+        self._at_commit: dict[int, dict[Callable[[], None], None]] = {}
+        """The functions to call when a revision is committed or has failed."""
+        self._topic_ids: list[int] = []
+        self._followed: object = None
+        """The part of the cluster's metadata that concerns the queue, as it was last followed."""
         self._defect: BaseException | None = None
-        self._is_deleted = self._has_ended = False
+        self._is_deleted = self._has_ended = self._is_serving = False
         self._told_trip_ms = -inf
         self.name = stored.head.name
+        self.topics = bound_topics(queue.definition)
+        """The names of the topics that the queue reads."""
 
     @property
     def definition(self) -> pb.QueueDefinition:
@@ -106,14 +132,14 @@ class Queue:
         return self._queue.definition
 
     @property
-    def topics(self) -> list[str]:
-        """The names of the topics that the queue reads."""
-        return bound_topics(self._queue.definition)
-
-    @property
     def open_count(self) -> int:
         """The number of messages that the queue has read and not finished with."""
-        return len(self._queue.open.messages)
+        return self._queue.open.count
+
+    @property
+    def next_revision(self) -> int:
+        """The revision that will contain the decisions that are made now."""
+        return self._queue.head.revision + 1
 
     async def run(self) -> None:
         """Run until the queue is deleted or a change is refused. Raises the error of a failed
@@ -125,6 +151,8 @@ class Queue:
             self.follow_topics()
             self._tasks.start(self._dead_letters.run(), "dead letters")
             self._tasks.start(self._intake.follow_ends(), "ends of topics")
+            if self._inheritance.is_open:
+                self._tasks.start(self._inheritance.run(), "leases of the former coordinator")
             while await self._round():
                 await self._until_due()
         finally:
@@ -132,9 +160,15 @@ class Queue:
             del self._topic_access.on_recovery[self._redrive.follow_recovery]
             self._has_ended = True
             self._allowance.release()
-            for event in (*self._awaited.values(), *(each.served for each in self._receivers)):
-                event.set()
+            for waiting in (*self._at_commit.values(), self._attached.values()):
+                for wake in waiting:
+                    wake()
             await self._tasks.stop()
+
+    def follow_metadata(self) -> None:
+        """Follow a change of the cluster's metadata, if it concerns this queue."""
+        if self._queue.held or self._followed != self._relevant_metadata():
+            self.follow_topics()
 
     def follow_topics(self) -> None:
         """Follow a change of the definition, or of the cluster's topics or permissions."""
@@ -143,46 +177,143 @@ class Queue:
         self._allowance.review()
         self._intake.follow_topics()
         self._redrive.follow_topics()
-        self._due.set()
+        self._topic_ids = list(
+            {at[0]: None for at in (*self._queue.cursors, *self._queue.resolved)}
+        )
+        self._followed = self._relevant_metadata()
+        self._wake()
+
+    def _relevant_metadata(self) -> object:
+        view, is_deleted = self._topic_access.view, self._topic_access.is_deleted
+        return view.policy, *map(view.topic, self.topics), *map(is_deleted, self._topic_ids)
+
+    # What calls and streams share.
+
+    @contextmanager
+    def attached(self, receiver: Receiver, user: str, wake: Callable[[], None]) -> Iterator[None]:
+        """Count a receiver against the queue's limit, and call `wake` if the queue ends."""
+        if not (shares := self._receiver_shares).fits(user):
+            why = f"{shares.used} receivers wait at queue {self.name}, and its limit is {shares.limit}"
+            raise StreamlogError(
+                Reason.OVERLOADED, why + shares.explain(user), retry_after_ms=1_000
+            )
+        self._attached[receiver] = wake
+        try:
+            with shares.holding(user):
+                yield
+        finally:
+            del self._attached[receiver]
+            self._receivers.leave(receiver)
+            if self._consumers.pop(receiver, False) is None:
+                if receiver.has_session:
+                    self._queue.end_session(receiver.consumer_id, self.moment())
+                if self._queue.reservation.lapses_at_ms < inf or self._queue.open.has_changes:
+                    self.commit_soon()
+
+    def join(self, receiver: Receiver, *, waits: bool = True) -> None:
+        """Let a receiver wait for messages."""
+        self._receivers.join(receiver, waits=waits)
+        if self._queue.open.has_offers() or not waits:
+            self._offer()
+
+    def leave(self, receiver: Receiver) -> None:
+        """End a receiver's wait for messages."""
+        self._receivers.leave(receiver)
+
+    def is_waiting(self, receiver: Receiver) -> bool:
+        """Return whether a receiver waits for messages."""
+        return receiver in self._receivers.waiting
+
+    async def decide_settlements(self, told: Sequence[pb.Settlement]) -> list[pb.SettleResult]:
+        """Apply settlements, which the caller must then commit. A refused call changes nothing."""
+        settlements = checked_settlements(told, self._queue)
+        if self._inheritance.is_open:
+            await self._inheritance.read_for(leased for leased, _ in settlements)
+        results: list[pb.SettleResult] = []
+        now = self.moment()
+        for (ids, lease), how in settlements:
+            results += self._queue.settle(ids, lease, how, now)
+        return results
+
+    def commit_soon(self, *, at_once: bool = False) -> None:
+        """Have the decisions so far committed, either at once or within LAZY_MS."""
+        if at_once or self._commit_by_ms == inf:
+            self._commit_by_ms = -inf if at_once else self._clock.monotonic_ms() + LAZY_MS
+        self._wake()
+
+    def call_at_commit(self, revision: int, function: Callable[[], None]) -> None:
+        """Call the function when this revision is committed, or when the queue ends."""
+        self._at_commit.setdefault(revision, {})[function] = None
+
+    def check_running(self) -> None:
+        """Raise a retriable error if the queue has ended."""
+        if self._has_ended:
+            raise self._restarting()
+
+    def start_task(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None] | None:
+        """Run a task that ends with the queue at the latest."""
+        return self._tasks.start(work, name)
+
+    def moment(self) -> Now:
+        """Return the time on the queue's clocks."""
+        return Now(self._clock.monotonic_ms(), self._clock.wall_ms())
 
     # Calls of workers.
+
+    async def take_over(self, consumer: Receiver, start: pb.ConsumeStart) -> list[pb.SettleResult]:
+        """Start a stream with the leases that its worker holds, and return their results.
+
+        The commit proves that this coordinator knows of all earlier streams of the worker.
+        """
+        check_range("the number of held receipts", len(start.held_receipts), 0, limits.CREDIT_MAX)
+        held = leases_in(start.held_receipts[:], self._queue.head.queue_id)
+        if self._inheritance.is_open:
+            await self._inheritance.read_for(held)
+        results: list[pb.SettleResult] = []
+        lessee, now = consumer.lessee(self._queue), self.moment()
+        for ids, lease in held:
+            results += self._queue.take_over(ids, lease, lessee, now)
+        self._inheritance.report(start.previous_consumer_id)
+        previous = [
+            each for each in self._consumers if each.consumer_id == start.previous_consumer_id
+        ]
+        for each in previous:  # It may take this node a while to notice that a stream is dead.
+            each.abandon()
+        self._consumers[consumer] = None
+        await self._commit()
+        return results
 
     async def receive(self, request: pb.ReceiveRequest, user: str) -> pb.ReceiveResponse:
         """Lease messages to a worker. Waiting receivers are served in order of arrival."""
         check_range("max_messages", request.max_messages, 0, limits.RECEIVE_MESSAGES_MAX)
         check_range("wait_ms", request.wait_ms, 0, limits.RECEIVE_WAIT_MS_MAX)
         check_range("lease_ms", request.lease_ms, 0, limits.DURATION_MS_MAX)
-        if not (shares := self._receiver_shares).fits(user):
-            why = f"{shares.used} receivers wait at queue {self.name}, and its limit is {shares.limit}"
-            raise StreamlogError(
-                Reason.OVERLOADED, why + shares.explain(user), retry_after_ms=1_000
-            )
-        with shares.holding(user):
-            return await self._receive(request)
-
-    async def _receive(self, request: pb.ReceiveRequest) -> pb.ReceiveResponse:
-        came_ms, topics, only = self._clock.monotonic_ms(), self.topics, self._only(request)
-        if not request.wait_ms and len(self._queue.open.by_phase[READY]) <= request.max_messages:
-            await self._catch_up()
-        if only is not None:
-            await self._read_for(only)
-        if self._has_ended:
-            raise self._restarting()
-        receiver = _Receiver(request, only)
-        self._receivers[receiver] = None
-        self._due.set()
-        try:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(request.wait_ms / 1_000 or None):
-                    await receiver.served.wait()
-            if topics != self.topics or (self._has_ended and not receiver.leases):
-                raise self._restarting()  # The retry checks the permissions again.
-            return await self._delivery(receiver, came_ms)
-        except BaseException as error:
-            self._release(receiver.leases, UNREADABLE_MS if isinstance(error, Exception) else 0)
-            raise
-        finally:
-            self._receivers.pop(receiver, None)
+        came_ms, topics = self._clock.monotonic_ms(), self.topics
+        call = _Call(request, self._only(request))
+        with self.attached(call, user, call.served.set):
+            if not request.wait_ms and self._queue.open.counts[READY] <= request.max_messages:
+                await self._catch_up()
+            if call.only is not None:
+                await self._read_for(call.only)
+            self.check_running()
+            self.join(call, waits=request.wait_ms > 0)
+            try:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(request.wait_ms / 1_000 or None):
+                        await call.served.wait()
+                if topics != self.topics or (self._has_ended and not call.leases):
+                    raise self._restarting()  # The retry checks the permissions again.
+                if not call.leases:
+                    return pb.ReceiveResponse(lease_ms=call.lessee(self._queue).lease_ms)
+                await self._commit(call.leases[0].delivery.lease)
+                return pb.ReceiveResponse(
+                    messages=one_by_one(await self.deliveries.of(call.leases, call.only)),
+                    lease_ms=call.leased_for_ms,
+                    waited_ms=int(call.leased_at_ms - came_ms),
+                )
+            except BaseException as error:
+                self.deliveries.release(call.leases, UNREADABLE_MS * isinstance(error, Exception))
+                raise
 
     def _only(self, request: pb.ReceiveRequest) -> Only:
         """Return the partitions that the receiver accepts.
@@ -198,98 +329,11 @@ class Queue:
         named = ((each.topic_id, n) for each in request.partitions for n in each.partitions)
         return frozenset((*filter(self._queue.cursors.__contains__, named), *self._queue.resolved))
 
-    async def _delivery(self, receiver: _Receiver, came_ms: float) -> pb.ReceiveResponse:
-        if not (leases := receiver.leases):
-            return pb.ReceiveResponse(lease_ms=self._lease_ms(receiver.request))
-        granted, queue_id = leases[0][2], self._queue.head.queue_id
-        await self._commit(granted.lease)
-        records = await self._records(leases)
-        waited_ms = int(receiver.leased_at_ms - came_ms)
-        response = pb.ReceiveResponse(lease_ms=granted.duration_ms, waited_ms=waited_ms)
-        for id_, message, delivery in (each for each in leases if each[0] in records):
-            record, topic = records[id_], self._topic_access.view.topic_by_id(message.topic_id)
-            if record is None or topic is None:
-                self._queue.counted["deleted"] += self._queue.drop([id_])
-                self._due.set()
-                continue
-            name, partition, offset, original = as_delivered(
-                self._queue, topic.name, message, record
-            )
-            if original is not record and name not in self.topics:  # Unbound since its redrive.
-                self._queue.counted["purged"] += self._queue.drop([id_])
-                self._due.set()
-                continue
-            if original is not record and receiver.only is not None:
-                source = self._topic_access.view.topic(name)
-                origin = source.topic_id if source else 0, partition
-                if origin not in receiver.only:
-                    self._queue.open.note_origin(id_, origin)
-                    self._release([(id_, message, delivery)], 0)
-                    continue
-            response.messages.add(
-                receipt=_RECEIPT.pack(queue_id, id_, delivery.lease),
-                topic=name,
-                partition=partition,
-                offset=offset,
-                timestamp_ms=message.timestamp_ms,
-                record=original,
-                deliveries=delivery.attempts,
-                first_delivered_at_ms=delivery.first_at_ms,
-                last_delivery=self._queue.is_last(delivery),
-            )
-        return response
-
-    async def _records(self, leases: Iterable[Lease]) -> dict[int, Record | None]:
-        """Return the records by message id. Leases in an unreadable partition are released, so they
-        do not delay the others.
-        """
-        by_partition: dict[PartitionId, list[Lease]] = {}
-        for each in leases:
-            by_partition.setdefault(each[1][:2], []).append(each)
-        records: dict[int, Record | None] = {}
-        failure = None
-        for part in by_partition.values():
-            held = {id_: message for id_, message, _ in part if id_ in self._queue.open.messages}
-            try:
-                records.update(
-                    zip(held, await self._topic_access.records([*held.values()]), strict=True)
-                )
-            except StreamlogError as error:
-                failure = error
-                self._release(part, UNREADABLE_MS)
-        if failure and not records:
-            raise failure
-        return records
-
-    def _release(self, leases: Iterable[Lease], delay_ms: int) -> None:
-        how = pb.Settlement(disposition=pb.DISPOSITION_RELEASE, duration_ms=delay_ms)
-        for id_, _, delivery in leases:
-            self._queue.settle(id_, delivery.lease, how, self._now())
-            self._due.set()
-
     async def settle(self, request: pb.SettleRequest) -> pb.SettleResponse:
         """Apply and commit a worker's settlements. A refused request changes nothing."""
-        count = sum(len(each.receipts) or 1 for each in request.settlements)
-        check_range("the number of receipts", count, 1, limits.SETTLE_RECEIPTS_MAX)
-        for each in request.settlements:
-            self._check_settlement(each)
-        queue, own_id, now = self._queue, self._queue.head.queue_id, self._now()
-        results = [
-            queue.settle(id_, lease, each, now) if queue_id == own_id else pb.SETTLE_RESULT_GONE
-            for each in request.settlements
-            for queue_id, id_, lease in map(_RECEIPT.unpack, each.receipts)
-        ]
+        results = await self.decide_settlements(request.settlements)
         await self._commit()
         return pb.SettleResponse(results=results)
-
-    def _check_settlement(self, each: pb.Settlement) -> None:
-        check_range("disposition", each.disposition, pb.DISPOSITION_ACK, pb.DISPOSITION_EXTEND)
-        check_range("duration_ms", each.duration_ms, 0, limits.DURATION_MS_MAX)
-        if any(len(receipt) != _RECEIPT.size for receipt in each.receipts):
-            raise StreamlogError(Reason.INVALID_REQUEST, "a receipt was not issued by Receive")
-        if each.disposition == pb.DISPOSITION_REJECT and not self._queue.config.dead_letter_topic:
-            why = f"queue {self.name} has no dead.letter.topic: set one, or ack or nack the message"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
 
     # Calls of operators.
 
@@ -300,10 +344,20 @@ class Queue:
         await require_topics(self._topic_access.view, named_topics(request.definition))
         added = [name for name in bound_topics(after) if name not in self.topics]
         ends = await ends_of(self._topic_access, added if request.from_end else ())
+        self._intake.runs_forbidden += (
+            needs_rows := not allows_runs(limits.QueueConfig.from_overrides(after.settings))
+        )
+        try:
+            while needs_rows and self._queue.open.runs:
+                await describe_some(self._queue, self._topic_access)
+                await self._commit()
+        finally:
+            self._intake.runs_forbidden -= needs_rows
         if self._queue.definition is not before:
             raise unavailable(f"queue {self.name} was altered meanwhile")
         is_taken_over = request.take_ownership or changes_owner(before, after)
         self._queue.redefine(after, caller if is_taken_over else self._queue.owner)
+        self.topics = bound_topics(after)
         self.follow_topics()
         for partition, end in ends.items():
             self._queue.move(partition, (end,) * limits.PRIORITIES)
@@ -319,6 +373,7 @@ class Queue:
     async def purge(self, _: pb.PurgeQueueRequest) -> pb.PurgeQueueResponse:
         """Drop the open messages and skip to the current end of each topic."""
         queue, ends = self._queue, await ends_of(self._topic_access, self.topics)
+        self._intake.wake()
         for partition in list(queue.cursors):
             queue.counted["purged"] += queue.skip_to(partition, ends.get(partition, 0))
         queue.counted["purged"] += queue.drop(queue.open.messages)
@@ -334,20 +389,22 @@ class Queue:
     async def resolve(self, request: pb.ResolveDeadLettersRequest) -> pb.ResolveDeadLettersResponse:
         """Redrive or purge dead letters and wait for the commit."""
         response = await self._redrive.resolve(request)
+        self.follow_topics()
         await self._commit()
         return response
 
     async def describe(self, request: pb.DescribeQueueRequest) -> pb.DescribeQueueResponse:
-        """Catch up with the topics, commit, and describe the queue."""
-        await self._catch_up()
+        """Describe the queue. Unless it is asked from memory, catch up and commit first."""
+        if not request.from_memory:
+            await self._catch_up()
         resolved = await self._redrive.describe() if request.with_resolved else None
-        self._queue.tick(self._now())
-        await self._commit()
+        if not request.from_memory:
+            await self._commit()
         return pb.DescribeQueueResponse(queue=self.description(), resolved=resolved)
 
     def description(self) -> pb.QueueDescription:
         """Describe the queue as it is in memory."""
-        return self._status.description(self._now(), len(self._receivers))
+        return self._status.description(self.moment(), len(self._receivers.waiting))
 
     async def _catch_up(self) -> None:
         """Read to the topics' current ends, as far as there is room, for at most CATCH_UP_S."""
@@ -371,15 +428,18 @@ class Queue:
     # Rounds.
 
     async def _round(self) -> bool:
-        """Make the decisions that are due and commit them. Return whether to continue."""
+        """Make the decisions that are due, and commit them if it is time. Return whether to go on."""
         if self._defect is not None:
             raise self._defect
-        queue, now = self._queue, self._now()
+        queue, now = self._queue, self.moment()
         if queue.held:  # Another queue may have made room, which changes no metadata.
             self.follow_topics()
-        self._due.clear()
+        self._is_due = False
         queue.tick(now)
-        self._serve_receivers(now)
+        self._is_serving = True
+        has_leased, has_more = self._receivers.serve(now)
+        self._is_serving = False
+        self._is_due |= has_more
         self._allowance.count_open_messages()
         self._intake.look_for_room()
         self._dead_letters.look_for_work()
@@ -387,75 +447,80 @@ class Queue:
             self._told_trip_ms = queue.throttle.tripped_until_ms
             why = queue.throttle.why_paused(now.monotonic_ms)
             _LOG.warning("queue_paused", extra={"queue": self.name, "reason": why})
-        if not (queue.open.has_changes or self._awaited or now.monotonic_ms >= self._cursors_ms()):
+        if queue.open.has_changes:
+            self._commit_by_ms = min(self._commit_by_ms, now.monotonic_ms + LAZY_MS)
+        if not has_leased and now.monotonic_ms < self._commit_due_ms():
             return True
-        change = queue.next_change()
+        self._commit_by_ms = inf
+        change = queue.next_change(now, self._early_lessees())
         change.deleted = self._is_deleted
         if not await self._execute(change):
             return False
-        self._committed, self._committed_at_ms = change.head.revision, now.monotonic_ms
-        if (awaited := self._awaited.pop(self._committed, None)) is not None:
-            awaited.set()
+        queue.reservation.confirm()
+        self.committed, self._committed_at_ms = change.head.revision, now.monotonic_ms
+        for function in self._at_commit.pop(self.committed, ()):
+            function()
         return not change.deleted
 
-    def _serve_receivers(self, now: Now) -> None:
-        queue, room = self._queue, ROUND_MESSAGES
-        for receiver in list(self._receivers):
-            asked = receiver.request
-            if room <= 0:
-                self._due.set()
-                return
-            if queue.open.has_offers(receiver.only) and queue.next_delivery_ms <= now.monotonic_ms:
-                lease_ms = self._lease_ms(asked)
-                receiver.leased_at_ms, count = now.monotonic_ms, asked.max_messages or 1
-                several = asked.several_per_key
-                receiver.leases = queue.lease(
-                    count, lease_ms, now, receiver.only, several_per_key=several
-                )
-                room -= len(receiver.leases)
-            elif asked.wait_ms:
-                continue
-            del self._receivers[receiver]
-            receiver.served.set()
-
-    def _lease_ms(self, asked: pb.ReceiveRequest) -> int:
-        return asked.lease_ms if asked.HasField("lease_ms") else self._queue.config.lease_ms
+    def _early_lessees(self) -> dict[int, int]:
+        """Return the stored lease length of each stream that a reservation should name."""
+        if not self._intake.stores_runs:
+            return {}
+        named = islice(self._consumers, CONSUMERS_MAX)
+        return {each.consumer_id: each.lessee(self._queue).stored_ms for each in named}
 
     async def _until_due(self) -> None:
         queue = self._queue
-        receivers = self._receivers if queue.open.has_offers() else ()
-        could_deliver = any(queue.open.has_offers(each.only) for each in receivers)
-        throttled_ms = queue.next_delivery_ms if could_deliver else inf
-        due_ms = min(queue.open.next_timer_ms(), throttled_ms, self._cursors_ms())
-        left_s = None if due_ms == inf else max(1, due_ms - self._clock.monotonic_ms()) / 1_000
-        with suppress(TimeoutError):
-            async with asyncio.timeout(left_s):
-                await self._due.wait()
+        throttled_ms = queue.next_delivery_ms if self._receivers.could_take() else inf
+        due_ms = min(queue.open.next_timer_ms(), throttled_ms, self._commit_due_ms())
+        left_ms = due_ms - self._clock.monotonic_ms()
+        if self._is_due or left_ms <= 0:
+            await asyncio.sleep(0)
+            return
+        loop = asyncio.get_running_loop()
+        timer = None if due_ms == inf else loop.call_later(max(1, left_ms) / 1_000, self._wake)
+        try:
+            await self._wakeup.wait()
+        finally:
+            if timer is not None:
+                timer.cancel()
 
-    def _cursors_ms(self) -> float:
-        return self._committed_at_ms + CURSORS_MS if self._queue.has_read else inf
+    def _commit_due_ms(self) -> float:
+        cursors_ms = self._committed_at_ms + CURSORS_MS if self._queue.has_read else inf
+        return min(self._commit_by_ms, cursors_ms, self._queue.reservation.lapses_at_ms)
 
     async def _commit(self, revision: int = 0) -> None:
         """Wait until a revision is committed, by default the one with all decisions so far."""
         if not revision:
-            revision = self._queue.head.revision + 1
-            self._due.set()
-        if self._committed < revision and not self._has_ended:
-            await self._awaited.setdefault(revision, asyncio.Event()).wait()
-        if self._committed < revision:
+            revision = self.next_revision
+            self.commit_soon(at_once=True)
+        if self.committed < revision and not self._has_ended:
+            ended = asyncio.Event()
+            self.call_at_commit(revision, ended.set)
+            await ended.wait()
+        if self.committed < revision:
             why = f"the coordinator of queue {self.name} could not commit"
             raise StreamlogError(Reason.LEADERSHIP_LOST, why)
 
     def _restarting(self) -> StreamlogError:
         return unavailable(f"queue {self.name} is changing")
 
+    def _offer(self) -> None:
+        """Deliver what needs no commit now, and leave the rest to the next round."""
+        if self._consumers and not (self._has_ended or self._is_serving):
+            self._is_serving = True  # A receiver that is served may join the line again.
+            self._receivers.serve_early(self.moment())
+            self._is_serving = False
+        self._wake()
+
+    def _wake(self) -> None:
+        self._is_due = True
+        self._wakeup.notify()
+
     def _on_read(self) -> None:
-        self._due.set()
+        self._offer()
         self._has_read.set()
 
     def _task_failed(self, error: BaseException) -> None:
         self._defect = error
-        self._due.set()
-
-    def _now(self) -> Now:
-        return Now(self._clock.monotonic_ms(), self._clock.wall_ms())
+        self._wake()

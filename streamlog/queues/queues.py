@@ -36,7 +36,9 @@ class Queues:
         self.coordinators = QueueCoordinators(
             settings, cluster, host, codec, clock, topic_access, ports.random
         )
-        self.service = QueueService(node_id, view, calls, self.coordinators)
+        self.service = QueueService(
+            node_id, view, calls, data.partitions, self.coordinators, ports.random
+        )
         data.retention.gather_holds = Holds(view, calls).gather
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, topic_access)
         self._schedule_service = ScheduleService(view, calls, self.schedules)

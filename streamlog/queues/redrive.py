@@ -144,8 +144,7 @@ class Redrive:
                 f"{place} came from topic {origin.topic!r}, which queue {request.queue} does not"
                 " read; bind that again, or purge its dead letters"
             )
-        message = message_of(at, offset, batch, record, priority_of(record))
-        return message._replace(timestamp_ms=origin.timestamp_ms)
+        return message_of(at, offset, origin.timestamp_ms, record, priority_of(record))
 
     def _full(self) -> StreamlogError:
         why = (

@@ -1,5 +1,7 @@
 """Implements QueueService. Any node accepts a call and forwards it to the queue's coordinator.
 
+A Consume stream is not forwarded. Other nodes refuse it with the coordinator's address.
+
 Only the accepting node checks the user's permissions, and only the coordinator knows the queue's
 topics. The accepting node therefore lists the topics that the user may read, and the coordinator
 acts only if the queue has no others.
@@ -10,22 +12,26 @@ permissions that the resulting definition needs, including those for unchanged p
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import Message
 
-from replication.ports import Call, Service
+from replication.ports import Call, Random, ServerStream, Service
 from streamlog.access.permit import UserPermit
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.forwarding import Forwarding
+from streamlog.coordinators.routing import CoordinatorRouting
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.access.rules import Right
 from streamlog.model.cluster_version import RETENTION_HOLDS, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.partitions.partition import Partition
+from streamlog.partitions.partitions import Partitions
+from streamlog.queues.consumer import Consumer
 from streamlog.queues.coordinator import QueueCoordinator, QueueCoordinators
 from streamlog.queues.core.definition import (
     HOLD_RETENTION,
@@ -52,6 +58,8 @@ from streamlog.v1 import queue_service_pb2 as pb
 SERVICE: Final = "streamlog.v1.QueueService"
 REMEMBERED_MAX: Final = 10_000
 """The most queues whose topics a node caches."""
+START_S: Final = 10.0
+"""How long a Consume stream may take to send its first request."""
 
 
 class _Method(NamedTuple):
@@ -90,10 +98,17 @@ class QueueService(Forwarding[QueueCoordinator]):
     """Forwards calls to each queue's coordinator, and answers those forwarded to this node."""
 
     def __init__(
-        self, node_id: int, view: ClusterView, calls: LeaderCalls, coordinators: QueueCoordinators
+        self,
+        node_id: int,
+        view: ClusterView,
+        calls: LeaderCalls,
+        partitions: Partitions,
+        coordinators: QueueCoordinators,
+        random: Random,
     ) -> None:
         super().__init__("queues", view, calls, coordinators)
-        self._node_id = node_id
+        self._node_id, self._random = node_id, random
+        self._routing = CoordinatorRouting(coordinators, partitions, "queue", check_queue_name)
         self._topics: dict[str, Sequence[str]] = {}
         for name, method in _METHODS.items():
             calls.register(name, Forwarded, partial(self._answer, method))
@@ -103,7 +118,8 @@ class QueueService(Forwarding[QueueCoordinator]):
     def service(self, handlers: Handlers) -> Service:
         """Return QueueService for the listeners."""
         unary = {name: handlers.of_bytes(partial(self.forward, name)) for name in _METHODS}
-        return Service(SERVICE, {**unary, "ListQueues": handlers.of_bytes(self._list)}, {})
+        unary["ListQueues"] = handlers.of_bytes(self._list)
+        return Service(SERVICE, unary, {"Consume": handlers.stream(self._consume)})
 
     # At the node that took the call.
 
@@ -154,6 +170,22 @@ class QueueService(Forwarding[QueueCoordinator]):
         return pb.ListQueuesResponse(queues=found).SerializeToString()
 
     # At the coordinator.
+
+    async def _consume(self, stream: ServerStream) -> None:
+        try:
+            async with asyncio.timeout(START_S):
+                data = await stream.receive()
+        except TimeoutError:
+            data = b""
+        if data is None:
+            return
+        if not (first := parse(pb.ConsumeRequest, data)).HasField("start"):
+            why = f"a Consume stream must send a request with start within {START_S:.0f} s"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        check_queue_name(name := first.start.queue)
+        await self._internal_topic()
+        queue = await self._routing.at(stream.call.listener).call(name, lambda at: at.queue(name))
+        await Consumer(queue, stream, first.start, self._random.getrandbits(64) or 1).serve(first)
 
     async def _answer(self, method: _Method, at: Partition, asked: Forwarded) -> ForwardedAnswer:
         request: Any = parse(method.request, asked.request)

@@ -30,17 +30,17 @@ class Status:
         self._queue, self._intake = dispatcher, intake
         self._dead_letters, self._view = dead_letters, view
         self._oldest: dict[PartitionId, Message] = {}
-        self._oldest_as_of = (0, 0)
-        """The next message id and the number of open messages when `_oldest` was computed."""
+        self._oldest_as_of = (0, 0, 0)
+        """The revision, the next message id and the number of open messages when `_oldest` was computed."""
 
     def description(self, now: Now, waiting_receivers: int) -> pb.QueueDescription:
         """Describe the queue as it is in memory."""
         queue = self._queue
-        first = next(iter(queue.open.messages.values()), None)
+        first = queue.open.messages.get(min(queue.open.messages, default=0))
         status = pb.QueueStatus(
-            ready=len(queue.open.by_phase[READY]),
-            leased=len(queue.open.by_phase[LEASED]),
-            delayed=len(queue.open.by_phase[DELAYED]),
+            ready=queue.open.counts[READY],
+            leased=queue.open.counts[LEASED],
+            delayed=queue.open.counts[DELAYED],
             dead=self._dead_letters.waiting,
             unread=self._intake.unread(),
             oldest_age_ms=max(0, now.wall_ms - first.timestamp_ms) if first else 0,
@@ -93,7 +93,8 @@ class Status:
     def _retention_used_percent(self, now: Now) -> int:
         """Return the highest share over the partitions, taking their records to be of equal size."""
         queue, intake, percent = self._queue, self._intake, 0
-        if self._oldest_as_of != (as_of := (queue.head.next_message_id, len(queue.open.messages))):
+        as_of = queue.head.revision, queue.head.next_message_id, queue.open.count
+        if self._oldest_as_of != as_of:
             self._oldest, self._oldest_as_of = (
                 oldest_by_partition(queue.open.messages.values()),
                 as_of,

@@ -68,11 +68,26 @@ class Batch(NamedTuple):
         told_ms = self.header.first_timestamp_ms + record.timestamp_delta_ms
         return max(-TIMESTAMP_MS_MAX, min(told_ms, TIMESTAMP_MS_MAX))
 
+    def timestamps_ms(self, records: Sequence[Record]) -> list[int]:
+        """Return the timestamps of several of this batch's records."""
+        first_ms = self.header.first_timestamp_ms
+        told_ms = [first_ms + each.timestamp_delta_ms for each in records]
+        if self.header.append_time or max(map(abs, told_ms)) > TIMESTAMP_MS_MAX:
+            return list(map(self.timestamp_ms, records))
+        return told_ms
+
     @property
     def size_bytes(self) -> int:
         """The approximate size in memory."""
         overhead = BATCH_OVERHEAD_BYTES + RECORD_OVERHEAD_BYTES * len(self.records)
         return self.header.uncompressed_bytes + overhead
+
+
+class Stored(NamedTuple):
+    """The records of a row that its topic still has. Deleted records are missing at the start."""
+
+    records: list[Record]
+    timestamps_ms: list[int]
 
 
 class TopicAccess:
@@ -149,22 +164,29 @@ class TopicAccess:
                 self._cached_bytes += batch.size_bytes
         return read.start, read.end
 
-    async def records(self, messages: Sequence[Message]) -> list[Record | None]:
-        """Return the record of each message, or None where the topic no longer has it."""
-        found: list[Record | None] = []
-        held, base, records = (-1, -1), 0, _NO_RECORDS
+    async def records(self, messages: Sequence[Message]) -> list[Stored]:
+        """Return the records of each row."""
+        found: list[Stored] = []
         starts: dict[PartitionId, int] = {}
         for message in messages:
-            partition, offset = message[:2], message.offset
-            if partition != held or not 0 <= offset - base < len(records):
-                batch = None
-                if offset >= starts.get(partition, 0) and not self.is_deleted(message.topic_id):
-                    if not self.cached(partition, offset):
-                        starts[partition], _ = await self.load(partition, offset)
+            partition, offset, stored = message[:2], message.offset, Stored([], [])
+            end = offset if self.is_deleted(message.topic_id) else offset + message.length
+            while offset < end:
+                batch = self.cached(partition, offset)
+                if batch is None and offset >= starts.get(partition, 0):
+                    starts[partition], _ = await self.load(partition, offset)
                     batch = self.cached(partition, offset)
-                held, base = partition, batch.header.base_offset if batch else 0
-                records = batch.records if batch else _NO_RECORDS
-            found.append(records[offset - base] if records else None)
+                if batch is None or not batch.records or offset < starts.get(partition, 0):
+                    offset, stored = max(offset + 1, starts.get(partition, 0)), Stored([], [])
+                    continue
+                base = batch.header.base_offset
+                records = batch.records[offset - base : end - base]
+                stored.records.extend(records)
+                stored.timestamps_ms.extend(batch.timestamps_ms(records))
+                offset += len(records)
+            if stored.records and not message.run:  # A redriven message keeps its first timestamp.
+                stored.timestamps_ms[0] = message.timestamp_ms
+            found.append(stored)
         return found
 
     async def next_fenced_append(self, before: Outbox, to: PartitionId) -> Outbox:

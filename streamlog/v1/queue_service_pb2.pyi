@@ -226,12 +226,14 @@ class PurgeQueueResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class DescribeQueueRequest(_message.Message):
-    __slots__ = ("queue", "with_resolved")
+    __slots__ = ("queue", "with_resolved", "from_memory")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     WITH_RESOLVED_FIELD_NUMBER: _ClassVar[int]
+    FROM_MEMORY_FIELD_NUMBER: _ClassVar[int]
     queue: str
     with_resolved: bool
-    def __init__(self, queue: _Optional[str] = ..., with_resolved: bool = ...) -> None: ...
+    from_memory: bool
+    def __init__(self, queue: _Optional[str] = ..., with_resolved: bool = ..., from_memory: bool = ...) -> None: ...
 
 class DescribeQueueResponse(_message.Message):
     __slots__ = ("queue", "resolved")
@@ -278,7 +280,7 @@ class QueuePartitions(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class QueueMessage(_message.Message):
-    __slots__ = ("receipt", "topic", "partition", "offset", "timestamp_ms", "record", "deliveries", "first_delivered_at_ms", "last_delivery")
+    __slots__ = ("receipt", "topic", "partition", "offset", "timestamp_ms", "record", "deliveries", "first_delivered_at_ms", "last_delivery", "redelivered")
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -288,6 +290,7 @@ class QueueMessage(_message.Message):
     DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     FIRST_DELIVERED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     LAST_DELIVERY_FIELD_NUMBER: _ClassVar[int]
+    REDELIVERED_FIELD_NUMBER: _ClassVar[int]
     receipt: bytes
     topic: str
     partition: int
@@ -297,7 +300,8 @@ class QueueMessage(_message.Message):
     deliveries: int
     first_delivered_at_ms: int
     last_delivery: bool
-    def __init__(self, receipt: _Optional[bytes] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., timestamp_ms: _Optional[int] = ..., record: _Optional[_Union[_record_pb2.Record, _Mapping]] = ..., deliveries: _Optional[int] = ..., first_delivered_at_ms: _Optional[int] = ..., last_delivery: bool = ...) -> None: ...
+    redelivered: bool
+    def __init__(self, receipt: _Optional[bytes] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., timestamp_ms: _Optional[int] = ..., record: _Optional[_Union[_record_pb2.Record, _Mapping]] = ..., deliveries: _Optional[int] = ..., first_delivered_at_ms: _Optional[int] = ..., last_delivery: bool = ..., redelivered: bool = ...) -> None: ...
 
 class ReceiveResponse(_message.Message):
     __slots__ = ("messages", "lease_ms", "waited_ms")
@@ -334,6 +338,82 @@ class SettleResponse(_message.Message):
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     results: _containers.RepeatedScalarFieldContainer[SettleResult]
     def __init__(self, results: _Optional[_Iterable[_Union[SettleResult, str]]] = ...) -> None: ...
+
+class ConsumeStart(_message.Message):
+    __slots__ = ("queue", "lease_ms", "several_per_key", "session_leases", "previous_consumer_id", "held_receipts")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    SEVERAL_PER_KEY_FIELD_NUMBER: _ClassVar[int]
+    SESSION_LEASES_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_CONSUMER_ID_FIELD_NUMBER: _ClassVar[int]
+    HELD_RECEIPTS_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    lease_ms: int
+    several_per_key: bool
+    session_leases: bool
+    previous_consumer_id: int
+    held_receipts: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, queue: _Optional[str] = ..., lease_ms: _Optional[int] = ..., several_per_key: bool = ..., session_leases: bool = ..., previous_consumer_id: _Optional[int] = ..., held_receipts: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class ConsumeRequest(_message.Message):
+    __slots__ = ("start", "settlements", "credit", "wait_ms", "withdraw_credit", "results_may_wait")
+    START_FIELD_NUMBER: _ClassVar[int]
+    SETTLEMENTS_FIELD_NUMBER: _ClassVar[int]
+    CREDIT_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    WITHDRAW_CREDIT_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_MAY_WAIT_FIELD_NUMBER: _ClassVar[int]
+    start: ConsumeStart
+    settlements: _containers.RepeatedCompositeFieldContainer[Settlement]
+    credit: int
+    wait_ms: int
+    withdraw_credit: bool
+    results_may_wait: bool
+    def __init__(self, start: _Optional[_Union[ConsumeStart, _Mapping]] = ..., settlements: _Optional[_Iterable[_Union[Settlement, _Mapping]]] = ..., credit: _Optional[int] = ..., wait_ms: _Optional[int] = ..., withdraw_credit: bool = ..., results_may_wait: bool = ...) -> None: ...
+
+class DeliveredMessages(_message.Message):
+    __slots__ = ("topic", "partition", "offset", "records", "timestamps_ms", "receipts", "deliveries", "first_delivered_at_ms", "last_delivery", "redelivered")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    TIMESTAMPS_MS_FIELD_NUMBER: _ClassVar[int]
+    RECEIPTS_FIELD_NUMBER: _ClassVar[int]
+    DELIVERIES_FIELD_NUMBER: _ClassVar[int]
+    FIRST_DELIVERED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    LAST_DELIVERY_FIELD_NUMBER: _ClassVar[int]
+    REDELIVERED_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    partition: int
+    offset: int
+    records: _containers.RepeatedCompositeFieldContainer[_record_pb2.Record]
+    timestamps_ms: _containers.RepeatedScalarFieldContainer[int]
+    receipts: _containers.RepeatedScalarFieldContainer[bytes]
+    deliveries: int
+    first_delivered_at_ms: int
+    last_delivery: bool
+    redelivered: bool
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., records: _Optional[_Iterable[_Union[_record_pb2.Record, _Mapping]]] = ..., timestamps_ms: _Optional[_Iterable[int]] = ..., receipts: _Optional[_Iterable[bytes]] = ..., deliveries: _Optional[int] = ..., first_delivered_at_ms: _Optional[int] = ..., last_delivery: bool = ..., redelivered: bool = ...) -> None: ...
+
+class ConsumeResponse(_message.Message):
+    __slots__ = ("consumer_id", "results", "messages", "lease_ms", "request_number", "waited_ms", "credit_ended", "uncommitted")
+    CONSUMER_ID_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    WAITED_MS_FIELD_NUMBER: _ClassVar[int]
+    CREDIT_ENDED_FIELD_NUMBER: _ClassVar[int]
+    UNCOMMITTED_FIELD_NUMBER: _ClassVar[int]
+    consumer_id: int
+    results: _containers.RepeatedScalarFieldContainer[SettleResult]
+    messages: _containers.RepeatedCompositeFieldContainer[DeliveredMessages]
+    lease_ms: int
+    request_number: int
+    waited_ms: int
+    credit_ended: bool
+    uncommitted: int
+    def __init__(self, consumer_id: _Optional[int] = ..., results: _Optional[_Iterable[_Union[SettleResult, str]]] = ..., messages: _Optional[_Iterable[_Union[DeliveredMessages, _Mapping]]] = ..., lease_ms: _Optional[int] = ..., request_number: _Optional[int] = ..., waited_ms: _Optional[int] = ..., credit_ended: bool = ..., uncommitted: _Optional[int] = ...) -> None: ...
 
 class OffsetRanges(_message.Message):
     __slots__ = ("bounds",)

@@ -91,6 +91,7 @@ CONSTANTS = {
     "Partitions that queues read": allowance.READERS_MAX,
     "Duration of a lease": queue.DURATION_MS_MAX,
     "Messages per `Receive` call": queue.RECEIVE_MESSAGES_MAX,
+    "Credit of a `Consume` stream": queue.CREDIT_MAX,
     "Waiting time of a `Receive` call": queue.RECEIVE_WAIT_MS_MAX,
     "`Receive` calls that wait": RECEIVERS_MAX,
     "Receipts per `Settle` call": queue.SETTLE_RECEIPTS_MAX,

@@ -79,6 +79,7 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "DescribeQueue": (SEE_GROUP, QUEUE),
     "ListQueues": (SEE_GROUP, {}),
     "Receive": (CONSUME, QUEUE),
+    "Consume": (CONSUME, {"start": QUEUE}),
     "Peek": (CONSUME, QUEUE),
     "Settle": (CONSUME, {**QUEUE, "settlements": [{"disposition": 1}]}),
     "Schedule": (WRITE, {**SCHEDULED, **DUE}),

@@ -22,6 +22,8 @@ MESSAGES_PER_RECORD: Final = 4
 BURST: Final = 4
 TROUBLE: Final = 0.6
 LIFE_S_MAX: Final = 8.0
+DEPOSE_AFTER: Final = {"reject": 0.15, "got": 0.02}
+"""The probability that the coordinators change just after an event of this kind."""
 
 
 class QueueClients:
@@ -85,7 +87,7 @@ class QueueClients:
         def note(event: Event) -> None:
             self._events.append(event)
             self._workload.trace.add(name, f"{event.what} {event.message}")
-            if event.what == "reject" and self._options.faults and self._rng.random() < 0.15:
+            if self._options.faults and self._rng.random() < DEPOSE_AFTER.get(event.what, 0):
                 commit_s = (self._options.sync_ms + self._options.delay_ms) / 1_000
                 self._scheduler.call_later(4 * commit_s * self._rng.random(), self._depose)
 
@@ -96,7 +98,7 @@ class QueueClients:
 
     def _depose(self) -> None:
         """Transfer the coordinators' leaderships, as other faults rarely hit a dead letter in
-        flight.
+        flight or an uncommitted lease.
         """
         for node in self._cluster.running():
             if node.is_serving and node.life and (parts := node.life.node.parts):

@@ -412,7 +412,7 @@ class ClusterMetadata:
         error: ClientError | None = None
         while True:
             only_tls = not self.connections.cluster_id
-            for connection in self._candidates():
+            for connection in self.candidates():
                 remaining_ms = retries.remaining_ms
                 if remaining_ms <= 0:
                     break
@@ -438,7 +438,7 @@ class ClusterMetadata:
             if not await retries.pause(error.retry_after_ms if error else 0):
                 raise error or self._no_answer()
 
-    def _candidates(self) -> list[Connection]:
+    def candidates(self) -> list[Connection]:
         """Return the live nodes in rotating order, and then the bootstrap addresses.
 
         With `bootstrap_first`, the bootstrap addresses come first.

@@ -115,12 +115,15 @@ class Handlers:
         self,
         queue: _Queue,
         handler: Callable[[Message[Any]], Awaitable[object]],
+        acknowledge: Callable[[Message[Any]], Awaitable[bool]],
         options: RunOptions,
         *,
         times_itself: bool = False,
     ) -> None:
         check_handler(handler)
         self._queue, self._handler, self._options = queue, handler, options
+        self._acknowledge = acknowledge
+        """It may take longer than `ack`, because no handler waits for it."""
         self._timeout_s = None if times_itself else options.time_limit_s
         self._free = options.concurrency
         self._changed = asyncio.Event()
@@ -294,7 +297,7 @@ class Handlers:
         """Settle a message according to how its handler ended."""
         queue = self._queue
         if error is None:
-            await self._settle(message, queue.ack(message))
+            await self._settle(message, self._acknowledge(message))
         elif isinstance(error, Abandoned):
             log_lost_lease(message, "the worker stopped without waiting for the handler")
         elif isinstance(error, Exception | TimeLimitExceeded):

@@ -48,6 +48,7 @@ class MessageSource(Protocol[Result]):
     name: str
 
     def ack(self, messages: Any) -> Result: ...
+    def ack_nowait(self, messages: Any) -> None: ...
     def nack(self, messages: Any, *, delay: Duration | None = ..., error: object) -> Result: ...
     def reject(self, messages: Any, error: object) -> Result: ...
     def release(self, messages: Any) -> Result: ...
@@ -79,6 +80,8 @@ class Message(Generic[Result]):
         is_last_delivery: Whether the message becomes a dead letter if this delivery fails.
         is_lease_watched: For the client's own use. It is False once a settlement was sent or the
             loss of the lease was logged.
+        is_redelivered: Whether a worker may have seen the message before. Unlike `deliveries`,
+            this includes deliveries that were released.
 
     Example:
         ```python
@@ -105,6 +108,7 @@ class Message(Generic[Result]):
     is_settled: bool = field(default=False, repr=False)
     is_last_delivery: bool = field(default=False, repr=False)
     is_lease_watched: bool = field(default=True, repr=False)
+    is_redelivered: bool = field(default=False, repr=False)
 
     @property
     def id(self) -> str:
@@ -125,6 +129,13 @@ class Message(Generic[Result]):
             True, or False if the lease had already ended. Another worker may then get the message.
         """
         return self.queue.ack(self)
+
+    def ack_nowait(self) -> None:
+        """Acknowledge the message without waiting for the cluster. Do not await this method.
+
+        If the acknowledgement is lost, the message is delivered again.
+        """
+        self.queue.ack_nowait(self)
 
     def nack(self, *, delay: Duration | None = None, error: object = "") -> Result:
         """Report that the message failed, so that it is retried or becomes a dead letter.

@@ -1,5 +1,7 @@
 """Polls a queue for messages, and holds those that the application has not taken yet.
 
+A poll travels on the queue's stream if that is open, and is a call of Receive otherwise.
+
 Invariant: the application gets a message only within its lease, by this machine's clock.
 Invariant: a prefetched message that is not taken within half of its lease is released, which does
 not count as a delivery.
@@ -8,17 +10,19 @@ not count as a delivery.
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections import deque
 from collections.abc import Callable, Iterable
+from functools import partial
 from math import ceil, inf
 from typing import Any, Final
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import ClientError, closed, copy_of
 from streamlog.client.queues.calls import call_queues
+from streamlog.client.queues.consume_stream import ConsumeStream, Outcome
 from streamlog.client.queues.message import Message, MessageSource
-from streamlog.client.queues.receipts import record_of
-from streamlog.client.queues.settler import Outcome
+from streamlog.client.queues.receipts import headers_of, record_of
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 from streamlog.v1 import queue_service_pb2 as pb
 
@@ -34,23 +38,27 @@ class Prefetcher:
         self,
         queue: MessageSource[Any],
         metadata: ClusterMetadata,
+        stream: ConsumeStream,
         release: Callable[[Iterable[Message[Any]]], list[Outcome]],
         prefetch: int,
         lease_ms: int | None,
     ) -> None:
         self._queue, self._metadata, self._release = queue, metadata, release
-        self._prefetch, self._lease_ms = prefetch, lease_ms
+        self._stream, self._prefetch, self._lease_ms = stream, prefetch, lease_ms
         self._prefetched: deque[Message[Any]] = deque()
         self._timer: asyncio.TimerHandle | None = None
-        self._polling: asyncio.Task[ClientError | None] | None = None
-        self._polled_at_s = 0.0
+        self._release_at_s = inf
+        self._polling: asyncio.Future[ClientError | None] | None = None
+        self._polled_at_s: float | None = None
+        self._loop: asyncio.AbstractEventLoop
+        """It is known from the first `take` on. In Python 3.11, looking it up is a system call."""
         self.wanted = 0
         """How many messages the callers of `take` are waiting for."""
         self.is_closed = False
 
     async def take(self, count: int, timeout_ms: float | None) -> list[Message[Any]]:
         """Return up to `count` messages as soon as there is one, or none after the timeout."""
-        loop = asyncio.get_running_loop()
+        loop = self._loop = asyncio.get_running_loop()
         deadline_s = inf if timeout_ms is None else loop.time() + timeout_ms / 1_000
         self.wanted += count
         try:
@@ -62,21 +70,36 @@ class Prefetcher:
             self.wanted -= count
         return [self._prefetched.popleft() for _ in range(min(count, len(self._prefetched)))]
 
+    def take_one(self) -> Message[Any] | None:
+        """Return a prefetched message, or None if there is none."""
+        return self._prefetched.popleft() if self._has_messages() else None
+
     async def give_back(self) -> list[Outcome]:
         """End the poll, and start to release what was leased and not handed out."""
         if (polling := self._polling) is not None and not polling.done():
-            left_s = self._polled_at_s + ANSWER_S - asyncio.get_running_loop().time()
-            await asyncio.wait([polling], timeout=max(0, left_s))
-            polling.cancel()  # The node releases what it was about to deliver.
+            if isinstance(polling, asyncio.Task):
+                left_s = (self._polled_at_s or 0) + ANSWER_S - asyncio.get_running_loop().time()
+                await asyncio.wait([polling], timeout=max(0, left_s))
+                polling.cancel()  # The node releases what it was about to deliver.
+            else:
+                self._stream.end_poll()
+                await asyncio.wait([polling], timeout=ANSWER_S)
+                if not polling.done():
+                    self._stream.drop()
             await asyncio.wait([polling])
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
         return self._release_prefetched()
 
     async def _await_poll(self, wait_s: float) -> None:
         """Wait for the shared poll. It outlives its callers, so a cancelled wait loses no message."""
         polling = self._polling
         if polling is None or polling.done():
-            polling = self._polling = asyncio.ensure_future(self._poll(ceil(wait_s * 1_000)))
-            await asyncio.wait([polling])
+            polling = self._polling = self._poll(ceil(wait_s * 1_000))
+            ended = self._loop.create_future()  # This costs a fraction of `asyncio.wait`.
+            polling.add_done_callback(lambda _: ended.done() or ended.set_result(None))
+            await ended
         else:
             await asyncio.wait([polling], timeout=wait_s)
         if self.is_closed:
@@ -84,27 +107,80 @@ class Prefetcher:
         if polling.done() and not polling.cancelled() and (error := polling.result()):
             raise copy_of(error)
 
-    async def _poll(self, wait_ms: int) -> ClientError | None:
-        loop = asyncio.get_running_loop()
-        count = min(max(self.wanted, self._prefetch), RECEIVE_MESSAGES_MAX)
+    def _poll(self, wait_ms: int) -> asyncio.Future[ClientError | None]:
+        loop, count = self._loop, min(max(self.wanted, self._prefetch), RECEIVE_MESSAGES_MAX)
+        if wait_ms and self._polled_at_s is not None:  # A single poll is not worth a stream.
+            self._stream.open_soon()
+        sent_s = self._polled_at_s = loop.time()
+        if not (wait_ms and self._stream.is_open):
+            return loop.create_task(self._receive(count, wait_ms, sent_s))
+        polling: asyncio.Future[ClientError | None] = loop.create_future()
+        self._stream.poll(count, wait_ms, partial(self._pushed, polling, sent_s))
+        return polling
+
+    async def _receive(self, count: int, wait_ms: int, sent_s: float) -> ClientError | None:
         request = pb.ReceiveRequest(
             queue=self._queue.name, max_messages=count, wait_ms=wait_ms, lease_ms=self._lease_ms
         )
-        sent_s = self._polled_at_s = loop.time()
         try:
             answer = await call_queues(self._metadata, request, pb.ReceiveResponse)
         except ClientError as error:
             return error
-        self._release_prefetched()
-        at_s, lease_ms = sent_s + answer.waited_ms / 1_000, answer.lease_ms
-        self._prefetched.extend(self._message(each, lease_ms, at_s) for each in answer.messages)
-        left_s = at_s + lease_ms / 1_000 - loop.time()
-        self._timer = loop.call_later(left_s / 2, self._release_prefetched)
+        lease = answer.lease_ms, sent_s + answer.waited_ms / 1_000, self._queue
+        self._hold(
+            [
+                Message(
+                    *record_of(each),
+                    each.deliveries,
+                    each.receipt,
+                    *lease,
+                    is_last_delivery=each.last_delivery,
+                    is_redelivered=each.redelivered or each.deliveries > 1,
+                )
+                for each in answer.messages
+            ]
+        )
         return None
 
-    def _message(self, sent: pb.QueueMessage, lease_ms: int, leased_at_s: float) -> Message[Any]:
-        lease = sent.deliveries, sent.receipt, lease_ms, leased_at_s
-        return Message(*record_of(sent), *lease, self._queue, is_last_delivery=sent.last_delivery)
+    def _pushed(
+        self,
+        polling: asyncio.Future[ClientError | None],
+        sent_s: float,
+        response: pb.ConsumeResponse | None,
+    ) -> None:
+        if response is not None:
+            at_s = sent_s + response.waited_ms / 1_000
+            self._hold(
+                [
+                    each
+                    for run in response.messages
+                    for each in _messages_of(run, response.lease_ms, at_s, self._queue)
+                ]
+            )
+        polling.set_result(None)
+
+    def _hold(self, messages: list[Message[Any]]) -> None:
+        """Keep the messages of one answer, in place of any others, for half of their lease."""
+        self._release_prefetched()
+        if messages:
+            self._prefetched.extend(messages)
+            ends_at_s = messages[0].leased_at_s + messages[0].lease_ms / 1_000
+            self._release_at_s = (self._loop.time() + ends_at_s) / 2
+            if self._timer is None or self._timer.when() > self._release_at_s:
+                self._set_timer()
+
+    def _set_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_at(self._release_at_s, self._time_out, self._release_at_s)
+
+    def _time_out(self, set_for_s: float) -> None:
+        """Release the messages for which the timer was set, or set it for later ones."""
+        self._timer = None
+        if self._release_at_s <= set_for_s:
+            self._release_prefetched()
+        elif self._prefetched:
+            self._set_timer()
 
     def _has_messages(self) -> bool:
         """Return whether messages are prefetched, after releasing expired ones.
@@ -113,13 +189,40 @@ class Prefetcher:
         """
         if self._prefetched:
             first = self._prefetched[0]
-            if asyncio.get_running_loop().time() >= first.leased_at_s + first.lease_ms / 1_000:
+            if self._loop.time() >= first.leased_at_s + first.lease_ms / 1_000:
                 self._release_prefetched()
         return bool(self._prefetched)
 
     def _release_prefetched(self) -> list[Outcome]:
-        if self._timer is not None:
-            self._timer.cancel()
-        outcomes = self._release(self._prefetched)
+        outcomes = self._release(self._prefetched) if self._prefetched else []
         self._prefetched.clear()
         return outcomes
+
+
+def _messages_of(
+    run: pb.DeliveredMessages, lease_ms: int, leased_at_s: float, queue: MessageSource[Any]
+) -> list[Message[Any]]:
+    topic, partition, deliveries = run.topic, run.partition, run.deliveries
+    is_last, is_redelivered = run.last_delivery, run.redelivered
+    parts = zip(itertools.count(run.offset), run.timestamps_ms[:], run.records[:], run.receipts[:])
+    return [
+        Message(
+            topic,
+            partition,
+            offset,
+            timestamp_ms,
+            record.key if record.HasField("key") else None,
+            record.value or (b"" if record.HasField("value") else None),
+            headers_of(record) if record.headers else (),
+            deliveries,
+            receipt,
+            lease_ms,
+            leased_at_s,
+            queue,
+            False,
+            is_last,
+            True,
+            is_redelivered,
+        )
+        for offset, timestamp_ms, record, receipt in parts
+    ]

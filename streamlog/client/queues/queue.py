@@ -1,11 +1,13 @@
 """A queue as the application uses it: it sends, receives and settles messages, or runs a handler.
 
-`jobs` sends, `prefetcher` receives, `settler` settles, and `handlers` runs a worker.
+`jobs` sends, `prefetcher` receives, `settler` settles, and `handlers` runs a worker. A busy worker
+receives and settles on its `consume_stream`.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -25,6 +27,7 @@ from streamlog.client.connections.cluster_metadata import CallPolicy, ClusterMet
 from streamlog.client.errors import ClientError, WrongUse, closed
 from streamlog.client.home import Home
 from streamlog.client.produce.record_encoder import Headers
+from streamlog.client.queues.consume_stream import ConsumeStream, Outcome
 from streamlog.client.queues.handlers import (
     HANDLING,
     FinalErrors,
@@ -39,10 +42,11 @@ from streamlog.client.queues.message import (
     Message,
     duration_ms,
     error_text,
+    log_fields,
     log_lost_lease,
 )
 from streamlog.client.queues.prefetcher import Prefetcher
-from streamlog.client.queues.settler import Outcome, Settler
+from streamlog.client.queues.settler import Settler
 from streamlog.client.security import Security
 from streamlog.client.signals import stop_on_signals
 from streamlog.client.transport import Environment
@@ -56,6 +60,8 @@ from streamlog.v1 import queue_service_pb2 as pb
 CLOSE_S: Final = 3.0
 """How long `close` waits for settlements. Unsettled messages come again after their leases."""
 
+_LOG = logging.getLogger("streamlog.client")
+
 Received = Message[Awaitable[bool]]
 Messages = Message[Any] | Iterable[Message[Any]]
 
@@ -66,7 +72,7 @@ class Queue:
     A received message is leased: it stays hidden from other workers until it is settled or its
     lease ends. The simplest worker passes a handler to `run`, which settles messages and extends
     leases for you. You can also call `receive`, or iterate over the queue. The settling methods
-    return when the cluster has committed the change.
+    return when the cluster has committed the change, except for `ack_nowait`.
 
     Create the queue first with `Admin.create_queue`. Use this object as an asynchronous context
     manager. Every call to the cluster can raise a ClientError, such as QueueUnknown.
@@ -141,7 +147,13 @@ class Queue:
         self._settler, self._rejecter = (Settler(self._metadata, name) for _ in range(2))
         release = partial(self._send, how=pb.DISPOSITION_RELEASE, for_ms=None, error="")
         lease_ms = None if lease_ms is None else int(lease_ms)
-        self._prefetcher = Prefetcher(self, self._metadata, release, prefetch, lease_ms)
+        start = pb.ConsumeStart(queue=name, lease_ms=lease_ms)
+        self._stream = ConsumeStream(self._metadata, start, self._settler.add)
+        self._prefetcher = Prefetcher(
+            self, self._metadata, self._stream, release, prefetch, lease_ms
+        )
+        self._unawaited: list[Received] = []
+        """The messages that `ack_nowait` has collected in this turn of the event loop."""
         self._handlers: Handlers | None = None
         self._has_run = self._is_stopped_early = False
 
@@ -168,9 +180,15 @@ class Queue:
 
     async def _disconnect(self) -> None:
         self._prefetcher.is_closed = True
+        self._send_unawaited()
         await self._prefetcher.give_back()
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + CLOSE_S
+        if outcomes := [outcome for _, outcome in self._stream.unconfirmed if not outcome.done()]:
+            await asyncio.wait(outcomes, timeout=CLOSE_S / 2)
+        await self._stream.close()
         if tasks := [each.sending for each in (self._settler, self._rejecter) if each.sending]:
-            await asyncio.wait(tasks, timeout=CLOSE_S)
+            await asyncio.wait(tasks, timeout=max(0, deadline_s - loop.time()))
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
@@ -236,7 +254,10 @@ class Queue:
     async def __aiter__(self) -> AsyncIterator[Received]:
         """Yield messages one by one, forever."""
         while True:
-            yield (await self.receive())[0]
+            if (message := self._prefetcher.take_one()) is None:
+                self._check_open()
+                (message,) = await self._prefetcher.take(1, None)
+            yield message
 
     async def receive(
         self, count: int = 1, *, timeout_ms: Milliseconds | None = None
@@ -328,7 +349,9 @@ class Queue:
         self._check_open()
         if self._handlers is not None:
             raise WrongUse("the queue runs a handler already; make another one for a second")
-        handlers = self._handlers = Handlers(self, handler, options, times_itself=times_itself)
+        acknowledge = partial(self._settle, how=pb.DISPOSITION_ACK, may_wait=True)
+        handlers = Handlers(self, handler, acknowledge, options, times_itself=times_itself)
+        self._handlers = handlers
         if self._is_stopped_early:
             handlers.stop()
         self._has_run, self._is_stopped_early = True, False
@@ -358,6 +381,38 @@ class Queue:
             True, or False if a lease had already ended. Another worker may then get that message.
         """
         return await self._settle(messages, pb.DISPOSITION_ACK)
+
+    def ack_nowait(self, messages: Messages) -> None:
+        """Acknowledge messages without waiting for the cluster.
+
+        The acknowledgements leave together when the event loop next runs, and `close` waits for
+        them. If one is lost or late, a warning is logged, and the message is delivered again.
+
+        Args:
+            messages: One message of this queue, or several.
+
+        Example:
+            ```python
+            async for message in queue:
+                print(message.value)
+                message.ack_nowait()
+            ```
+        """
+        given = self._own_messages(messages)
+        if not self._unawaited:
+            self._check_open()
+            asyncio.get_running_loop().call_soon(self._send_unawaited)
+        for each in given:
+            each.is_settled = True
+        self._unawaited += given
+
+    def _send_unawaited(self) -> None:
+        messages, self._unawaited = self._unawaited, []
+        sent_s, step = asyncio.get_running_loop().time(), SETTLE_RECEIPTS_MAX
+        outcomes = self._send(messages, pb.DISPOSITION_ACK, None, "", may_wait=True)
+        for number, outcome in enumerate(outcomes):
+            part = messages[number * step : (number + 1) * step]
+            outcome.add_done_callback(partial(_report_unawaited, part, sent_s))
 
     async def nack(
         self, messages: Messages, *, delay: Duration | None = None, error: object = ""
@@ -419,16 +474,19 @@ class Queue:
         )
 
     async def _settle(
-        self, given: Messages, how: pb.Disposition, for_ms: int | None = None, error: object = ""
+        self,
+        given: Messages,
+        how: pb.Disposition,
+        for_ms: int | None = None,
+        error: object = "",
+        *,
+        may_wait: bool = False,
     ) -> bool:
         self._check_open()
-        messages = [given] if isinstance(given, Message) else several("messages", given)
-        for each in messages:
-            if not isinstance(each, Message) or getattr(each.queue, "name", "") != self.name:
-                raise TypeError(f"{each!r:.200} is not a message of the queue {self.name}")
+        messages = self._own_messages(given)
         sent_s = asyncio.get_running_loop().time()
         if how == pb.DISPOSITION_EXTEND:
-            results = await self._results(messages, how, for_ms, "")
+            results = await _results(self._send(messages, how, for_ms, ""))
             for each, result in zip(messages, results, strict=True):
                 if result == pb.SETTLE_RESULT_OK:
                     each.leased_at_s = sent_s
@@ -441,41 +499,50 @@ class Queue:
         for each in messages:
             each.is_lease_watched = False
         try:
-            results = await self._results(messages, how, for_ms, error_text(error))
+            results = await _results(
+                self._send(messages, how, for_ms, error_text(error), may_wait=may_wait)
+            )
         finally:
             for each, was_watched in zip(messages, watched, strict=True):
                 each.is_lease_watched = was_watched
-        for each, result in zip(messages, results, strict=True):
-            # GONE is also the answer to a settlement that had to be sent twice.
-            is_late = sent_s >= each.leased_at_s + each.lease_ms / 1_000
-            if result == pb.SETTLE_RESULT_LEASE_ENDED or (
-                result != pb.SETTLE_RESULT_OK and is_late
-            ):
-                log_lost_lease(each, "it had ended before the message was settled")
+        _log_late(messages, results, sent_s)
+        for each in messages:
             each.is_settled, each.is_lease_watched = True, False
         return pb.SETTLE_RESULT_LEASE_ENDED not in results
 
-    async def _results(
-        self, messages: list[Received], how: pb.Disposition, for_ms: int | None, error: str
-    ) -> list[pb.SettleResult]:
-        results: list[pb.SettleResult] = []
-        for outcome in self._send(messages, how, for_ms, error):
-            if isinstance(settled := await outcome, ClientError):
-                raise settled
-            results += settled
-        return results
+    def _own_messages(self, given: Messages) -> list[Received]:
+        messages = [given] if isinstance(given, Message) else several("messages", given)
+        for each in messages:
+            if not isinstance(each, Message) or getattr(each.queue, "name", "") != self.name:
+                raise TypeError(f"{each!r:.200} is not a message of the queue {self.name}")
+        return messages
 
     def _send(
-        self, messages: Iterable[Received], how: pb.Disposition, for_ms: int | None, error: str
+        self,
+        messages: Iterable[Received],
+        how: pb.Disposition,
+        for_ms: int | None,
+        error: str,
+        *,
+        may_wait: bool = False,
     ) -> list[Outcome]:
-        settler = self._rejecter if how == pb.DISPOSITION_REJECT else self._settler
         receipts, step = [each.receipt for each in messages], SETTLE_RECEIPTS_MAX
-        return [
-            settler.add(
-                pb.Settlement(receipts=part, disposition=how, duration_ms=for_ms, error=error)
+        create_future = asyncio.get_running_loop().create_future
+        pending = [
+            (
+                pb.Settlement(receipts=part, disposition=how, duration_ms=for_ms, error=error),
+                create_future(),
             )
             for part in (receipts[first : first + step] for first in range(0, len(receipts), step))
         ]
+        if how == pb.DISPOSITION_REJECT:
+            self._rejecter.add(pending)
+        elif self._stream.is_open and self._settler.sending is None:  # None overtakes another.
+            for each in pending:
+                self._stream.settle(each, may_wait=may_wait)
+        else:
+            self._settler.add(pending)
+        return [outcome for _, outcome in pending]
 
     async def _give_back_unwanted(self) -> None:
         """Release prefetched messages after a run, unless the application waits in `receive`."""
@@ -486,6 +553,33 @@ class Queue:
         self._home.check()
         if self._prefetcher.is_closed:
             raise closed("queue")
+
+
+async def _results(outcomes: list[Outcome]) -> list[pb.SettleResult]:
+    results: list[pb.SettleResult] = []
+    for outcome in outcomes:
+        if isinstance(settled := await outcome, ClientError):
+            raise settled
+        results += settled
+    return results
+
+
+def _log_late(messages: list[Received], results: list[pb.SettleResult], sent_s: float) -> None:
+    """Log the settlements that came after the end of their leases."""
+    if results.count(pb.SETTLE_RESULT_OK) == len(results):
+        return
+    for each, result in zip(messages, results, strict=True):
+        # GONE is also the answer to a settlement that had to be sent twice.
+        is_late = sent_s >= each.leased_at_s + each.lease_ms / 1_000
+        if result == pb.SETTLE_RESULT_LEASE_ENDED or (result != pb.SETTLE_RESULT_OK and is_late):
+            log_lost_lease(each, "it had ended before the message was settled")
+
+
+def _report_unawaited(messages: list[Received], sent_s: float, outcome: Outcome) -> None:
+    if isinstance(results := outcome.result(), ClientError):
+        _LOG.warning("queue_call_failed", extra={**log_fields(messages[0]), "error": str(results)})
+    else:
+        _log_late(messages, results, sent_s)
 
 
 def is_called_by_handler(queues: Iterable[Queue]) -> bool:

@@ -7,8 +7,9 @@ from typing import Literal, NamedTuple
 
 from streamlog.client.queues.calls import call_queues
 from streamlog.client.queues.schedule import ScheduleOperations
-from streamlog.client.records import ConsumerRecord
+from streamlog.client.records import ConsumerRecord, Headers
 from streamlog.v1 import queue_service_pb2 as pb
+from streamlog.v1.record_pb2 import Record
 
 Outcome = Literal["ok", "lease_ended", "gone"]
 _OUTCOMES: dict[int, Outcome] = {
@@ -84,5 +85,10 @@ def record_of(message: pb.QueueMessage) -> ConsumerRecord:
         message.timestamp_ms,
         record.key if record.HasField("key") else None,
         record.value if record.HasField("value") else None,
-        tuple((h.name, h.value if h.HasField("value") else None) for h in record.headers),
+        headers_of(record),
     )
+
+
+def headers_of(record: Record) -> Headers:
+    """Return a record's headers as (name, value) pairs."""
+    return tuple([(h.name, h.value if h.HasField("value") else None) for h in record.headers])

@@ -1,4 +1,4 @@
-"""Sends settlements one call at a time, and batches those that arrive during a call."""
+"""Sends settlements by Settle, one call at a time, and batches those that arrive during a call."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from itertools import islice
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import ClientError, closed, copy_of
 from streamlog.client.queues.calls import call_queues
+from streamlog.client.queues.consume_stream import Pending
 from streamlog.model.settings.queue import SETTLE_RECEIPTS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
-
-Outcome = asyncio.Future[list[pb.SettleResult] | ClientError]
 
 
 class Settler:
@@ -20,15 +19,14 @@ class Settler:
 
     def __init__(self, metadata: ClusterMetadata, queue: str) -> None:
         self._metadata, self._queue = metadata, queue
-        self._waiting: deque[tuple[pb.Settlement, Outcome]] = deque()
+        self._waiting: deque[Pending] = deque()
         self.sending: asyncio.Task[None] | None = None
 
-    def add(self, settlement: pb.Settlement) -> Outcome:
-        """Queue a settlement of 1 to SETTLE_RECEIPTS_MAX receipts, and return its future result."""
-        loop = asyncio.get_running_loop()
-        self._waiting.append((settlement, loop.create_future()))
-        self.sending = self.sending or loop.create_task(self._send_all())
-        return self._waiting[-1][1]
+    def add(self, pending: list[Pending]) -> None:
+        """Queue settlements of 1 to SETTLE_RECEIPTS_MAX receipts, each with its future result."""
+        self._waiting += pending
+        if pending and self.sending is None:
+            self.sending = asyncio.get_running_loop().create_task(self._send_all())
 
     async def _send_all(self) -> None:
         error: ClientError = closed("queue")

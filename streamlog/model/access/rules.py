@@ -135,6 +135,7 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "DescribeQueue": Rule((_group(_DESCRIBE, "queue"),)),
         "ListQueues": Rule(each=_group(_DESCRIBE)),
         "Receive": Rule((_group(_READ, "queue"),), each=_topic(_READ), usage=Usage.FETCH),
+        "Consume": Rule((_group(_READ, "start.queue"),), each=_topic(_READ), usage=Usage.FETCH),
         "Peek": Rule((_group(_READ, "queue"),), each=_topic(_READ), usage=Usage.FETCH),
         "Settle": Rule((_group(_READ, "queue"),), each=_topic(_READ)),
     },

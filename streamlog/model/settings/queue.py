@@ -26,6 +26,8 @@ DURATION_MS_MAX: Final = 12 * HOUR_MS
 """The longest lease, and the longest delay before a retry."""
 PRIORITIES: Final = 10
 PRIORITY_HEADER: Final = "priority"
+CREDIT_MAX: Final = 50_000
+"""The most credit that a Consume stream may have, and the most receipts that it may take over."""
 RECEIVE_MESSAGES_MAX: Final = 1_000
 RECEIVE_WAIT_MS_MAX: Final = 60 * SECOND_MS
 RESOLVE_LETTERS_MAX: Final = 500

@@ -11,6 +11,11 @@
 | DEAD | SENDING, closed | The message is stored as a dead letter. |
 | DEAD | READY | The queue no longer has a dead-letter topic. |
 
+Each decision applies to a whole row, so its cost does not depend on the length of a run.
+
+Invariant: a queue that is ordered per key, or that has priority levels, has no runs.
+Invariant: a leased row with no attempts was reserved by the former coordinator. It may or may not
+have been delivered.
 Invariant: leases and delays run on the monotonic clock. A new dispatcher restarts each one at its
 full length, but grants at most CLOCK_MARGIN_MS more than remains by the wall clock.
 """
@@ -18,17 +23,19 @@ full length, but grants at most CLOCK_MARGIN_MS more than remains by the wall cl
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from copy import deepcopy
-from math import inf
+from math import ceil, inf
 from typing import Final, NamedTuple
 
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import DURATION_MS_MAX, QueueConfig
-from streamlog.queues.core.open_messages import Only, OpenMessages
+from streamlog.queues.core.open_messages import NEW, SESSION_GRACE_MS, Lessee, OpenMessages
+from streamlog.queues.core.reservation import Reservation
 from streamlog.queues.core.state import (
     DEAD,
     DELAYED,
+    EARLY_LEASE,
     LEASED,
     READY,
     SENDING,
@@ -49,6 +56,7 @@ from streamlog.v1 import queue_service_pb2 as pb
 CLOCK_MARGIN_MS: Final = 60_000
 RECEIVE_BYTES: Final = 1 << 20
 ERROR_BYTES_MAX: Final = 256
+ID_END: Final = 1 << 64
 
 
 class Now(NamedTuple):
@@ -58,7 +66,18 @@ class Now(NamedTuple):
     wall_ms: int
 
 
-Lease = tuple[int, Message, Delivery]
+class Lease(NamedTuple):
+    """A row that was leased to a worker."""
+
+    id: int
+    message: Message
+    delivery: Delivery
+    is_redelivery: bool
+
+
+def allows_runs(config: QueueConfig) -> bool:
+    """Return whether a queue with these settings needs no keys and no priorities."""
+    return config.order == "none" and config.priority_levels == 1
 
 
 class Dispatcher:
@@ -81,16 +100,26 @@ class Dispatcher:
         self._moved: dict[PartitionId, tuple[int, ...]] = {}
         self._newly_resolved: dict[PartitionId, Resolved] = {}
         self._is_redefined = False
-        for id_ in stored.messages:
+        reserved = self.head.reservation
+        lasts_until_ms = _restarted(reserved.duration_ms, reserved.until_ms, now)
+        self.reservation = Reservation(self.head, lasts_until_ms)
+        for id_ in sorted(stored.messages):
             delivery = self.open.delivery(id_)
             if delivery.phase in (LEASED, DELAYED):
-                left_ms = max(0, delivery.until_ms - now.wall_ms) + CLOCK_MARGIN_MS
-                self.open.set_timer(id_, now.monotonic_ms + min(left_ms, delivery.duration_ms))
+                self.open.set_timer(id_, _restarted(delivery.duration_ms, delivery.until_ms, now))
+            elif delivery is NEW and id_ < reserved.ids_end:
+                self.open.split(id_, reserved.ids_end - id_)
+                self._lease_to_unknown(id_, lasts_until_ms, now)
             elif delivery.phase == READY:
                 self._watch_expiry(id_, now)
 
-    def next_change(self) -> QueueChange:
-        """Start a new revision and return all decisions since the previous one as a record."""
+    def next_change(self, now: Now, consumers: Mapping[int, int]) -> QueueChange:
+        """Start a new revision and return all decisions since the previous one as a record.
+
+        `consumers` has the stored lease length of each stream that can take early leases.
+        """
+        consumers = consumers if allows_runs(self.config) else {}
+        self.reservation.propose(self.head, self.cursors, self.open.offered_rows(), consumers, *now)
         self.head.revision += 1
         self.head.totals.CopyFrom(self.totals())
         opened, deliveries, closed = self.open.take_changes()
@@ -134,6 +163,7 @@ class Dispatcher:
         self.cursors[partition] = self._moved[partition] = offsets
         if not offsets:
             del self.cursors[partition]
+            self.reservation.forget(partition)
         if len(set(offsets)) <= 1 and self.head.passed_over:
             self.head.passed_over.pop(key_of(partition), None)
 
@@ -173,16 +203,24 @@ class Dispatcher:
         """Forget the offsets from `end` on, which the log lost. Return how many messages close."""
         if partition in self.cursors:
             self.move(partition, tuple(min(each, end) for each in self.cursors[partition]))
+        self.reservation.forget(partition)
+        self._split_at(partition, end)
         lost = [i for i, m in self.open.messages.items() if m[:2] == partition and m.offset >= end]
-        for id_ in lost:
-            self.open.close(id_)
-        return len(lost)
+        return sum(map(self.open.close, lost))
 
     def admit(self, message: Message, now: Now) -> None:
-        """Give a newly read message its id and make it ready."""
-        self.head.next_message_id = (id_ := self.head.next_message_id) + 1
-        self.open.open(id_, message)
-        self._watch_expiry(id_, now)
+        """Give newly read messages their ids, and make them ready unless they may be leased."""
+        id_, length = self.reservation.place(message, now.monotonic_ms)
+        until_ms = None if id_ is None else self.reservation.inherited_until_ms
+        if id_ is None:
+            self.head.next_message_id = (id_ := self.head.next_message_id) + length
+        self.open.open(id_, message.part(0, length))
+        if until_ms is None:
+            self._watch_expiry(id_, now)
+        else:
+            self._lease_to_unknown(id_, until_ms, now)
+        if length < message.length:
+            self.admit(message.part(length, message.length - length), now)
 
     def resolve(self, partition: PartitionId, resolved: Resolved) -> None:
         """Replace the resolved offsets of a partition of the dead-letter topic."""
@@ -191,18 +229,21 @@ class Dispatcher:
             del self.resolved[partition]
 
     def drop(self, ids: Iterable[int]) -> int:
-        """Close these messages and return how many were closed.
+        """Close these rows and return how many messages they had.
 
         Messages in SENDING are skipped, because they may already be stored as dead letters.
         """
         held = self.open
         dropped = [i for i in ids if i in held.messages and i not in held.by_phase[SENDING]]
-        for id_ in dropped:
-            held.close(id_)
-        return len(dropped)
+        return sum(map(held.close, dropped))
+
+    def drop_messages(self, ids: range) -> int:
+        """Close those of these messages that are open, and return their number."""
+        return self.drop([first for first, _, row in self._rows(ids) if row is not None])
 
     def drop_waiting(self, partition: PartitionId, start: int) -> int:
         """Drop the messages below the log's start that no worker has, and return their number."""
+        self._split_at(partition, start)
         waiting = (*self.open.by_phase[READY], *self.open.by_phase[DELAYED])
         messages = ((id_, self.open.messages[id_]) for id_ in waiting)
         return self.drop(id_ for id_, m in messages if m[:2] == partition and m.offset < start)
@@ -222,70 +263,157 @@ class Dispatcher:
             if delivery.phase == LEASED:
                 if delivery.lease not in ended:  # One dead worker must not trip the breaker.
                     ended.add(delivery.lease)
-                    self.throttle.ended(id_, now.monotonic_ms, failed=True)
+                    self.throttle.ended(range(id_, id_ + 1), now.monotonic_ms, failed=True)
                 self._failed(id_, 0, f"its lease of {delivery.duration_ms} ms ended", now)
                 continue
             if delivery.phase == DELAYED:
                 self._put(id_, READY)
             self._watch_expiry(id_, now)
 
-    def lease(
-        self, count: int, lease_ms: int, now: Now, only: Only = None, *, several_per_key: bool
-    ) -> list[Lease]:
-        """Lease up to `count` messages.
+    def lease(self, count: int, lessee: Lessee, now: Now) -> list[Lease]:
+        """Lease up to `count` messages, which must not be delivered before the next commit.
 
         Call `tick` first, and call `next_change` before the next `tick`. A lease is identified by
         its revision, so one revision must not lease the same message twice.
         """
+        return self._lease(count, lessee, now, self.head.revision + 1, ID_END)
+
+    def lease_early(self, count: int, lessee: Lessee, consumer: int, now: Now) -> list[Lease]:
+        """Lease up to `count` of the next messages, as far as they are reserved for this stream."""
+        ids_end = self.reservation.ids_end(consumer, lessee.stored_ms, now.monotonic_ms)
+        is_tick_due = self.open.next_timer_ms() <= now.monotonic_ms  # A message may have expired.
+        if not ids_end or is_tick_due or self.held or not allows_runs(self.config):
+            return []
+        return self._lease(count, lessee, now, EARLY_LEASE, ids_end)
+
+    def _lease(
+        self, count: int, lessee: Lessee, now: Now, number: int, ids_end: int
+    ) -> list[Lease]:
         leases: list[Lease] = []
-        held, room, revision = self.open, RECEIVE_BYTES, self.head.revision + 1
-        until_ms = now.wall_ms + lease_ms
-        for id_ in held.in_turn(only, several_per_key=several_per_key):
-            message, before = held.messages[id_], held.delivery(id_)
-            room -= message.size_bytes
-            is_full = len(leases) == count or (leases and room < 0)
-            if is_full or self.throttle.next_ms > now.monotonic_ms:
+        held, room = self.open, RECEIVE_BYTES
+        times = now.wall_ms + lessee.lease_ms, lessee.stored_ms
+        left = count = self.throttle.room(count, now.monotonic_ms)
+        for id_ in held.in_turn(lessee.only, several_per_key=lessee.several_per_key):
+            size_bytes, before = held.messages[id_].size_bytes, held.delivery(id_)
+            length = min(left, ids_end - id_, max(room // max(1, size_bytes), not leases))
+            if length <= 0 or (number == EARLY_LEASE and before is not NEW):
                 break
-            first_at_ms = before.first_at_ms or now.wall_ms
-            leased = Delivery(
-                LEASED, before.attempts + 1, revision, first_at_ms, until_ms, lease_ms
-            )
+            held.split(id_, length)
+            message, first_at_ms = held.messages[id_], before.first_at_ms or now.wall_ms
+            leased = Delivery(LEASED, before.attempts + 1, number, first_at_ms, *times)
             held.put(id_, leased)
-            held.set_timer(id_, now.monotonic_ms + lease_ms)
-            self.throttle.delivered(now.monotonic_ms)
-            self.counted["redeliveries"] += before.attempts > 0
-            leases.append((id_, message, leased))
-        self.counted["deliveries"] += len(leases)
+            held.set_timer(id_, now.monotonic_ms + lessee.lease_ms)
+            if lessee.session:
+                held.sessions[id_] = lessee
+            left, room = left - message.length, room - message.length * size_bytes
+            self.counted["redeliveries"] += message.length * (before.attempts > 0)
+            leases.append(Lease(id_, message, leased, bool(before.first_at_ms)))
+            if not left:
+                break
+        if leases:
+            self.reservation.note_leases(count - left, now.monotonic_ms)
+            self.throttle.delivered(count - left, now.monotonic_ms)
+            self.counted["deliveries"] += count - left
         return leases
 
-    def settle(self, id_: int, lease: int, how: pb.Settlement, now: Now) -> pb.SettleResult:
-        """Apply a worker's settlement of one lease, and return the result for that worker."""
-        if id_ not in self.open.messages:
+    def settle(self, ids: range, lease: int, how: pb.Settlement, now: Now) -> list[pb.SettleResult]:
+        """Apply a worker's settlement of one lease, and return the result for each message."""
+        results: list[pb.SettleResult] = []
+        is_ack = how.disposition == pb.DISPOSITION_ACK
+        for id_, length, row in self._rows(ids):
+            if (result := self._claim(row, lease, is_late_ok=is_ack)) == pb.SETTLE_RESULT_OK:
+                self._settle(range(id_, id_ + length), how, now)
+            results += [result] * length
+        return results
+
+    def take_over(self, ids: range, lease: int, lessee: Lessee, now: Now) -> list[pb.SettleResult]:
+        """Take note that a reconnected worker holds these leases, and return their results."""
+        results: list[pb.SettleResult] = []
+        for id_, length, row in self._rows(ids):
+            result = self._claim(row, lease, is_late_ok=False)
+            if result == pb.SETTLE_RESULT_OK and lessee.session:
+                self.open.sessions[id_] = lessee
+                self._wait(id_, LEASED, lessee.lease_ms, now)
+            results += [result] * length
+        return results
+
+    def end_session(self, session: int, now: Now) -> None:
+        """End the leases of a stream that has ended. Their messages are the next to be delivered."""
+        for id_ in [id_ for id_, each in self.open.sessions.items() if each.session == session]:
+            self._failed(id_, 0, "its worker disconnected", now)
+
+    def unclaimed(self) -> list[int]:
+        """Return the rows that are leased only because the former coordinator reserved them."""
+        return [id_ for id_ in self.open.by_phase[LEASED] if not self.open.delivery(id_).attempts]
+
+    def end_inheritance(self, now: Now) -> None:
+        """Release the unclaimed rows, because it is known that no worker holds them."""
+        for id_ in self.unclaimed():
+            self.open.put(id_, Delivery())
+            self._watch_expiry(id_, now)
+        self.reservation.inherited_until_ms = None
+
+    def _lease_to_unknown(self, id_: int, until_ms: float, now: Now) -> None:
+        self.open.put(id_, Delivery(LEASED, 0, EARLY_LEASE, now.wall_ms))
+        self._wait(id_, LEASED, max(0, ceil(until_ms - now.monotonic_ms)), now)
+
+    def _rows(self, ids: range) -> Iterator[tuple[int, int, int | None]]:
+        """Give these messages rows of their own, and yield the id, length and row of each.
+
+        A message that is not open has the length 1 and the row None.
+        """
+        id_ = ids.start
+        while id_ < ids.stop:
+            length = 1
+            if (row := self.open.row_of(id_)) is not None:
+                length = min(ids.stop, row + self.open.messages[row].length) - id_
+                self.open.isolate(row, id_, length)
+            yield id_, length, None if row is None else id_
+            id_ += length
+
+    def _claim(self, row: int | None, lease: int, *, is_late_ok: bool) -> pb.SettleResult:
+        """Check a receipt. If it proves a delivery by the former coordinator, count that."""
+        if row is None:
             return pb.SETTLE_RESULT_GONE
-        delivery, disposition = self.open.delivery(id_), how.disposition
-        if not lease or delivery.lease != lease or delivery.phase >= DEAD:
+        delivery = self.open.delivery(row)
+        is_open = delivery.phase < DEAD if is_late_ok else delivery.phase == LEASED
+        if not (lease and delivery.lease == lease and is_open):
             return pb.SETTLE_RESULT_LEASE_ENDED
+        if delivery.phase == LEASED and not delivery.attempts:
+            self.open.put(row, delivery._replace(attempts=1), keeps_timer=True)
+            self.counted["deliveries"] += self.open.messages[row].length
+        return pb.SETTLE_RESULT_OK
+
+    def _settle(self, ids: range, how: pb.Settlement, now: Now) -> None:
+        id_, disposition = ids.start, how.disposition
         if disposition == pb.DISPOSITION_ACK:
-            self.open.close(id_)
-            self.counted["acknowledged"] += 1
-            self.throttle.ended(id_, now.monotonic_ms, failed=False)
-            return pb.SETTLE_RESULT_OK
-        if delivery.phase != LEASED:
-            return pb.SETTLE_RESULT_LEASE_ENDED
+            self.counted["acknowledged"] += self.open.close(id_)
+            self.throttle.ended(ids, now.monotonic_ms, failed=False)
+            return
+        delivery, is_timed = self.open.delivery(id_), how.HasField("duration_ms")
         if disposition in (pb.DISPOSITION_NACK, pb.DISPOSITION_REJECT):
-            self.throttle.ended(id_, now.monotonic_ms, failed=True)
-        is_timed = how.HasField("duration_ms")
+            self.throttle.ended(ids, now.monotonic_ms, failed=True)
         if disposition == pb.DISPOSITION_EXTEND:
-            self._wait(id_, LEASED, how.duration_ms if is_timed else delivery.duration_ms, now)
+            lessee = self.open.sessions.get(id_)
+            usual_ms = lessee.lease_ms if lessee else delivery.duration_ms
+            self._wait(id_, LEASED, how.duration_ms if is_timed else usual_ms, now)
         elif disposition == pb.DISPOSITION_RELEASE:
             self.open.put(id_, delivery._replace(attempts=delivery.attempts - 1))
             self._wait(id_, DELAYED, how.duration_ms, now)
         elif disposition == pb.DISPOSITION_NACK:
-            delay_ms = how.duration_ms if is_timed else self._backoff_ms(delivery.attempts)
-            self._failed(id_, delay_ms, how.error or "its last delivery failed", now)
+            for each in ids:  # Each message gets its own jitter.
+                self.open.split(each, 1)
+                delay_ms = how.duration_ms if is_timed else self._backoff_ms(delivery.attempts)
+                self._failed(each, delay_ms, how.error or "its last delivery failed", now)
         else:
             self._failed(id_, None, how.error or "rejected", now)
-        return pb.SETTLE_RESULT_OK
+
+    def _split_at(self, partition: PartitionId, offset: int) -> None:
+        """Split the run that has messages on both sides of this offset, if there is one."""
+        for id_ in list(self.open.runs):
+            message = self.open.messages[id_]
+            if message[:2] == partition and message.offset < offset:
+                self.open.split(id_, offset - message.offset)
 
     def is_last(self, delivery: Delivery) -> bool:
         """Return whether the message becomes a dead letter if this delivery fails."""
@@ -321,9 +449,17 @@ class Dispatcher:
 
     def _wait(self, id_: int, phase: int, duration_ms: int, now: Now) -> None:
         before, until_ms = self.open.delivery(id_), now.wall_ms + duration_ms
-        self.open.put(id_, before._replace(phase=phase, until_ms=until_ms, duration_ms=duration_ms))
+        is_session = phase == LEASED and id_ in self.open.sessions
+        stored_ms = min(duration_ms, SESSION_GRACE_MS) if is_session else duration_ms
+        self.open.put(id_, before._replace(phase=phase, until_ms=until_ms, duration_ms=stored_ms))
         self.open.set_timer(id_, now.monotonic_ms + duration_ms)
 
     def _put(self, id_: int, phase: int, error: str = "") -> None:
         kept = error[:ERROR_BYTES_MAX].encode()[:ERROR_BYTES_MAX].decode(errors="ignore")
         self.open.put(id_, self.open.delivery(id_)._replace(phase=phase, error=kept))
+
+
+def _restarted(duration_ms: int, until_ms: int, now: Now) -> float:
+    """Return the monotonic end of a stored lease or delay that a new dispatcher restarts."""
+    left_ms = max(0, until_ms - now.wall_ms) + CLOCK_MARGIN_MS
+    return now.monotonic_ms + min(left_ms, duration_ms)

@@ -1,5 +1,8 @@
 """Indexes a queue's open messages by delivery order and deadline, and tracks their changes.
 
+The messages are kept in *rows*. A row is one message or a run of them, and has the id of its first
+message. A run is split when only some of its messages change their state.
+
 Invariant: a message is *offered* for delivery when it is READY. With ordering per key, it must also
 be the first message of its key, and no other message of that key may be leased. Dead messages do
 not block their key.
@@ -8,10 +11,11 @@ not block their key.
 from __future__ import annotations
 
 import heapq
+from bisect import bisect_left, insort
 from collections import Counter, deque
 from collections.abc import Iterator
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 from sortedcontainers import SortedList
 
@@ -23,26 +27,47 @@ NEW: Final = Delivery()
 READ_AHEAD: Final = 2_000
 READ_AHEAD_BYTES: Final = 8 << 20
 """A priority level stops reading while it offers READ_AHEAD messages or this many bytes."""
+SESSION_GRACE_MS: Final = 10_000
+"""How long a session lease outlasts its coordinator, so that its worker can reconnect."""
 
 Only = frozenset[PartitionId] | None
 """The partitions from which a receiver accepts messages, or None for all partitions."""
 
 
+class Lessee(NamedTuple):
+    """The way in which one worker leases messages."""
+
+    lease_ms: int
+    only: Only = None
+    several_per_key: bool = False
+    session: int = 0
+    """The id of the stream with which the leases end, or 0 if they only time out."""
+
+    @property
+    def stored_ms(self) -> int:
+        """How long a new coordinator honours the leases."""
+        return min(self.lease_ms, SESSION_GRACE_MS) if self.session else self.lease_ms
+
+
 class _Level:
     def __init__(self) -> None:
         self.offered: SortedList[int] = SortedList()
-        self.offered_bytes = self.open = 0
+        self.offered_count = self.offered_bytes = self.open = 0
 
 
 class OpenMessages:
     """The messages that a queue has read and not finished with.
 
-    Only `open`, `put` and `close` may change them, because these keep the indexes current.
+    Only `open`, `split`, `put` and `close` may change them, because these keep the indexes current.
     """
 
     def __init__(self, stored: QueueState, config: QueueConfig) -> None:
         self.messages = stored.messages.copy()
         self._deliveries = stored.deliveries.copy()
+        self.runs = sorted(id_ for id_, each in self.messages.items() if each.run)
+        """The ids of the rows that are runs, in ascending order."""
+        self.sessions: dict[int, Lessee] = {}
+        """The worker of each row whose lease ends with that worker's stream."""
         self._deadlines: dict[int, float] = {}
         self._timers: list[tuple[float, int]] = []
         """A heap of (deadline, id). Entries that differ from `_deadlines` are stale."""
@@ -62,12 +87,14 @@ class OpenMessages:
         self.limit_to(config.max_open)
         self._offered: dict[int, _Level] = {}
         self._offers: dict[PartitionId, int] = {}
-        """The number of offered messages in each partition that has any."""
+        """The number of offered rows in each partition that has any."""
         self._lines: dict[int, deque[int]] = {}
         self._leased: Counter[int] = Counter()
         """The number of leased messages per key hash. `_lines` has the same keys."""
         self.by_phase: list[dict[int, None]] = [{} for _ in range(5)]
-        for id_ in self.messages:
+        self.counts = [0] * 5
+        """The number of messages in each phase. `by_phase` has the ids of their rows."""
+        for id_ in sorted(self.messages):
             self._moved(id_, None, self.delivery(id_).phase)
 
     def limit_to(self, count: int) -> None:
@@ -75,18 +102,34 @@ class OpenMessages:
         self.limit = min(count, self._max_open)
         self._share = max(1, self.limit // len(self._levels))
 
+    @property
+    def count(self) -> int:
+        """The number of open messages."""
+        return sum(self.counts)
+
     def delivery(self, id_: int) -> Delivery:
-        """Return the delivery state of an open message."""
+        """Return the delivery state of a row."""
         return self._deliveries.get(id_, NEW)
 
-    def has_room(self, level: int, *, is_wanted: bool = False) -> bool:
-        """Return whether the priority level may open another message.
+    def row_of(self, id_: int) -> int | None:
+        """Return the id of the row that contains this message, or None if it is not open."""
+        if id_ in self.messages:
+            return id_
+        if index := bisect_left(self.runs, id_):
+            first = self.runs[index - 1]
+            return first if id_ < first + self.messages[first].run else None
+        return None
 
-        `is_wanted` means that a receiver waits for it, so the read-ahead limit does not apply.
+    def room(self, level: int, *, is_wanted: bool = False) -> int:
+        """Return how many more messages the priority level may open.
+
+        `is_wanted` means that a receiver waits for them, so the read-ahead limit does not apply.
         """
         at = self._levels[level]
-        is_wanted |= len(at.offered) < READ_AHEAD and at.offered_bytes < READ_AHEAD_BYTES
-        return is_wanted and at.open < self._share
+        room = self._share - at.open
+        if not is_wanted:
+            room = min(room, READ_AHEAD - at.offered_count) * (at.offered_bytes < READ_AHEAD_BYTES)
+        return max(0, room)
 
     def is_full(self, message: Message) -> bool:
         """Return whether the message's priority level has used up its share of max.open."""
@@ -99,6 +142,10 @@ class OpenMessages:
     def has_offers(self, only: Only = None) -> bool:
         """Return whether a message of these partitions can be delivered."""
         return bool(self._offers) if only is None else not only.isdisjoint(self._offers)
+
+    def offered_rows(self) -> Iterator[tuple[int, int]]:
+        """Yield the id and the length of each offered row of the lowest level, by ascending id."""
+        return ((id_, self.messages[id_].length) for id_ in self._levels[0].offered)
 
     def in_turn(self, only: Only, *, several_per_key: bool) -> Iterator[int]:
         """Yield ids in delivery order. The caller must lease each before it takes the next."""
@@ -115,28 +162,70 @@ class OpenMessages:
                     yield each
 
     def open(self, id_: int, message: Message) -> None:
-        """Add a message in the phase READY."""
+        """Add a row in the phase READY."""
         self.messages[id_] = self._opened[id_] = message
+        if message.run:
+            insort(self.runs, id_)
         self._moved(id_, None, READY)
 
-    def put(self, id_: int, delivery: Delivery) -> None:
-        """Replace a message's delivery state and cancel its timer."""
+    def split(self, id_: int, length: int) -> None:
+        """Shorten a row to at most `length` messages. The others become a row in the same state."""
+        whole = self.messages[id_]
+        if length >= whole.length:
+            return
+        rest, delivery = id_ + length, self.delivery(id_)
+        self.messages[id_] = self._opened[id_] = whole.part(0, length)
+        self.messages[rest] = self._opened[rest] = whole.part(length, whole.run - length)
+        insort(self.runs, rest)
+        self.by_phase[delivery.phase][rest] = None
+        if delivery is not NEW:
+            self._deliveries[rest] = self._changed[rest] = delivery
+        if id_ in self._deadlines:
+            self.set_timer(rest, self._deadlines[id_])
+        if id_ in self.sessions:
+            self.sessions[rest] = self.sessions[id_]
+        if level := self._offered.get(id_):
+            self._offered[rest] = level
+            level.offered.add(rest)
+            self._offers[whole[:2]] += 1
+
+    def isolate(self, row: int, id_: int, length: int) -> None:
+        """Make `length` messages of a row, from `id_` on, a row of their own."""
+        if id_ > row:
+            self.split(row, id_ - row)
+        self.split(id_, length)
+
+    def describe(self, id_: int, message: Message) -> None:
+        """Replace a run of one message by that message. Call `arrange` before its key matters."""
+        phase = self.delivery(id_).phase
+        self._moved(id_, phase, None)
+        del self.runs[bisect_left(self.runs, id_)]
+        self.messages[id_] = self._opened[id_] = message
+        self._moved(id_, None, phase)
+
+    def put(self, id_: int, delivery: Delivery, *, keeps_timer: bool = False) -> None:
+        """Replace a row's delivery state, and by default cancel its timer."""
         before = self.delivery(id_).phase
         self._deliveries[id_] = self._changed[id_] = delivery
-        self._deadlines.pop(id_, None)
+        if not keeps_timer:
+            self._deadlines.pop(id_, None)
+        if delivery.phase != LEASED:
+            self.sessions.pop(id_, None)
         self._moved(id_, before, delivery.phase)
 
-    def close(self, id_: int) -> None:
-        """Remove a message that the queue has finished with."""
-        self._deadlines.pop(id_, None)
+    def close(self, id_: int) -> int:
+        """Remove a row that the queue has finished with, and return its number of messages."""
         self._moved(id_, self._deliveries.pop(id_, NEW).phase, None)
-        del self.messages[id_]
-        self._origins.pop(id_, None)
+        if (message := self.messages.pop(id_)).run:
+            del self.runs[bisect_left(self.runs, id_)]
+        for by_id in (self._deadlines, self._origins, self.sessions, self._opened, self._changed):
+            by_id.pop(id_, None)
         self._closed.append(id_)
+        return message.length
 
     def note_origin(self, id_: int, partition: PartitionId) -> None:
         """Count a leased, redriven message as part of the partition that it first came from."""
-        if id_ in self.by_phase[LEASED]:
+        if id_ in self.by_phase[LEASED] and not self.messages[id_].run:
             self._origins[id_] = partition
 
     @property
@@ -174,14 +263,17 @@ class OpenMessages:
     def _moved(self, id_: int, before: int | None, after: int | None) -> None:
         """Update the indexes after a change of phase. None means that the message is not open."""
         message = self.messages[id_]
+        length = message.run or 1
         if before is None:
-            self._level_of(message).open += 1
+            self._level_of(message).open += length
         else:
             del self.by_phase[before][id_]
+            self.counts[before] -= length
         if after is None:
-            self._level_of(message).open -= 1
+            self._level_of(message).open -= length
         else:
             self.by_phase[after][id_] = None
+            self.counts[after] += length
         if not (key := message.key_hash) or not self._by_key:
             self._offer(id_, after == READY)
             return
@@ -199,18 +291,21 @@ class OpenMessages:
             del self._lines[key], self._leased[key]
 
     def _offer(self, id_: int, is_offered: bool) -> None:
-        if is_offered and id_ not in self._offered:
-            level = self._offered[id_] = self._level_of(self.messages[id_])
+        if is_offered == (id_ in self._offered):
+            return
+        message, partition = self.messages[id_], self._partition_of(id_)
+        if is_offered:
+            level, added = self._level_of(message), message.run or 1
+            self._offered[id_] = level
             level.offered.add(id_)
-            level.offered_bytes += self.messages[id_].size_bytes
-            partition = self._partition_of(id_)
             self._offers[partition] = self._offers.get(partition, 0) + 1
-        elif not is_offered and id_ in self._offered:
-            level = self._offered.pop(id_)
+        else:
+            level, added = self._offered.pop(id_), -(message.run or 1)
             level.offered.remove(id_)
-            level.offered_bytes -= self.messages[id_].size_bytes
-            if left := self._offers.pop(partition := self._partition_of(id_)) - 1:
+            if left := self._offers.pop(partition) - 1:
                 self._offers[partition] = left
+        level.offered_count += added
+        level.offered_bytes += added * message.size_bytes
 
     def _partition_of(self, id_: int) -> PartitionId:
         return self._origins.get(id_) or self.messages[id_][:2]

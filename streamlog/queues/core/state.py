@@ -33,6 +33,9 @@ DEAD: Final = 3
 SENDING: Final = 4
 """The phase of a dead message that is part of the queue's current fenced append."""
 
+EARLY_LEASE: Final = 1
+"""The number of a lease that a reservation allowed. Revision 1 creates a queue, and leases nothing."""
+
 
 def key_of(partition: PartitionId) -> str:
     """Return the partition's key in the maps of QueueHead."""
@@ -40,7 +43,12 @@ def key_of(partition: PartitionId) -> str:
 
 
 class Message(NamedTuple):
-    """The facts about a record that the queue needs without reading it again."""
+    """The facts about a record, or a run of records, that the queue needs without reading again.
+
+    A *run* stands for messages with consecutive ids and offsets that all have the same delivery
+    state. It has the offset and roughly the timestamp of its first message, and the size of its
+    largest. Its messages never expire, and their keys and priorities are not known.
+    """
 
     topic_id: int
     partition: int
@@ -52,6 +60,19 @@ class Message(NamedTuple):
     timestamp_ms: int
     expires_at_ms: int
     """The expiry time, or 0 if the message never expires."""
+    run: int = 0
+    """The number of messages in a run, or 0 if this is not a run."""
+
+    @property
+    def length(self) -> int:
+        """The number of messages that this row stands for."""
+        return self.run or 1
+
+    def part(self, skipped: int, length: int) -> Message:
+        """Return `length` of the messages, beginning after the first `skipped`."""
+        if length == (self.run or 1):
+            return self
+        return Message(*self[:2], self.offset + skipped, *self[3:8], length)
 
 
 def oldest_by_partition(messages: Iterable[Message]) -> dict[PartitionId, Message]:
@@ -60,12 +81,12 @@ def oldest_by_partition(messages: Iterable[Message]) -> dict[PartitionId, Messag
 
 
 class Delivery(NamedTuple):
-    """The delivery state of an open message."""
+    """The delivery state of an open message, or of all messages of a run."""
 
     phase: int = READY
     attempts: int = 0
     lease: int = 0
-    """The revision that granted the newest lease."""
+    """The revision that granted the newest lease, or EARLY_LEASE."""
     first_at_ms: int = 0
     until_ms: int = 0
     """End of the lease or delay by the wall clock."""
@@ -87,7 +108,10 @@ Cursors = Mapping[PartitionId, tuple[int, ...]]
 
 @dataclass(frozen=True)
 class QueueState:
-    """The committed state of one queue. Message ids increase in the order of reading."""
+    """The committed state of one queue. Its rows are keyed by the id of their first message.
+
+    Ids increase in the order of reading, except that reserved offsets get theirs in advance.
+    """
 
     head: QueueHead
     definition: QueueDefinition
@@ -102,7 +126,7 @@ class QueueState:
     def snapshot(self) -> bytes:
         """The serialized state. It is cached, so idle queues add no work to a snapshot."""
         deliveries = dict(sorted(self.deliveries.items()))
-        change = change_of(self.head, self.cursors, self.messages, deliveries)
+        change = change_of(self.head, self.cursors, dict(sorted(self.messages.items())), deliveries)
         add_definition(change, self.definition, self.owner)
         add_resolved(change, self.resolved)
         return QueuesSnapshot(queues=[change]).SerializeToString(deterministic=True)
@@ -220,12 +244,15 @@ def _changed(before: QueueState | None, change: QueueChange) -> QueueState:
 
 
 def _columns(kind: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:
-    columns = zip(*rows.values(), strict=True)
-    return dict(zip(kind._fields, columns, strict=False), id=tuple(rows))
+    columns = dict(zip(kind._fields, zip(*rows.values(), strict=True), strict=False))
+    if not any(columns.get("run", ())):  # Releases before cluster version 7 lack this column.
+        columns.pop("run", None)
+    return {**columns, "id": tuple(rows)}
 
 
 def _rows(kind: type[Row], columns: Any) -> Iterator[tuple[int, Row]]:
     if not columns.id:
         return iter(())
-    rows = zip(*(getattr(columns, name)[:] for name in kind._fields), strict=True)
+    zeros = [0] * len(columns.id)
+    rows = zip(*[getattr(columns, name)[:] or zeros for name in kind._fields], strict=True)
     return zip(columns.id, map(kind._make, rows), strict=True)

@@ -31,12 +31,26 @@ class Throttle:
         self.next_ms = inf if config.paused else -inf
         """The earliest time at which the next message may be delivered."""
 
-    def delivered(self, now_ms: float) -> None:
-        """Charge one delivery to the rate limit."""
-        self.next_ms = max(self.next_ms, now_ms - BURST_MS) + self._interval_ms
+    def room(self, wanted: int, now_ms: float) -> int:
+        """Return how many of the wanted deliveries are allowed now."""
+        if self.next_ms > now_ms:
+            return 0
+        if not self._interval_ms:
+            return wanted
+        return min(wanted, 1 + int(min(now_ms - self.next_ms, BURST_MS) / self._interval_ms))
 
-    def ended(self, id_: int, now_ms: float, *, failed: bool) -> None:
-        """Record the outcome of a delivery, and trip the breaker if too many have failed."""
+    def delivered(self, count: int, now_ms: float) -> None:
+        """Charge deliveries to the rate limit."""
+        self.next_ms = max(self.next_ms, now_ms - BURST_MS) + count * self._interval_ms
+
+    def ended(self, ids: range, now_ms: float, *, failed: bool) -> None:
+        """Record the outcome of deliveries, and trip the breaker if too many have failed."""
+        for id_ in ids:
+            if not (failed or self._failures):  # A success matters only after a failure.
+                return
+            self._record(id_, now_ms, failed=failed)
+
+    def _record(self, id_: int, now_ms: float, *, failed: bool) -> None:
         if self._config.breaker_percent == UNLIMITED or now_ms < self.tripped_until_ms:
             return
         self._failures += failed - self._has_failed.pop(id_, False)

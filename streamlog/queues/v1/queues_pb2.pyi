@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Messages(_message.Message):
-    __slots__ = ("id", "topic_id", "partition", "offset", "size_bytes", "key_hash", "priority", "timestamp_ms", "expires_at_ms")
+    __slots__ = ("id", "topic_id", "partition", "offset", "size_bytes", "key_hash", "priority", "timestamp_ms", "expires_at_ms", "run")
     ID_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -18,6 +18,7 @@ class Messages(_message.Message):
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     TIMESTAMP_MS_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    RUN_FIELD_NUMBER: _ClassVar[int]
     id: _containers.RepeatedScalarFieldContainer[int]
     topic_id: _containers.RepeatedScalarFieldContainer[int]
     partition: _containers.RepeatedScalarFieldContainer[int]
@@ -27,7 +28,8 @@ class Messages(_message.Message):
     priority: _containers.RepeatedScalarFieldContainer[int]
     timestamp_ms: _containers.RepeatedScalarFieldContainer[int]
     expires_at_ms: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, id: _Optional[_Iterable[int]] = ..., topic_id: _Optional[_Iterable[int]] = ..., partition: _Optional[_Iterable[int]] = ..., offset: _Optional[_Iterable[int]] = ..., size_bytes: _Optional[_Iterable[int]] = ..., key_hash: _Optional[_Iterable[int]] = ..., priority: _Optional[_Iterable[int]] = ..., timestamp_ms: _Optional[_Iterable[int]] = ..., expires_at_ms: _Optional[_Iterable[int]] = ...) -> None: ...
+    run: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, id: _Optional[_Iterable[int]] = ..., topic_id: _Optional[_Iterable[int]] = ..., partition: _Optional[_Iterable[int]] = ..., offset: _Optional[_Iterable[int]] = ..., size_bytes: _Optional[_Iterable[int]] = ..., key_hash: _Optional[_Iterable[int]] = ..., priority: _Optional[_Iterable[int]] = ..., timestamp_ms: _Optional[_Iterable[int]] = ..., expires_at_ms: _Optional[_Iterable[int]] = ..., run: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Deliveries(_message.Message):
     __slots__ = ("id", "phase", "attempts", "lease", "first_at_ms", "until_ms", "duration_ms", "error")
@@ -83,8 +85,36 @@ class Outbox(_message.Message):
     epoch: int
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., producer_id: _Optional[int] = ..., epoch: _Optional[int] = ...) -> None: ...
 
+class ReservedOffsets(_message.Message):
+    __slots__ = ("topic_id", "partition", "offset", "length", "first_id")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    LENGTH_FIELD_NUMBER: _ClassVar[int]
+    FIRST_ID_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    offset: int
+    length: int
+    first_id: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., length: _Optional[int] = ..., first_id: _Optional[int] = ...) -> None: ...
+
+class Reservation(_message.Message):
+    __slots__ = ("offsets", "consumers", "duration_ms", "until_ms", "ids_end")
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+    DURATION_MS_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    IDS_END_FIELD_NUMBER: _ClassVar[int]
+    offsets: _containers.RepeatedCompositeFieldContainer[ReservedOffsets]
+    consumers: _containers.RepeatedScalarFieldContainer[int]
+    duration_ms: int
+    until_ms: int
+    ids_end: int
+    def __init__(self, offsets: _Optional[_Iterable[_Union[ReservedOffsets, _Mapping]]] = ..., consumers: _Optional[_Iterable[int]] = ..., duration_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., ids_end: _Optional[int] = ...) -> None: ...
+
 class QueueHead(_message.Message):
-    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs", "passed_over")
+    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs", "passed_over", "reservation")
     class RecoveryEpochsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -108,6 +138,7 @@ class QueueHead(_message.Message):
     OUTBOX_FIELD_NUMBER: _ClassVar[int]
     RECOVERY_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     PASSED_OVER_FIELD_NUMBER: _ClassVar[int]
+    RESERVATION_FIELD_NUMBER: _ClassVar[int]
     name: str
     queue_id: int
     revision: int
@@ -117,7 +148,8 @@ class QueueHead(_message.Message):
     outbox: Outbox
     recovery_epochs: _containers.ScalarMap[str, int]
     passed_over: _containers.ScalarMap[str, int]
-    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    reservation: Reservation
+    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ..., reservation: _Optional[_Union[Reservation, _Mapping]] = ...) -> None: ...
 
 class QueueChange(_message.Message):
     __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved", "owner")

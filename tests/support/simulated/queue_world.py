@@ -41,6 +41,13 @@ class QueueWorld(ClosedWorld):
         names = {pb.SettleResult.Name(each).removeprefix("SETTLE_RESULT_") for each in results}
         return " ".join(sorted(names))
 
+    def consume(self, token=None, queue="q", **start):
+        """A Consume stream at the coordinator, whose start is confirmed."""
+        coordinator = self.ask("DescribeQueue", queue, from_memory=True).queue.status.coordinator
+        stream = self.open("Consume", token or self.admin, coordinator)
+        stream.started = stream.ask(start={"queue": queue, **start})
+        return stream
+
     def status(self):
         return self.ask("DescribeQueue").queue.status
 
@@ -53,6 +60,19 @@ class QueueWorld(ClosedWorld):
 
 def values(messages):
     return [each.record.value for each in messages]
+
+
+def pushed(*responses):
+    """The values that these responses of a Consume stream deliver."""
+    return [r.value for each in responses for run in each.messages for r in run.records]
+
+
+def receipts(*responses):
+    return [r for each in responses for run in each.messages for r in run.receipts]
+
+
+def settlement(how, *responses, **fields):
+    return [{"disposition": f"DISPOSITION_{how}", "receipts": receipts(*responses), **fields}]
 
 
 def _texts(settings):

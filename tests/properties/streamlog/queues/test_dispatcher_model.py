@@ -1,7 +1,7 @@
 """The queue dispatcher behaves like a simple model, through leases, retries and failovers.
 
 The model keeps one list of messages and scans it for every question. The dispatcher has indexes,
-heaps and a replicated state, and must give the same answers.
+heaps, runs and a replicated state, and must give the same answers.
 """
 
 from copy import deepcopy
@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from replication.types import Offset
-from streamlog.queues.core.dispatcher import Dispatcher, Now
+from streamlog.queues.core.dispatcher import Dispatcher, Now, allows_runs
+from streamlog.queues.core.open_messages import Lessee
 from streamlog.queues.core.state import DEAD, DELAYED, LEASED, READY, Message, QueueMachine
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead
@@ -54,6 +55,7 @@ class Rules:
 
 
 RULES = st.builds(Rules, MOSTLY, st.integers(1, 3), st.integers(1, 4), MOSTLY, st.booleans())
+RULES |= RULES.map(lambda rules: replace(rules, by_key=False, levels=1))
 
 
 @dataclass
@@ -67,6 +69,8 @@ class Job:
     lease: int = 0
     duration_ms: int = 0
     until_ms: int = 0
+    session: int = 0
+    was_delivered: bool = False
 
     def wait(self, phase, duration_ms, now_ms):
         self.phase, self.duration_ms, self.until_ms = phase, duration_ms, now_ms + duration_ms
@@ -79,6 +83,7 @@ class Model:
     admitted: int = 0
     acknowledged: int = 0
     expired: int = 0
+    deleted: int = 0
     deliveries: int = 0
     redeliveries: int = 0
 
@@ -120,19 +125,21 @@ class Model:
         ]
         return sorted(ready, key=lambda job: (-min(job.priority, self.rules.levels - 1), job.id))
 
-    def lease(self, count, lease, duration_ms, now_ms, several_per_key):
+    def lease(self, count, lease, lessee, now_ms):
         chosen = []
         for first in self.offered():
-            for job in self.line_of(first) if several_per_key else [first]:
+            for job in self.line_of(first) if lessee.several_per_key else [first]:
                 if job.phase != READY:
                     break
                 chosen.append(job)
+        told = [(job.id, job.attempts + 1, job.was_delivered) for job in chosen[:count]]
         for job in chosen[:count]:
+            job.session, job.was_delivered = lessee.session, True
             self.deliveries += 1
             self.redeliveries += job.attempts > 0
             job.attempts, job.lease = job.attempts + 1, lease
-            job.wait(LEASED, duration_ms, now_ms)
-        return [(job.id, job.attempts) for job in chosen[:count]]
+            job.wait(LEASED, lessee.lease_ms, now_ms)
+        return told
 
     def settle(self, id_, lease, disposition, duration_ms, now_ms):
         job = next((each for each in self.jobs if each.id == id_), None)
@@ -185,39 +192,77 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
             self.dispatcher.admit(Message(1, 0, id_, 10, key, priority, 0, expires_at_ms), self.now)
             self.model.jobs.append(Job(id_, key, priority, self.now_ms + (life_ms or 1e9)))
 
+    @precondition(lambda self: allows_runs(self.dispatcher.config))
+    @rule(keys=st.lists(st.integers(0, 2), min_size=1, max_size=7))
+    def admit_a_run(self, keys):
+        first, self.model.admitted = self.model.admitted, self.model.admitted + len(keys)
+        self.dispatcher.admit(Message(1, 0, first, 10, 0, 0, 0, 0, len(keys)), self.now)
+        self.model.jobs += [Job(id_, key, 0, 1e9) for id_, key in enumerate(keys, first)]
+
     @rule(duration_ms=st.sampled_from([0, 99, 100, 200, 400]))
     def pass_time(self, duration_ms):
         self.now_ms += duration_ms
         self.dispatcher.tick(self.now)
         self.model.tick(self.now_ms)
 
-    @rule(count=st.integers(1, 4), lease_ms=DURATIONS, several_per_key=st.booleans())
-    def receive(self, count, lease_ms, several_per_key):
+    @rule(
+        count=st.integers(1, 4),
+        lease_ms=DURATIONS,
+        several_per_key=st.booleans(),
+        session=st.integers(0, 2),
+    )
+    def receive(self, count, lease_ms, several_per_key, session=0):
         self.pass_time(0)
-        lease = self.dispatcher.head.revision + 1
-        leases = self.dispatcher.lease(count, lease_ms, self.now, several_per_key=several_per_key)
-        expected = self.model.lease(count, lease, lease_ms, self.now_ms, several_per_key)
-        assert [(id_, delivery.attempts) for id_, _, delivery in leases] == expected
+        lease, lessee = (
+            self.dispatcher.head.revision + 1,
+            Lessee(lease_ms, None, several_per_key, session),
+        )
+        told = [
+            (id_, each.delivery.attempts, each.is_redelivery)
+            for each in self.dispatcher.lease(count, lessee, self.now)
+            for id_ in range(each.id, each.id + each.message.length)
+        ]
+        assert told == self.model.lease(count, lease, lessee, self.now_ms)
         self.commit()  # A worker gets its receipts only after that.
-        self.receipts += [(id_, delivery.lease) for id_, _, delivery in leases]
+        self.receipts += [(id_, lease) for id_, _, _ in told]
 
     @precondition(lambda self: self.receipts)
     @rule(
         ages=st.lists(st.integers(0, 5), min_size=1, max_size=3),
         how=st.sampled_from(["ACK", "NACK", "NACK", "REJECT", "RELEASE", "EXTEND"]),
         duration_ms=st.none() | st.just(0) | DURATIONS,
+        length=st.integers(1, 4),
     )
-    def settle(self, ages, how, duration_ms):
-        """Receipts may be old, or used already."""
+    def settle(self, ages, how, duration_ms, length=1):
+        """Receipts may be old, used already, or never issued."""
         if how == "REJECT" and not self.model.rules.has_dead_letter_topic:
             return  # The service refuses it before the dispatcher sees it.
+        if how == "EXTEND" and any(job.session for job in self.model.jobs):
+            duration_ms = duration_ms or 100  # The model does not keep a session's usual length.
         settlement = pb.Settlement(disposition=f"DISPOSITION_{how}", duration_ms=duration_ms)
         for age in ages:
-            id_, lease = self.receipts[-1 - age % len(self.receipts)]
-            expected = self.model.settle(
-                id_, lease, settlement.disposition, duration_ms, self.now_ms
-            )
-            assert self.dispatcher.settle(id_, lease, settlement, self.now) == expected
+            first, lease = self.receipts[-1 - age % len(self.receipts)]
+            ids, now_ms = range(first, first + length), self.now_ms
+            expected = [
+                self.model.settle(id_, lease, settlement.disposition, duration_ms, now_ms)
+                for id_ in ids
+            ]
+            assert self.dispatcher.settle(ids, lease, settlement, self.now) == expected
+
+    @rule(session=st.integers(1, 2))
+    def disconnect(self, session):
+        self.dispatcher.end_session(session, self.now)
+        for job in self.model.jobs:
+            if job.phase == LEASED and job.session == session:
+                self.model.fail(job, 0, self.now_ms)
+
+    @rule(back=st.integers(1, 6))
+    def trim(self, back):
+        start = self.model.admitted - back
+        gone = [j for j in self.model.jobs if j.id < start and j.phase in (READY, DELAYED)]
+        assert self.dispatcher.drop_waiting((1, 0), start) == len(gone)
+        self.model.jobs = [job for job in self.model.jobs if job not in gone]
+        self.model.deleted += len(gone)
 
     @rule(
         key=st.integers(0, 2),
@@ -240,6 +285,11 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
 
     @rule(rules=RULES)
     def alter(self, rules):
+        held = self.dispatcher.open
+        for job in () if rules.levels == 1 and not rules.by_key else self.model.jobs:
+            if held.messages[row := held.row_of(job.id)].run:
+                held.isolate(row, job.id, 1)
+                held.describe(job.id, held.messages[job.id]._replace(key_hash=job.key, run=0))
         self.dispatcher.redefine(rules.definition(), Owner())
         self.model.rules = rules
         if not rules.has_dead_letter_topic:
@@ -250,7 +300,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
 
     @rule()
     def commit(self):
-        change = self.machine.decode(self.machine.encode(self.dispatcher.next_change()))
+        change = self.machine.decode(self.machine.encode(self.dispatcher.next_change(self.now, {})))
         assert self.machine.decide(self.state, change).response
         self.state = self.machine.replay(self.state, change, Offset(0))
         self.committed = deepcopy(self.model)
@@ -263,18 +313,24 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
         self.dispatcher = Dispatcher(self.state["q"], self.now, lambda: 0.0)
         self.model = deepcopy(self.committed)
         for job in self.model.jobs:
-            job.until_ms = self.now_ms + job.duration_ms
+            job.until_ms, job.session = self.now_ms + job.duration_ms, 0
         self.model.expire(self.now_ms)
 
     @invariant()
     def every_message_is_in_the_same_phase(self):
         held = self.dispatcher.open
-        assert {id_: held.delivery(id_)[:3] for id_ in held.messages} == {
+
+        def ids_of(rows):
+            return [row + n for row in rows for n in range(held.messages[row].length)]
+
+        assert all(row == each.offset for row, each in held.messages.items())
+        assert {id_: held.delivery(held.row_of(id_))[:3] for id_ in ids_of(held.messages)} == {
             job.id: (job.phase, job.attempts, job.lease) for job in self.model.jobs
         }
-        for phase, ids in enumerate(held.by_phase):
-            assert sorted(ids) == [job.id for job in self.model.jobs if job.phase == phase]
-        offered = list(held.in_turn(frozenset({(1, 0)}), several_per_key=False))
+        for phase, rows in enumerate(held.by_phase):
+            expected = [job.id for job in self.model.jobs if job.phase == phase]
+            assert (ids_of(sorted(rows)), held.counts[phase]) == (expected, len(expected))
+        offered = ids_of(held.in_turn(frozenset({(1, 0)}), several_per_key=False))
         assert offered == [job.id for job in self.model.offered()]
         assert held.has_offers() == bool(offered)
 
@@ -283,8 +339,8 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
         totals, model = self.dispatcher.totals(), self.model
         for name in ("acknowledged", "expired", "deliveries", "redeliveries"):
             assert getattr(totals, name) == getattr(model, name), name
-        done = totals.acknowledged + totals.expired
-        assert done + len(self.dispatcher.open.messages) == model.admitted
+        done = totals.acknowledged + totals.expired + model.deleted
+        assert done + self.dispatcher.open.count == model.admitted
 
 
 DispatcherAgainstModel.TestCase.settings = settings(max_examples=60, stateful_step_count=40)

@@ -1,0 +1,238 @@
+"""Keeps a Consume stream to a queue's coordinator, on which polls and settlements travel together.
+
+The stream only makes a worker faster. While there is none, the worker calls Receive and Settle at
+any node, and those calls also report why a queue cannot be used. A worker therefore also works with
+older nodes, and when it can reach only its bootstrap address.
+
+Invariant: each poll and each settlement that the stream accepts is either answered or handed back.
+Invariant: a stream is no longer read once the next one names it as its predecessor.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from streamlog.client.connections.backoff import RETRY_MS_FIRST, Backoff
+from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.connections.connection import Connection, received
+from streamlog.client.errors import ClientError, from_transport
+from streamlog.client.transport import ClientStream, TransportError
+from streamlog.model.settings.queue import SETTLE_RECEIPTS_MAX
+from streamlog.v1 import queue_service_pb2 as pb
+
+CONSUME: Final = "/streamlog.v1.QueueService/Consume"
+SILENCE_S: Final = 6
+"""How long the coordinator may take to answer, in addition to the time that a poll may wait."""
+IDLE_S: Final = 10
+"""An unused stream is closed after this time."""
+RETRY_MS_MAX: Final = 2_000
+ATTEMPTS: Final = 20
+"""After this many failed attempts to connect, the next ones wait until the worker polls again."""
+REFUSED_S: Final = 30.0
+"""The pause after a node has refused the stream for good, as an older release does."""
+
+Outcome = asyncio.Future[list[pb.SettleResult] | ClientError]
+Pending = tuple[pb.Settlement, Outcome]
+
+
+class _Poll(NamedTuple):
+    wait_ms: int
+    answer: Callable[[pb.ConsumeResponse | None], None]
+
+
+class ConsumeStream:
+    """The stream of one `Queue`. `hand_back` gets the settlements that a broken stream leaves."""
+
+    def __init__(
+        self,
+        metadata: ClusterMetadata,
+        start: pb.ConsumeStart,
+        hand_back: Callable[[list[Pending]], None],
+    ) -> None:
+        self._metadata, self._start, self._hand_back = metadata, start, hand_back
+        self._running: asyncio.Task[None] | None = None
+        self._stream: ClientStream | None = None
+        self.is_open = False
+        """Whether the coordinator has confirmed the stream, and it has not broken since."""
+        self._coordinator = ""
+        self._request = pb.ConsumeRequest()
+        """The credit that the next request carries."""
+        self._unsent: deque[Pending] = deque()
+        self.unconfirmed: deque[Pending] = deque()
+        """The settlements that were accepted and are not answered yet, whether sent or not."""
+        self._poll: _Poll | None = None
+        self._uncommitted: list[bytes] = []
+        self._to_send: asyncio.Future[None] | None = None
+        self._quiet_s = 0
+        self._is_idle = self._may_wait = False
+
+    def open_soon(self) -> None:
+        """Connect in the background, unless that is under way."""
+        if self._running is None or self._running.done():
+            self._running = asyncio.get_running_loop().create_task(self._keep_open())
+
+    def poll(
+        self, count: int, wait_ms: int, answer: Callable[[pb.ConsumeResponse | None], None]
+    ) -> None:
+        """Ask an open stream for messages. `answer` gets the response, or None if it breaks."""
+        self._poll = _Poll(wait_ms, answer)
+        self._request.credit, self._request.wait_ms = count, wait_ms
+        self._wake_writer()
+
+    def end_poll(self) -> None:
+        """Have the poll answered now, with the messages that are on their way or with none."""
+        if self._poll is not None and self._request.credit:
+            self._request = pb.ConsumeRequest()
+            self._answer_poll(None)
+        elif self._poll is not None:
+            self._request.withdraw_credit = True
+            self._wake_writer()
+
+    def settle(self, pending: Pending, *, may_wait: bool) -> None:
+        """Send a settlement on an open stream. With `may_wait`, its result is not urgent."""
+        self._may_wait = may_wait and (self._may_wait or not self._unsent)
+        self._unsent.append(pending)
+        self.unconfirmed.append(pending)
+        self._wake_writer()
+
+    def drop(self) -> None:
+        """Break the stream. The coordinator releases the messages that it has not sent."""
+        stream, self._stream, self.is_open = self._stream, None, False
+        if stream is not None:
+            stream.cancel()
+        pending, self._request = list(self.unconfirmed), pb.ConsumeRequest()
+        self._unsent.clear()
+        self.unconfirmed.clear()
+        self._hand_back(pending)
+        self._answer_poll(None)
+
+    async def close(self) -> None:
+        """End the stream and the attempts to open one."""
+        if self._running is not None:
+            self._running.cancel()
+            await asyncio.wait([self._running])
+
+    # Connecting.
+
+    async def _keep_open(self) -> None:
+        """Reconnect even if the worker is busy, because a new coordinator waits for its report."""
+        backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self._metadata.environment.random)
+        self._is_idle = False
+        while backoff.failures < ATTEMPTS:
+            hint, self._coordinator = self._coordinator, ""
+            connections, previous_id = self._metadata.connections, self._start.previous_consumer_id
+            error = await self._use(
+                connections.to(hint) if hint else self._metadata.candidates()[0]
+            )
+            if self._is_idle:
+                return
+            if self._start.previous_consumer_id != previous_id:
+                backoff.reset()
+            if error is not None and not error.retriable:
+                await asyncio.sleep(REFUSED_S)
+                return
+            self._coordinator = error.metadata.get("leader_address", "") if error else ""
+            if hint or not self._coordinator:
+                await asyncio.sleep(backoff.next_ms() / 1_000)
+
+    async def _use(self, connection: Connection) -> ClientError | None:
+        """Run one stream until it ends. Return the error that ended it, or None if it fell silent."""
+        loop, tasks = asyncio.get_running_loop(), list[asyncio.Task[ClientError | None]]()
+        try:
+            stream = self._stream = await connection.stream(CONSUME)
+            self._quiet_s, self._start.held_receipts[:] = 0, self._uncommitted
+            work = self._read(stream, connection.address), self._write(stream), self._watch()
+            tasks += map(loop.create_task, work)
+            await asyncio.wait([tasks[0], tasks[2]], return_when=asyncio.FIRST_COMPLETED)
+            return tasks[0].result() if tasks[0].done() else None
+        except ClientError as error:
+            return error
+        except TransportError as failure:
+            return from_transport(failure, connection.address)
+        finally:
+            self.drop()
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _watch(self) -> None:
+        """Return when the stream is silent or unused. A blocked event loop counts as one second."""
+        while True:
+            await asyncio.sleep(1)
+            self._quiet_s += 1
+            if self.unconfirmed or not self.is_open:
+                limit_s = SILENCE_S
+            else:
+                limit_s = SILENCE_S + self._poll.wait_ms // 1_000 if self._poll else IDLE_S
+            if self._quiet_s > limit_s:
+                self._is_idle = self.is_open and not (self.unconfirmed or self._poll)
+                return
+
+    # Reading.
+
+    async def _read(self, stream: ClientStream, address: str) -> ClientError:
+        def take(response: pb.ConsumeResponse, _: int) -> None:
+            if stream is self._stream:
+                self._take(response)
+
+        return await received(stream, address, pb.ConsumeResponse, take)
+
+    def _take(self, response: pb.ConsumeResponse) -> None:
+        self._quiet_s = 0
+        if not self.is_open:
+            self.is_open, self._uncommitted = True, []
+            self._start.previous_consumer_id = response.consumer_id
+            return
+        results, taken = response.results[:], 0
+        while taken < len(results):
+            settlement, outcome = self.unconfirmed.popleft()
+            first, taken = taken, taken + len(settlement.receipts)
+            if not outcome.done():
+                outcome.set_result(results[first:taken])
+        for run in response.messages if response.uncommitted else ():
+            self._uncommitted += run.receipts
+        del self._uncommitted[: len(self._uncommitted) - response.uncommitted]
+        if response.credit_ended:
+            self._answer_poll(response)
+
+    def _answer_poll(self, response: pb.ConsumeResponse | None) -> None:
+        poll, self._poll = self._poll, None
+        if poll is not None:
+            poll.answer(response)
+
+    # Writing.
+
+    def _wake_writer(self) -> None:
+        if len(self.unconfirmed) + (self._poll is not None) == 1:
+            self._quiet_s = 0  # The wait for an answer begins now.
+        if self._to_send is not None and not self._to_send.done():
+            self._to_send.set_result(None)
+
+    async def _write(self, stream: ClientStream) -> None:
+        loop, request = asyncio.get_running_loop(), pb.ConsumeRequest(start=self._start)
+        with suppress(TransportError):  # The reader learns why the stream has ended.
+            while True:
+                await stream.send(request.SerializeToString())
+                while not (self._unsent or self._request.credit or self._request.withdraw_credit):
+                    self._to_send = loop.create_future()
+                    await self._to_send
+                request = self._next_request()
+
+    def _next_request(self) -> pb.ConsumeRequest:
+        """Join what waits to be sent. The coordinator handles a run of acknowledgements at once."""
+        request, self._request = self._request, pb.ConsumeRequest()
+        request.results_may_wait = self._may_wait
+        room, acknowledgements = SETTLE_RECEIPTS_MAX, None
+        while self._unsent and (room := room - len(self._unsent[0][0].receipts)) >= 0:
+            settlement, _ = self._unsent.popleft()
+            if settlement.disposition == pb.DISPOSITION_ACK and acknowledgements is not None:
+                acknowledgements.extend(settlement.receipts)
+            else:
+                request.settlements.append(settlement)
+                is_ack = settlement.disposition == pb.DISPOSITION_ACK
+                acknowledgements = request.settlements[-1].receipts if is_ack else None
+        return request

@@ -1,0 +1,283 @@
+"""Serves one Consume stream at its queue's coordinator.
+
+The reader applies settlements and credit as they arrive. The queue's rounds lease messages as far as
+the credit goes. The writer sends each delivery as soon as it may leave, together with the results
+that are committed by then. Results get a response of their own only if the worker waits for them, or
+after RESULTS_WAIT_S.
+
+Invariant: the result of a settlement is sent only after its commit. So is a lease, unless the
+queue's reservation covers it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from math import inf
+from typing import Final, NamedTuple
+
+from replication.ports import ServerStream
+from replication.wakeup import Wakeup
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings import queue as limits
+from streamlog.queues.core.definition import check_range
+from streamlog.queues.core.dispatcher import Lease
+from streamlog.queues.core.state import EARLY_LEASE
+from streamlog.queues.deliveries import UNREADABLE_MS
+from streamlog.queues.queue import Queue
+from streamlog.queues.receivers import Receiver
+from streamlog.serving.duplex import run_duplex
+from streamlog.serving.error_mapping import parse
+from streamlog.v1 import queue_service_pb2 as pb
+
+RESULTS_WAIT_S: Final = 0.1
+RESULTS_MAX: Final = 10_000
+"""The stream is not read while this many results wait to be sent."""
+DELIVERIES_MAX: Final = 2
+"""The worker is not served while this many deliveries wait to be sent."""
+ENDS_MAX: Final = 100
+"""The stream is not read while this many ends of its credit wait to be sent."""
+
+
+@dataclass(slots=True)
+class _Delivery:
+    """The leases for one response, which may be none if it only ends the credit."""
+
+    revision: int
+    """The revision that must be committed first."""
+    leases: Sequence[Lease] = ()
+    lease_ms: int = 0
+    leased_in: int = 0
+    """The revision that contains the leases."""
+    request_number: int = 0
+    waited_ms: int = 0
+    ends_credit: bool = False
+    credit_epoch: int = -1
+
+
+class _Results(NamedTuple):
+    """The results of one request that are not sent yet."""
+
+    revision: int
+    results: list[pb.SettleResult]
+    due_s: float
+
+
+class Consumer(Receiver):
+    """The worker at the other end of a Consume stream."""
+
+    def __init__(
+        self, queue: Queue, stream: ServerStream, start: pb.ConsumeStart, consumer_id: int
+    ) -> None:
+        check_range("lease_ms", start.lease_ms, 0, limits.DURATION_MS_MAX)
+        self.consumer_id = consumer_id
+        self.lease_ms = start.lease_ms if start.HasField("lease_ms") else None
+        self.several_per_key, self.has_session = start.several_per_key, start.session_leases
+        self._queue, self._stream, self._permit = queue, stream, stream.call.permit
+        self._loop = asyncio.get_running_loop()
+        self._deliveries: deque[_Delivery] = deque()
+        self._results: deque[_Results] = deque()
+        self._unsent_results = self._requests = self._awaited_revision = 0
+        self._results_timer: asyncio.TimerHandle | None = None
+        self._to_write, self._to_read = Wakeup(), Wakeup()
+        self._credit_epoch = 0
+        """It counts how often the credit has ended."""
+        self._credited = 0, 0.0
+        """The number of the latest request that gave credit, and the time of its arrival."""
+        self._credit_timer: asyncio.TimerHandle | None = None
+        """It exists while the credit ends with the next delivery."""
+        self._throttled: asyncio.Task[None] | None = None
+        self._uncommitted: deque[tuple[int, int]] = deque()
+        """The revision and the number of messages of each early delivery that was sent."""
+        self._is_closing = self._is_abandoned = False
+
+    async def serve(self, first: pb.ConsumeRequest) -> None:
+        """Run the stream, whose first request has been read. Raises StreamlogError or CallFailed."""
+        self._check_permissions()
+        self._permit.watch(self._check_permissions)
+        with self._queue.attached(self, self._stream.call.principal.user, self._to_write.notify):
+            try:
+                results = await self._queue.take_over(self, first.start)
+                confirmation = pb.ConsumeResponse(consumer_id=self.consumer_id, results=results)
+                await self._stream.send(confirmation.SerializeToString())
+                await run_duplex(self._read(first), self._write(), drain=True)
+            finally:
+                self._stop_waiting()
+                if self._results_timer is not None:
+                    self._results_timer.cancel()
+                for delivery in self._deliveries:
+                    self._queue.deliveries.release(delivery.leases)
+
+    def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
+        revision, (number, credited_ms) = self._queue.next_revision, self._credited
+        is_early = leases[0].delivery.lease == EARLY_LEASE
+        waited_ms, ends_credit = int(now_ms - credited_ms), self._credit_timer is not None
+        self._deliveries.append(
+            _Delivery(
+                0 if is_early else revision,
+                leases,
+                lease_ms,
+                revision,
+                number,
+                waited_ms,
+                ends_credit,
+                self._credit_epoch,
+            )
+        )
+        self._to_write.notify()
+        if ends_credit:
+            self._stop_waiting()
+        else:
+            self.credit -= sum([each.message.length for each in leases])
+            self._wait_in_line()
+
+    def abandon(self) -> None:
+        self._stop_waiting()
+        self._is_abandoned = True
+        self._to_write.notify()
+
+    # Reading.
+
+    async def _read(self, request: pb.ConsumeRequest) -> None:
+        while True:
+            await self._apply(request)
+            while len(self._deliveries) >= ENDS_MAX or self._unsent_results >= RESULTS_MAX:
+                await self._to_read.wait()
+            if (data := await self._stream.receive()) is None:
+                break
+            if (request := parse(pb.ConsumeRequest, data)).HasField("start"):
+                raise StreamlogError(
+                    Reason.INVALID_REQUEST, "only the first request may have start"
+                )
+        self._stop_waiting()
+        self._is_closing = True
+        self._hurry_results()
+
+    async def _apply(self, request: pb.ConsumeRequest) -> None:
+        """Apply a request. A refused request changes nothing."""
+        self._requests += 1
+        kept = 0 if request.withdraw_credit else self.credit
+        check_range("the stream's credit", kept + request.credit, 0, limits.CREDIT_MAX)
+        check_range("wait_ms", request.wait_ms, 0, limits.RECEIVE_WAIT_MS_MAX)
+        self._check_permissions()
+        if settlements := request.settlements:
+            results = await self._queue.decide_settlements(settlements)
+            self._unsent_results += len(results)
+            due_s = self._loop.time() + RESULTS_WAIT_S
+            self._results.append(_Results(self._queue.next_revision, results, due_s))
+            if not request.results_may_wait or self._unsent_results >= RESULTS_MAX:
+                self._hurry_results()
+            elif self._results_timer is None:
+                self._results_timer = self._loop.call_at(due_s, self._look_at_results, due_s)
+            self._queue.commit_soon()
+        if request.withdraw_credit and self.credit:
+            self._end_credit()
+        if request.credit:
+            self._add_credit(request.credit, request.wait_ms)
+
+    def _look_at_results(self, now_s: float) -> None:
+        self._results_timer = None
+        if self._results and (due_s := self._results[0].due_s) > now_s:
+            self._results_timer = self._loop.call_at(due_s, self._look_at_results, due_s)
+        elif self._results:
+            self._hurry_results()
+
+    def _hurry_results(self) -> None:
+        """Have all results sent as soon as they are committed."""
+        if self._results:
+            self._awaited_revision = self._results[-1].revision
+            if self._awaited_revision == self._queue.next_revision:
+                self._queue.commit_soon(at_once=True)
+        self._to_write.notify()
+
+    def _add_credit(self, credit: int, wait_ms: int) -> None:
+        if self._credit_timer is not None:
+            self._credit_timer.cancel()
+        self._credit_timer = (
+            self._loop.call_later(wait_ms / 1_000, self._end_credit) if wait_ms else None
+        )
+        self.credit += credit
+        self._credited = self._requests, self._queue.moment().monotonic_ms
+        self._wait_in_line()
+
+    def _wait_in_line(self) -> None:
+        """Join the line of receivers, unless the stream or the user's quota is behind."""
+        if not self.credit or self._throttled or len(self._deliveries) >= DELIVERIES_MAX:
+            return
+        if self._queue.is_waiting(self) or self._permit.take_turn_now():
+            self._queue.join(self)
+        else:
+            self._throttled = self._queue.start_task(self._join_in_turn(), "wait for a quota")
+
+    async def _join_in_turn(self) -> None:
+        await self._permit.take_turn()
+        self._throttled = None
+        self._queue.join(self)
+
+    def _end_credit(self) -> None:
+        self._stop_waiting()
+        self._deliveries.append(_Delivery(0, ends_credit=True))
+        self._to_write.notify()
+
+    def _stop_waiting(self) -> None:
+        for waiting in (self._credit_timer, self._throttled):
+            if waiting is not None:
+                waiting.cancel()
+        self.credit, self._credit_timer, self._throttled = 0, None, None
+        self._credit_epoch += 1
+        self._queue.leave(self)
+
+    def _check_permissions(self) -> None:
+        for topic in self._queue.topics:
+            self._permit.require(topic)
+
+    # Writing.
+
+    async def _write(self) -> None:
+        queue, deliveries, results = self._queue, self._deliveries, self._results
+        while (deliveries or results or not self._is_closing) and not self._is_abandoned:
+            queue.check_running()
+            revision = deliveries[0].revision if deliveries else inf
+            if results and results[0].revision <= self._awaited_revision:
+                revision = min(revision, results[0].revision)
+            if revision <= queue.committed:
+                await self._stream.send((await self._response()).SerializeToString())
+                self._to_read.notify()
+                continue
+            if isinstance(revision, int):
+                queue.call_at_commit(revision, self._to_write.notify)
+            await self._to_write.wait()
+
+    async def _response(self) -> pb.ConsumeResponse:
+        """Take the next delivery if it may leave, and all results that are committed."""
+        response, queue = pb.ConsumeResponse(), self._queue
+        if self._deliveries and self._deliveries[0].revision <= queue.committed:
+            await self._deliver(self._deliveries.popleft(), response)
+        while self._results and self._results[0].revision <= queue.committed:
+            response.results.extend(self._results.popleft().results)
+        self._unsent_results -= len(response.results)
+        while self._uncommitted and self._uncommitted[0][0] <= queue.committed:
+            self._uncommitted.popleft()
+        response.uncommitted = sum([count for _, count in self._uncommitted])
+        return response
+
+    async def _deliver(self, delivery: _Delivery, response: pb.ConsumeResponse) -> None:
+        try:
+            delivered = await self._queue.deliveries.of(delivery.leases)
+            self._check_permissions()
+        except BaseException as error:
+            delay_ms = UNREADABLE_MS * isinstance(error, Exception)
+            self._queue.deliveries.release(delivery.leases, delay_ms)
+            raise
+        for each in delivered:
+            response.messages.add(**each._asdict())
+        if count := sum([len(each.receipts) for each in delivered]):
+            self._uncommitted.append((delivery.leased_in, count))
+        response.lease_ms, response.waited_ms = delivery.lease_ms, delivery.waited_ms
+        response.request_number = delivery.request_number
+        response.credit_ended = delivery.ends_credit
+        if delivery.credit_epoch == self._credit_epoch:  # Deleted messages use no credit.
+            self.credit += sum([each.message.length for each in delivery.leases]) - count
+        self._wait_in_line()

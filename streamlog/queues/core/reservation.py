@@ -1,0 +1,170 @@
+"""Reserves messages ahead, so that they can be delivered before their leases are committed.
+
+While a queue is busy, each change also commits a *reservation*. That names the messages which are
+next in turn, and the streams that may get them. If no message is waiting, it gives the next few
+offsets of the active partitions their message ids instead. For WINDOW_MS after that change was
+proposed, the coordinator may grant *early leases* on the first delivery of those messages.
+
+The next coordinator *inherits* the reservation. It treats each reserved message as leased to an
+unknown worker, until every early lease must have ended. The named workers usually reconnect much
+sooner and report what they hold, and the other messages are then released.
+
+Invariant: an early lease is covered by the last change that is known to be committed, and by the
+change that is being committed, because either may be the one that the next coordinator finds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from math import inf
+from typing import Final, NamedTuple
+
+from streamlog.model.partitioning import PartitionId
+from streamlog.queues.core.state import Cursors, Message
+from streamlog.queues.v1.queues_pb2 import QueueHead
+
+WINDOW_MS: Final = 2_000
+"""How long a reservation may be used, and how long a queue or a partition counts as active."""
+MESSAGES: Final = 16
+"""The fewest waiting messages that are reserved, and the offsets that are reserved at a time."""
+GROWTH: Final = 2
+"""A change reserves this many further messages for each one that it leases."""
+PARTITIONS_MAX: Final = 64
+CONSUMERS_MAX: Final = 256
+"""The most streams that a reservation names. The others get their messages after a commit."""
+
+
+class _Offsets(NamedTuple):
+    offset: int
+    length: int
+    first_id: int
+
+
+class _Terms(NamedTuple):
+    """The early leases that one change allows."""
+
+    consumers: Mapping[int, int] = {}
+    lease_ms: int = 0
+    usable_until_ms: float = -inf
+    ids_end: int = 0
+
+
+class Reservation:
+    """The reserved messages of one queue. All times are monotonic, except for `wall_ms`."""
+
+    def __init__(self, head: QueueHead, lasts_until_ms: float) -> None:
+        """Inherit the head's reservation, whose last lease ends at `lasts_until_ms`."""
+        self.offsets: dict[PartitionId, list[_Offsets]] = {}
+        for each in head.reservation.offsets:
+            reserved = _Offsets(each.offset, each.length, each.first_id)
+            self.offsets.setdefault((each.topic_id, each.partition), []).append(reserved)
+        self.inherited_until_ms = lasts_until_ms if head.HasField("reservation") else None
+        """The end of the former coordinator's early leases, or None once they are accounted for."""
+        self.unreported = dict.fromkeys(head.reservation.consumers)
+        """The former coordinator's streams whose workers have not reported what they hold."""
+        self._read_at_ms: dict[PartitionId, float] = {}
+        self._leased, self._leased_at_ms = 0, -inf
+        self._committed = self._proposed = _Terms()
+
+    def place(self, message: Message, now_ms: float) -> tuple[int | None, int]:
+        """Return the id that is reserved for a new row, if any, and for how many of its messages."""
+        partition = message[:2]
+        self._read_at_ms[partition] = now_ms
+        for offset, length, first_id in self.offsets.get(partition, ()):
+            if 0 <= (skipped := message.offset - offset) < length:
+                return first_id + skipped, min(message.length, length - skipped)
+        return None, message.length
+
+    def note_leases(self, count: int, now_ms: float) -> None:
+        """Take note that messages were leased, whether early or not."""
+        self._leased, self._leased_at_ms = self._leased + count, now_ms
+
+    def ids_end(self, consumer: int, lease_ms: int, now_ms: float) -> int:
+        """Return the id below which this stream may get early leases of this length now."""
+        for terms in (self._committed, self._proposed):
+            is_named = consumer in terms.consumers and lease_ms <= terms.lease_ms
+            if not is_named or now_ms >= terms.usable_until_ms:
+                return 0
+        return min(self._committed.ids_end, self._proposed.ids_end)
+
+    def has_unread(self, ids: range, cursors: Cursors) -> bool:
+        """Return whether one of the ids belongs to a reserved offset that has not been read."""
+        return any(
+            max(ids.start, first_id + max(0, min(cursors[partition]) - offset))
+            < min(ids.stop, first_id + length)
+            for partition, reserved in self.offsets.items()
+            for offset, length, first_id in reserved
+        )
+
+    def forget(self, partition: PartitionId) -> None:
+        """Drop a partition's reserved offsets, because they no longer mean the same records."""
+        self.offsets.pop(partition, None)
+        self._read_at_ms.pop(partition, None)
+
+    @property
+    def lapses_at_ms(self) -> float:
+        """The time at which an unused reservation should be removed by a change, or infinity."""
+        return self._proposed.usable_until_ms if self._proposed.consumers else inf
+
+    def propose(
+        self,
+        head: QueueHead,
+        cursors: Cursors,
+        offered: Iterable[tuple[int, int]],
+        consumers: Mapping[int, int],
+        now_ms: float,
+        wall_ms: int,
+    ) -> None:
+        """Renew the reservation in the head of a new change.
+
+        `offered` has the id and the length of each waiting row, by ascending id. `consumers` has
+        the lease length of each stream that should get early leases.
+        """
+        wanted, self._leased = MESSAGES + GROWTH * self._leased, 0
+        if self.inherited_until_ms is not None:
+            head.reservation.consumers[:] = self.unreported
+            del head.reservation.offsets[:]
+        elif consumers and now_ms < self._leased_at_ms + WINDOW_MS:
+            ids_end = _id_after(wanted, offered)
+            self._renew_offsets(head, {} if ids_end else cursors, now_ms)
+            lease_ms, ids_end = max(consumers.values()), ids_end or head.next_message_id
+            self._proposed = _Terms(consumers, lease_ms, now_ms + WINDOW_MS, ids_end)
+            head.ClearField("reservation")
+            head.reservation.consumers[:], head.reservation.ids_end = consumers, ids_end
+            head.reservation.duration_ms = WINDOW_MS + lease_ms
+            head.reservation.until_ms = wall_ms + WINDOW_MS + lease_ms
+        else:
+            self._proposed, self.offsets = _Terms(), {}
+            head.ClearField("reservation")
+        for (topic_id, number), reserved in self.offsets.items():
+            for each in reserved:
+                head.reservation.offsets.add(topic_id=topic_id, partition=number, **each._asdict())
+
+    def confirm(self) -> None:
+        """Take note that the last proposed change is committed."""
+        self._committed = self._proposed
+
+    def _renew_offsets(self, head: QueueHead, cursors: Cursors, now_ms: float) -> None:
+        self._read_at_ms = {
+            partition: at_ms
+            for partition, at_ms in self._read_at_ms.items()
+            if now_ms < at_ms + WINDOW_MS and partition in cursors
+        }
+        before, self.offsets = self.offsets, {}
+        for partition in list(self._read_at_ms)[:PARTITIONS_MAX]:
+            cursor, ranges = max(cursors[partition]), before.get(partition, ())
+            kept = [each for each in ranges if each.offset + each.length > cursor]
+            end = kept[-1].offset + kept[-1].length if kept else cursor
+            if end - cursor <= MESSAGES // 2:
+                kept.append(_Offsets(end, MESSAGES, head.next_message_id))
+                head.next_message_id += MESSAGES
+            self.offsets[partition] = kept
+
+
+def _id_after(count: int, rows: Iterable[tuple[int, int]]) -> int:
+    """Return the id that follows the first `count` messages of these rows, or 0 if there are fewer."""
+    for id_, length in rows:
+        if length >= count:
+            return id_ + count
+        count -= length
+    return 0

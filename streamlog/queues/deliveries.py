@@ -1,0 +1,159 @@
+"""Turns leases into the messages that a worker gets, by adding their records.
+
+A leased message is not delivered if its record was deleted, or cannot be read at the moment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from streamlog.model.errors import StreamlogError
+from streamlog.model.partitioning import PartitionId
+from streamlog.queues.core.definition import bound_topics
+from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
+from streamlog.queues.core.open_messages import Only
+from streamlog.queues.receipts import receipts_of
+from streamlog.queues.redrive import as_delivered
+from streamlog.queues.topic_access import Stored, TopicAccess
+from streamlog.v1 import queue_service_pb2 as pb
+from streamlog.v1.record_pb2 import Record
+
+UNREADABLE_MS: Final = 1_000
+"""The redelivery delay of messages whose records cannot be read at the moment."""
+
+
+class Delivered(NamedTuple):
+    """Consecutive messages of one lease. The fields are those of `pb.DeliveredMessages`."""
+
+    topic: str
+    partition: int
+    offset: int
+    records: Sequence[Record]
+    timestamps_ms: Sequence[int]
+    receipts: Sequence[bytes]
+    deliveries: int
+    first_delivered_at_ms: int
+    last_delivery: bool
+    redelivered: bool
+
+
+class Deliveries:
+    """Reads the records of one queue's leases. `on_change` is called when it decides something."""
+
+    def __init__(
+        self,
+        dispatcher: Dispatcher,
+        topic_access: TopicAccess,
+        now: Callable[[], Now],
+        on_change: Callable[[], None],
+    ) -> None:
+        self._queue, self._topic_access = dispatcher, topic_access
+        self._now, self._on_change = now, on_change
+
+    async def of(self, leases: Sequence[Lease], only: Only = None) -> list[Delivered]:
+        """Return the messages of these leases. Raises StreamlogError if none can be read."""
+        found, delivered = await self._records(leases), list[Delivered]()
+        for lease in leases:
+            if (stored := found.get(lease.id)) is None:
+                continue
+            topic = self._topic_access.view.topic_by_id(lease.message.topic_id)
+            if deleted := lease.message.length - len(stored.records if topic else ()):
+                self._drop(range(lease.id, lease.id + deleted), "deleted")
+            if topic is None or not stored.records:
+                continue
+            if lease.message.run or lease.message[:2] not in self._queue.resolved:
+                place = topic.name, lease.message.partition, lease.message.offset + deleted
+                delivered.append(self._delivered(lease, deleted, place, stored))
+            elif redriven := self._redriven(lease, topic.name, stored, only):
+                delivered.append(redriven)
+        return delivered
+
+    def release(self, leases: Iterable[Lease], delay_ms: int = 0) -> None:
+        """Take back leases whose messages have not left the node."""
+        how = pb.Settlement(disposition=pb.DISPOSITION_RELEASE, duration_ms=delay_ms)
+        for id_, message, delivery, _ in leases:
+            self._queue.settle(range(id_, id_ + message.length), delivery.lease, how, self._now())
+            self._on_change()
+
+    async def _records(self, leases: Iterable[Lease]) -> dict[int, Stored]:
+        """Return the records by the id of their row.
+
+        Leases in an unreadable partition are released, so that they do not delay the others. So are
+        those whose last message was closed meanwhile, because its offset may have been reused.
+        """
+        by_partition: dict[PartitionId, list[Lease]] = {}
+        for each in leases:
+            by_partition.setdefault(each.message[:2], []).append(each)
+        found: dict[int, Stored] = {}
+        failure = None
+        for part in by_partition.values():
+            held: list[Lease] = []
+            for each in part:
+                if self._queue.open.row_of(each.id + each.message.length - 1) is None:
+                    self.release([each])
+                else:
+                    held.append(each)
+            try:
+                stored = await self._topic_access.records([each.message for each in held])
+                found.update(zip([each.id for each in held], stored, strict=True))
+            except StreamlogError as error:
+                failure = error
+                self.release(part, UNREADABLE_MS)
+        if failure and not found:
+            raise failure
+        return found
+
+    def _redriven(self, lease: Lease, topic: str, stored: Stored, only: Only) -> Delivered | None:
+        """Return a message that may be a redriven dead letter, unless this worker must not get it."""
+        (record,) = stored.records
+        name, partition, offset, original = as_delivered(self._queue, topic, lease.message, record)
+        if original is not record and name not in bound_topics(self._queue.definition):
+            self._drop(range(lease.id, lease.id + 1), "purged")  # It was unbound since its redrive.
+            return None
+        if original is not record and only is not None:
+            source = self._topic_access.view.topic(name)
+            origin = source.topic_id if source else 0, partition
+            if origin not in only:
+                self._queue.open.note_origin(lease.id, origin)
+                self.release([lease])
+                return None
+        place = name, partition, offset
+        return self._delivered(lease, 0, place, Stored([original], stored.timestamps_ms))
+
+    def _delivered(
+        self, lease: Lease, skipped: int, place: tuple[str, int, int], stored: Stored
+    ) -> Delivered:
+        delivery, ids = lease.delivery, range(lease.id + skipped, lease.id + lease.message.length)
+        return Delivered(
+            *place,
+            *stored,
+            receipts_of(self._queue.head.queue_id, ids, delivery.lease),
+            delivery.attempts,
+            delivery.first_at_ms,
+            self._queue.is_last(delivery),
+            lease.is_redelivery,
+        )
+
+    def _drop(self, ids: range, counter: str) -> None:
+        self._queue.counted[counter] += self._queue.drop_messages(ids)
+        self._on_change()
+
+
+def one_by_one(delivered: Iterable[Delivered]) -> Iterator[pb.QueueMessage]:
+    """Yield the messages in the form that Receive returns."""
+    for each in delivered:
+        parts = zip(each.receipts, each.timestamps_ms, each.records, strict=True)
+        for offset, (receipt, timestamp_ms, record) in enumerate(parts, each.offset):
+            yield pb.QueueMessage(
+                receipt=receipt,
+                topic=each.topic,
+                partition=each.partition,
+                offset=offset,
+                timestamp_ms=timestamp_ms,
+                record=record,
+                deliveries=each.deliveries,
+                first_delivered_at_ms=each.first_delivered_at_ms,
+                last_delivery=each.last_delivery,
+                redelivered=each.redelivered,
+            )

@@ -1,0 +1,75 @@
+"""Accounts for the leases that the former coordinator may have granted without committing them.
+
+`streamlog.queues.core.reservation` explains these early leases. Their messages are known once the
+former coordinator can grant no more of them, and the queue has read what the topics then held.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Final
+
+from streamlog.model.errors import StreamlogError
+from streamlog.queues.core.dispatcher import Dispatcher, Now
+from streamlog.queues.core.reservation import WINDOW_MS
+from streamlog.queues.core.state import EARLY_LEASE
+from streamlog.queues.intake import Intake
+from streamlog.queues.receipts import Leased
+
+RETRY_S: Final = 0.25
+LOOK_S: Final = 1.0
+DRIFT: Final = 1.1
+"""The factor by which the former coordinator's clock may be slower than this one."""
+
+
+class Inheritance:
+    """Ends the reservation that one queue inherited. `on_change` is called when it has."""
+
+    def __init__(
+        self,
+        dispatcher: Dispatcher,
+        intake: Intake,
+        now: Callable[[], Now],
+        on_change: Callable[[], None],
+    ) -> None:
+        self._queue, self._intake, self._now, self._on_change = dispatcher, intake, now, on_change
+        self._reservation = dispatcher.reservation
+        self._all_reported = asyncio.Event()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether some of the former coordinator's leases may still be unknown."""
+        return self._reservation.inherited_until_ms is not None
+
+    def report(self, consumer_id: int) -> None:
+        """Take note that the worker of a former stream has claimed all that it got there."""
+        self._reservation.unreported.pop(consumer_id, None)
+        if not self._reservation.unreported:
+            self._all_reported.set()
+
+    async def read_for(self, leases: Iterable[Leased]) -> None:
+        """Open the messages of these leases if they are reserved. Raises StreamlogError."""
+        early = (ids for ids, lease in leases if lease == EARLY_LEASE)
+        if any(self._reservation.has_unread(ids, self._queue.cursors) for ids in early):
+            await self._intake.read_reserved()
+
+    async def run(self) -> None:
+        """Wait for the reports or for the end of the leases, and release what nobody holds."""
+        await self._wait_for_reports(DRIFT * WINDOW_MS / 1_000)
+        while self._reservation.offsets:
+            try:
+                await self._intake.read_reserved()
+                self._reservation.offsets.clear()
+            except StreamlogError:
+                await asyncio.sleep(RETRY_S)
+        while self._reservation.unreported and self._queue.unclaimed():
+            await self._wait_for_reports(LOOK_S)
+        self._queue.end_inheritance(self._now())
+        self._on_change()
+
+    async def _wait_for_reports(self, timeout_s: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s if self._reservation.unreported else 0):
+                await self._all_reported.wait()

@@ -1,0 +1,64 @@
+"""Encodes and decodes receipts, and checks the settlements that name them.
+
+A receipt is the queue's id, a message's id and the number of its lease. Clients treat it as opaque.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from itertools import repeat
+from typing import Final
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings.queue import DURATION_MS_MAX, SETTLE_RECEIPTS_MAX
+from streamlog.queues.core.definition import check_range
+from streamlog.queues.core.dispatcher import Dispatcher
+from streamlog.v1 import queue_service_pb2 as pb
+
+_RECEIPT: Final = struct.Struct(">QQQ")
+NO_ID: Final = -1
+"""It stands for the message of a receipt from another queue. No message has this id."""
+
+Leased = tuple[range, int]
+"""The ids of consecutive messages, and the number of their lease."""
+
+
+def receipts_of(queue_id: int, ids: range, lease: int) -> list[bytes]:
+    """Return the receipt of each message."""
+    return list(map(_RECEIPT.pack, repeat(queue_id), ids, repeat(lease)))
+
+
+def leases_in(receipts: Sequence[bytes], own_queue_id: int) -> list[Leased]:
+    """Decode receipts, and join those of consecutive messages. Raises INVALID_REQUEST."""
+    if not {*map(len, receipts)} <= {_RECEIPT.size}:
+        raise StreamlogError(Reason.INVALID_REQUEST, "a receipt was not issued by Receive")
+    found: list[Leased] = []
+    first = end = last_lease = NO_ID
+    for queue_id, id_, lease in _RECEIPT.iter_unpack(b"".join(receipts)):
+        if id_ == end and lease == last_lease and queue_id == own_queue_id:
+            end += 1
+            continue
+        if first < end:
+            found.append((range(first, end), last_lease))
+        first, last_lease = (id_, lease) if queue_id == own_queue_id else (NO_ID, NO_ID)
+        end = first + 1
+    return [*found, (range(first, end), last_lease)] if first < end else found
+
+
+def checked_settlements(
+    settlements: Sequence[pb.Settlement], queue: Dispatcher
+) -> list[tuple[Leased, pb.Settlement]]:
+    """Return the leases that the settlements name, each with its own. Raises INVALID_REQUEST."""
+    count = sum([len(each.receipts) or 1 for each in settlements])
+    check_range("the number of receipts", count, 1, SETTLE_RECEIPTS_MAX)
+    found: list[tuple[Leased, pb.Settlement]] = []
+    for each in settlements:
+        check_range("disposition", each.disposition, pb.DISPOSITION_ACK, pb.DISPOSITION_EXTEND)
+        check_range("duration_ms", each.duration_ms, 0, DURATION_MS_MAX)
+        found += zip(leases_in(each.receipts[:], queue.head.queue_id), repeat(each))
+        if each.disposition == pb.DISPOSITION_REJECT and not queue.config.dead_letter_topic:
+            name = queue.head.name
+            why = f"queue {name} has no dead.letter.topic: set one, or ack or nack the message"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+    return found

@@ -1,0 +1,104 @@
+"""Keeps the workers that wait at a queue, and leases messages to them in turn."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from typing import Final
+
+from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
+from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
+from streamlog.queues.core.open_messages import Lessee, Only
+
+ROUND_MESSAGES: Final = 10_000
+ROUND_ROWS: Final = 2_000
+"""A round serves no further receivers once it has leased this many messages, or rows."""
+
+
+class Receiver(ABC):
+    """A Receive call or a Consume stream, as its queue sees it."""
+
+    credit = 0
+    """The number of messages that it accepts."""
+    consumer_id = 0
+    """The id of its stream, or 0 for a call."""
+    lease_ms: int | None = None
+    """The length of its leases, or None for the queue's setting."""
+    only: Only = None
+    several_per_key = has_session = False
+
+    def lessee(self, queue: Dispatcher) -> Lessee:
+        """Return the way in which it leases from this queue."""
+        lease_ms = queue.config.lease_ms if self.lease_ms is None else self.lease_ms
+        session = self.consumer_id if self.has_session else 0
+        return Lessee(lease_ms, self.only, self.several_per_key, session)
+
+    def abandon(self) -> None:  # noqa: B027 - a call is never abandoned
+        """End the stream, because its worker has opened another one."""
+
+    @abstractmethod
+    def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
+        """Accept leases, which may be none. The receiver has left the line, and may join it again."""
+
+
+class Receivers:
+    """The line of one queue's receivers. They are served in the order in which they joined it."""
+
+    def __init__(self, dispatcher: Dispatcher) -> None:
+        self._queue = dispatcher
+        self.waiting: dict[Receiver, None] = {}
+        self._impatient: dict[Receiver, None] = {}
+        """The waiting receivers that want an answer from the next round, even an empty one."""
+
+    def join(self, receiver: Receiver, *, waits: bool = True) -> None:
+        """Put a receiver at the end of the line, unless it is in the line already."""
+        self.waiting[receiver] = None
+        if not waits:
+            self._impatient[receiver] = None
+
+    def leave(self, receiver: Receiver) -> None:
+        """Take a receiver out of the line, if it is there."""
+        self.waiting.pop(receiver, None)
+        self._impatient.pop(receiver, None)
+
+    def could_take(self) -> bool:
+        """Return whether a waiting receiver accepts one of the offered messages."""
+        has_offers = self._queue.open.has_offers
+        return has_offers() and any(has_offers(each.only) for each in self.waiting)
+
+    def serve(self, now: Now) -> tuple[bool, bool]:
+        """Lease what can be leased. Return whether there was any, and whether more is left."""
+        queue, messages, rows = self._queue, 0, 0
+        for receiver in list(self.waiting) if queue.open.has_offers() else ():
+            if messages >= ROUND_MESSAGES or rows >= ROUND_ROWS:
+                return True, True
+            if not queue.open.has_offers() or queue.next_delivery_ms > now.monotonic_ms:
+                break
+            if queue.open.has_offers(receiver.only):
+                lessee = receiver.lessee(queue)
+                leases = queue.lease(min(receiver.credit, RECEIVE_MESSAGES_MAX), lessee, now)
+                self._hand_over(receiver, leases, lessee, now)
+                messages += sum([each.message.run or 1 for each in leases])
+                rows += len(leases)
+        for receiver in list(self._impatient):
+            self.leave(receiver)
+            receiver.take((), receiver.lessee(queue).lease_ms, now.monotonic_ms)
+        return rows > 0, False
+
+    def serve_early(self, now: Now) -> None:
+        """Lease messages without a commit, as far as the reservation allows it.
+
+        It stops at the first receiver that it cannot serve, so that none is passed over.
+        """
+        queue = self._queue
+        while self.waiting and queue.open.has_offers():
+            lessee = (receiver := next(iter(self.waiting))).lessee(queue)
+            count = min(receiver.credit, RECEIVE_MESSAGES_MAX)
+            if not (leases := queue.lease_early(count, lessee, receiver.consumer_id, now)):
+                return
+            self._hand_over(receiver, leases, lessee, now)
+
+    def _hand_over(self, receiver: Receiver, leases: list[Lease], lessee: Lessee, now: Now) -> None:
+        if leases:
+            self.leave(receiver)
+            receiver.take(leases, lessee.lease_ms, now.monotonic_ms)

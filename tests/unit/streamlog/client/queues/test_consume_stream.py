@@ -1,0 +1,108 @@
+"""A busy worker uses the Consume stream, and falls back on unary calls without it."""
+
+import asyncio
+
+import pytest
+
+from streamlog.client import ClientClosed
+from streamlog.client.queues import consume_stream
+from tests.support.simulated.client_world import simulated
+
+
+async def working(world, client, **options):
+    """Return a queue whose worker has handled enough messages to have opened its stream."""
+    await world.admin.create_queue("q", topic="orders", settings={"lease.ms": "1h"})
+    queue = client.queue("q", **options)
+    await queue.ack(await queue.receive())
+    for _ in range(2):
+        assert not await queue.receive(timeout_ms=500)
+    world.calls.clear()
+    return queue
+
+
+async def handle(world, queue, *values):
+    for value in values:
+        receiving = asyncio.ensure_future(queue.receive())
+        await world.store("orders", value)
+        (message,) = await receiving
+        assert (message.value, message.deliveries, await message.ack()) == (value, 1, True)
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+@simulated
+async def test_a_worker_finds_the_coordinator_and_makes_no_more_calls(world):
+    async with world.client(None, as_node=True) as client:
+        queue = await working(world, client)
+        await handle(world, queue, b"a", b"", None)
+        assert not world.calls
+        await asyncio.sleep(2 * consume_stream.IDLE_S)
+        await handle(world, queue, b"b", b"c")
+        assert world.calls["Receive"] == 1
+
+
+@simulated
+async def test_a_worker_goes_on_at_a_node_without_the_stream(world, monkeypatch):
+    monkeypatch.setattr(consume_stream, "CONSUME", "/streamlog.v1.QueueService/Unknown")
+    async with world.client(None, as_node=True) as client:
+        await handle(world, await working(world, client), b"a", b"b")
+        assert world.calls == {"Receive": 2, "Settle": 2}
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+@simulated
+async def test_a_failover_holds_no_message_back_for_a_lease(world):
+    async with world.client(None, as_node=True) as client:
+        queue = await working(world, client)
+        await handle(world, queue, b"a")
+        coordinator = (await world.admin.describe_queue("q")).coordinator
+        receiving = asyncio.ensure_future(queue.receive())
+        await world.store("orders", b"held")
+        (held,) = await receiving
+        world.cluster.kill(world.node(coordinator), power_cut=False)
+        world.cluster.start(world.node(coordinator))
+        async with asyncio.timeout(15):
+            await handle(world, queue, b"b", b"c")
+            assert await held.ack()
+    assert (await world.admin.describe_queue("q")).totals.acknowledged == 5
+
+
+@simulated
+async def test_a_poll_that_ends_leaves_no_credit_behind(world):
+    async with world.client(None, as_node=True) as client:
+        busy, other = await working(world, client), client.queue("q")
+        await world.store("orders", b"a")
+        assert len(await busy.receive(10)) == 1
+        await world.store("orders", b"b")
+        assert [each.value for each in await other.receive(timeout_ms=0)] == [b"b"]
+        waiting = asyncio.ensure_future(busy.receive(10))
+        await asyncio.sleep(1)
+        await busy.close()
+        with pytest.raises(ClientClosed):
+            await waiting
+        await world.store("orders", b"c")
+        assert [each.value for each in await other.receive(timeout_ms=0)] == [b"c"]
+
+
+@simulated
+async def test_acknowledgements_that_nobody_awaits_arrive_before_the_close(world, caplog):
+    async with world.client(None, as_node=True) as client:
+        queue = await working(world, client, prefetch=10, lease_ms=1_000)
+        for value in (b"late", b"a", b"b"):
+            await world.store("orders", value)
+        (late,) = await queue.receive()
+        await asyncio.sleep(2)
+        seen = []
+        async for message in queue:
+            message.ack_nowait()
+            if len(seen := [*seen, message.value]) == 1:
+                late.ack_nowait()
+            if len(seen) == 3:
+                break
+        with pytest.raises(TypeError, match="not a message"):
+            queue.ack_nowait([b"a"])
+    with pytest.raises(ClientClosed):
+        late.ack_nowait()
+    assert (await world.admin.describe_queue("q")).backlog == 0
+    assert [each.msg for each in caplog.records if each.name == "streamlog.client"] == [
+        "queue_lease_lost"
+    ]

@@ -1,0 +1,102 @@
+"""A queue does no work for the records and the topics that do not concern it."""
+
+import sys
+from collections import Counter
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from streamlog.model.record_filter import needed_tokens, passes, tokens_of
+from streamlog.v1.queue_service_pb2 import RecordFilter
+from streamlog.v1.record_pb2 import Record
+from tests.support.simulated.queue_world import values
+
+FILTERS = {
+    "key": lambda n: {"key_pattern": f"orders.*.{n}"},
+    "header": lambda n: {"all_of": [{"name": "to", "equals": b"%d" % n}]},
+}
+
+
+def to(n):
+    return {"key": b"orders.eu.%d" % n, "headers": [{"name": "to", "value": b"%d" % n}]}
+
+
+def calls_in_queues(work):
+    """Count the calls of the functions that run a queue, apart from cheap looks at the metadata."""
+    counted = Counter()
+
+    def count(frame, event, _):
+        if event == "call" and frame.f_code.co_name in ("passes", "_round", "follow_topics"):
+            counted[frame.f_code.co_name] += 1
+
+    sys.setprofile(count)
+    try:
+        work()
+    finally:
+        sys.setprofile(None)
+    return counted
+
+
+@pytest.mark.parametrize("kind", FILTERS)
+def test_queues_that_do_not_match_cost_nothing(world, kind):
+    def add_queues(numbers):
+        for n in numbers:
+            world.create(f"q{n}", [{"topic": "t", "filter": FILTERS[kind](n)}])
+        world.run(1)
+        world.send(to(0))  # A new queue reads by itself until it knows where the log ends.
+        world.run(3)
+
+    def work(topic):
+        for _ in range(5):
+            world.send(to(1))
+        world.call("CreateTopic", world.admin, name=topic, partition_count=1)
+
+    add_queues(range(3))
+    few = calls_in_queues(lambda: work("one"))
+    add_queues(range(3, 30))
+    many = calls_in_queues(lambda: work("two"))
+    assert (many["passes"], many["follow_topics"]) == (few["passes"], 0)
+    assert many["_round"] < 27  # That is less than one for each of the new queues.
+    assert len(world.receive(queue="q1")) == 10
+    assert world.ask("DescribeQueue", "q7").queue.status.totals.filtered == 12
+
+
+@pytest.mark.parametrize("levels", [1, 3])
+def test_a_sleeping_queue_misses_nothing(world, levels):
+    world.create(bindings=[{"topic": "t", "filter": FILTERS["key"](1)}], priority_levels=levels)
+    world.run(1)
+    for n in (2, 1, 2, 2, 3):
+        world.send({**to(n), "value": b"%d" % n})
+    world.ask("AlterQueue", definition={"bindings": [{"topic": "t", "filter": FILTERS["key"](2)}]})
+    for n in (1, 2, 3):
+        world.send({**to(n), "value": b"%d" % n})
+    world.run(40)  # It stores its progress even if nothing wakes it.
+    (coordinator,) = world.parts(1).queues.coordinators.coordinators()
+    assert set(*coordinator.state["q"].cursors.values()) == {9}
+    assert (values(world.receive()), world.status().totals.filtered) == ([b"1", b"2"], 6)
+
+
+WORDS = st.sampled_from(["a", "b", "ab", ""])
+NAMES, VALUES = st.sampled_from("xy"), st.sampled_from([b"", b"1", b"12"])
+TESTS = st.sampled_from(
+    [{}, {"equals": b"1"}, {"equals": b""}, {"prefix": b"1"}, {"range": {"least": 2}}]
+)
+CONDITIONS = st.lists(
+    st.builds(lambda name, test: {"name": name, **test}, NAMES, TESTS), max_size=2
+)
+
+
+@given(
+    pattern=st.lists(WORDS | st.sampled_from(["*", "#", "a*"]), max_size=3).map(".".join),
+    conditions=st.fixed_dictionaries(dict.fromkeys(["all_of", "any_of", "none_of"], CONDITIONS)),
+    keys=st.lists(st.lists(WORDS, max_size=3).map(".".join), min_size=8, max_size=8),
+    headers=st.lists(
+        st.fixed_dictionaries({"name": NAMES, "value": st.none() | VALUES}), max_size=3
+    ),
+)
+def test_the_index_finds_every_record_that_passes(pattern, conditions, keys, headers):
+    for wanted in (RecordFilter(key_pattern=pattern), RecordFilter(**conditions)):
+        for record in (Record(key=key.encode(), headers=headers) for key in keys):
+            if passes(wanted, record):
+                assert all({*each} & {*tokens_of(record)} for each in needed_tokens(wanted))

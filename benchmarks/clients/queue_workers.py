@@ -15,7 +15,7 @@ from benchmarks.clients.process import Figures, main
 from benchmarks.events import json_events
 from benchmarks.processes import stopwatch
 from benchmarks.summary import percentiles_ms
-from streamlog.client import Client, Message, Producer, Queue
+from streamlog.client import Admin, Client, Message, Producer, Queue
 
 STAMP_BYTES = 20
 """A value begins with the nanosecond at which it was published, which also identifies it."""
@@ -46,13 +46,11 @@ class Workers:
     ) -> None:
         self._topic, self._events = topic, json_events()
         self._ack_every, self._awaited = ack_every, awaited
-        self._producer = Producer(bootstrap, linger_ms=0)
-        self._stamp_ns = self._held = self.published = 0
+        self._producer, self._admin = Producer(bootstrap, linger_ms=0), Admin(bootstrap)
+        self._stamp_ns = self._held = self._acknowledged = self.published = 0
         self._open = asyncio.Event()
         self.latencies_ns: dict[int, int] = {}
         """This holds the latency of each message that has arrived, by its stamp."""
-        self._acks: set[asyncio.Task[None]] = set()
-        self._failures: list[Exception] = []
         self._tasks = [
             asyncio.create_task(self._work(Queue(bootstrap, topic, prefetch=prefetch)))
             for _ in range(workers)
@@ -60,30 +58,19 @@ class Workers:
 
     async def _work(self, queue: Queue) -> None:
         handled: list[Message[Any]] = []
-        try:
-            async for message in queue:
-                now_ns, stamp = time.monotonic_ns(), int((message.value or b"")[:STAMP_BYTES])
-                if not self._open.is_set():
-                    self._held += 1
-                    await self._open.wait()
-                self.latencies_ns.setdefault(stamp, now_ns - stamp)
-                handled.append(message)
-                if len(handled) == self._ack_every:
-                    acknowledging, handled = self._acknowledge(queue, handled), []
-                    if self._awaited:
-                        await acknowledging
-                    else:
-                        self._acks.add(task := asyncio.create_task(acknowledging))
-                        task.add_done_callback(self._acks.discard)
-        except Exception as error:
-            self._failures.append(error)
-
-    async def _acknowledge(self, queue: Queue, messages: list[Message[Any]]) -> None:
-        try:
-            if not await queue.ack(messages):
-                self._failures.append(RuntimeError("a lease ended before its acknowledgement"))
-        except Exception as error:
-            self._failures.append(error)
+        async for message in queue:
+            now_ns, stamp = time.monotonic_ns(), int((message.value or b"")[:STAMP_BYTES])
+            if not self._open.is_set():
+                self._held += 1
+                await self._open.wait()
+            self.latencies_ns.setdefault(stamp, now_ns - stamp)
+            handled.append(message)
+            if len(handled) == self._ack_every:
+                if self._awaited:
+                    await queue.ack(handled)
+                else:
+                    queue.ack_nowait(handled)
+                self._acknowledged, handled = self._acknowledged + len(handled), []
 
     def publish(self) -> None:
         """Publish one message without waiting."""
@@ -109,8 +96,9 @@ class Workers:
         await self.until_done(before + messages * TIMED_SHARE)
         figures = stop(len(self.latencies_ns) - before)
         await self.until_done(before + messages)
-        await asyncio.gather(*self._acks)
-        await self._pause()
+        sent = self._acknowledged  # Every one of them must reach the cluster.
+        while (await self._admin.describe_queue(self._topic)).totals.acknowledged < sent:
+            await self._pause()
         return figures
 
     async def until_done(self, messages: float) -> None:
@@ -120,8 +108,8 @@ class Workers:
 
     async def _pause(self) -> None:
         await asyncio.sleep(POLL_S)
-        if self._failures:
-            raise self._failures[0]
+        for task in filter(asyncio.Task.done, self._tasks):
+            task.result()
 
 
 async def rate(

@@ -22,6 +22,9 @@ from streamlog.model.record_filter import Token, needed_tokens, passes, tokens_o
 from streamlog.queues.topic_access import Batch, TopicAccess
 from streamlog.v1.queue_service_pb2 import RecordFilter
 
+TURN_RECORDS: Final = 500
+TURN_CHECKS: Final = 1_000
+"""One turn tries filters this often. Further candidates wake, and filter the records themselves."""
 _ALWAYS: Final[Token] = ("",)
 """The token of the filters that need no other. No condition has an empty name."""
 
@@ -119,26 +122,35 @@ class Tails:
                     self.wake(sleeper, error)
                 return
             batch = self._topic_access.cached(partition, tail.offset)
-            while tail.sleepers:
-                for sleeper in self._concerned(tail, batch):
-                    if batch is None or sleeper.offset < batch.header.end_offset:
+            if batch is None:  # The log no longer has this offset.
+                for sleeper in list(tail.sleepers):
+                    self.wake(sleeper, bounds)
+            while batch is not None and tail.sleepers:
+                end = min(batch.header.end_offset, tail.offset + TURN_RECORDS)
+                for sleeper in _concerned(tail, batch, end):
+                    if sleeper.offset < end:
                         self.wake(sleeper, bounds)
-                tail.offset = batch.header.end_offset if batch else tail.offset
-                if (batch := self._topic_access.cached(partition, tail.offset)) is None:
-                    break
-                if tail.sleepers:
+                tail.offset = end
+                if tail.sleepers and (batch := self._topic_access.cached(partition, end)):
                     await asyncio.sleep(0)
 
-    def _concerned(self, tail: _Tail, batch: Batch | None) -> list[Sleeper]:
-        """Return the sleepers that must read this batch. A trim or an election concerns them all."""
-        if batch is None or not batch.records:
-            return list(tail.sleepers)
-        concerned = dict(tail.unfiltered)
-        for record in batch.records[tail.offset - batch.header.base_offset :]:
-            if len(concerned) == len(tail.sleepers):
-                break
-            for token in (_ALWAYS, *tokens_of(record)):
-                for sleeper in tail.by_token.get(token, ()):
-                    if sleeper not in concerned and any(passes(f, record) for f in sleeper.filters):
-                        concerned[sleeper] = None
-        return list(concerned)
+
+def _concerned(tail: _Tail, batch: Batch, end: int) -> list[Sleeper]:
+    """Return the sleepers that must read the batch up to `end`. A control entry concerns all."""
+    if not batch.records:
+        return list(tail.sleepers)
+    concerned, base, checks = dict(tail.unfiltered), batch.header.base_offset, 0
+    all_woken: set[Token] = set()
+    for record in batch.records[tail.offset - base : end - base] if tail.by_token else ():
+        for token in (_ALWAYS, *tokens_of(record)):
+            if token not in tail.by_token or token in all_woken:
+                continue
+            if checks >= TURN_CHECKS:
+                all_woken.add(token)
+            for sleeper in tail.by_token[token]:
+                checks += len(sleeper.filters)
+                if sleeper not in concerned and (
+                    checks > TURN_CHECKS or any(passes(each, record) for each in sleeper.filters)
+                ):
+                    concerned[sleeper] = None
+    return list(concerned)

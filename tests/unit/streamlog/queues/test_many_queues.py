@@ -62,6 +62,21 @@ def test_queues_that_do_not_match_cost_nothing(world, kind):
     assert world.ask("DescribeQueue", "q7").queue.status.totals.filtered == 12
 
 
+def test_filters_that_no_index_finds_get_their_records_of_a_large_batch(world):
+    for n in range(5):
+        only = {"name": "to", "range": {"least": 300 * n, "most": 300 * n}}
+        world.create(f"q{n}", [{"topic": "t", "filter": {"all_of": [only]}}])
+    world.run(1)
+    world.send(to(1))
+    world.run(1)
+    world.send(*map(to, range(1_300)))
+    world.run(1)
+    for n in range(5):
+        status = world.ask("DescribeQueue", f"q{n}").queue.status
+        assert (status.ready, status.totals.filtered) == (1, 1_300)
+        assert world.receive(queue=f"q{n}")[0].record.key == to(300 * n)["key"]
+
+
 @pytest.mark.parametrize("levels", [1, 3])
 def test_a_sleeping_queue_misses_nothing(world, levels):
     world.create(bindings=[{"topic": "t", "filter": FILTERS["key"](1)}], priority_levels=levels)

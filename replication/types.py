@@ -192,7 +192,7 @@ class EntryMeta:
     membership: Membership | None = None
     log_start: Offset | None = None
     parsed: object = field(default=None, compare=False, repr=False)
-    """What the codec read from the frame, so that the log need not read it again."""
+    """The header that the codec read from the frame, so that the log need not read it again."""
 
 
 def halves(identity: int) -> tuple[int, int]:

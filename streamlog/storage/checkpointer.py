@@ -59,7 +59,7 @@ class Checkpointer:
         self.deleted: dict[GroupId, None] = {}
         """Groups whose deletion is journalled but whose directories may still exist."""
         self.heard: dict[NodeId, HeardJournal] = {}
-        """What other nodes reported about their journals. Every checkpoint stores it."""
+        """The reports of other nodes about their journals. Every checkpoint stores them."""
         self.outdated_lsn = 0
         """An LSN of this node's journal that other nodes have seen but that this directory lacks,
         or 0.

@@ -141,7 +141,7 @@ class NodeStore:
         `start`.
         """
         self.recovered: Recovered | None = None
-        """What recovery found; set by `start`."""
+        """The findings of recovery. `start` sets them."""
         self.unclean_start = False
         """Whether the previous shutdown was not clean. `start` sets it."""
 
@@ -240,7 +240,7 @@ class NodeStore:
 
     @property
     def counters(self) -> StoreCounters:
-        """What was written so far."""
+        """The counts of all writes so far."""
         journal = self.journal.counters
         return StoreCounters(
             appended_bytes=self.appended_bytes,

@@ -141,7 +141,7 @@ class Queue:
             }
         )
         self._jobs = self._own_jobs
-        """What sends the messages. A `Client` replaces it with one that all its queues share."""
+        """The sender of messages. A `Client` replaces it with one that all its queues share."""
         self._home = Home("queue")
         # A reject can be refused, which must not take other settlements with it.
         self._settler, self._rejecter = (Settler(self._metadata, name) for _ in range(2))

@@ -48,7 +48,7 @@ _NO_OWNER: Final = (
 
 @dataclass(slots=True)
 class _Topic:
-    """What one gateway knows about a topic."""
+    """The state that one gateway keeps for a topic."""
 
     created_at_ms: int
     couriers: dict[str, Courier] = field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""What one gateway knows about its own move tasks, beyond the labels that all gateways read."""
+"""Tracks the state of one gateway's own move tasks, beyond the labels that all gateways read."""
 
 from __future__ import annotations
 

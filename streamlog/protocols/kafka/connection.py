@@ -92,7 +92,7 @@ class _Admitted:
     record_bytes_max: int | None = None
     pause_ms: int = 0
     open_bytes: int = 0
-    """What a Produce request holds of the connection's budget."""
+    """The bytes of the connection's budget that a Produce request holds."""
     counted: CountedCall | None = None
     """Set while a deferred response is outstanding."""
 

@@ -76,7 +76,7 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
 
 
 class _Context(NamedTuple):
-    """What a method needs at the coordinator, besides its request."""
+    """The context that a method needs at the coordinator, besides its request."""
 
     at: ScheduleCoordinator
     topic: Topic

@@ -109,7 +109,7 @@ class Recovered:
     journal_has_gaps: bool
     """The initial value of `DamageReports.journal_has_gaps`."""
     heard: Mapping[NodeId, HeardJournal]
-    """What other nodes had reported about their journals."""
+    """The last reports of other nodes about their journals."""
     damaged_checkpoints: Sequence[str]
     replayed_frames: int
 

@@ -88,7 +88,7 @@ def plain_batch(
 
 
 class FetchedBatch(NamedTuple):
-    """What is needed to read the records of a batch that this node made for an answer."""
+    """The facts that are needed to read the records of a batch that this node made for an answer."""
 
     base_offset: int
     codec: int

@@ -1,4 +1,4 @@
-"""What the coordinator of a queue knows about the share group of that name: members and start offsets.
+"""Keeps the members and start offsets of a share group, at the coordinator of its queue.
 
 Heartbeats may come to any node, so each is reported to the queue's coordinator. The members are only
 kept in its memory, for tools to list: after a failover, the next heartbeats bring them back.

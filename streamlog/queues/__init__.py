@@ -9,13 +9,13 @@ covers (ADR 54).
 - `queues` connects the parts on a node.
 - `service` accepts calls on any node and forwards them to the queue's coordinator.
 - `coordinator` runs the queues of one partition of `__queues`.
-- `queue` answers the calls of one queue and commits its decisions.
+- `queue` runs the rounds of one queue, `commits` commits them, and `workers` answers its workers.
 - `consumer` serves a Consume stream, and `receivers` keeps the line of waiting streams and calls.
 - `deliveries` adds the records to leases, and `receipts` encodes the names of leases.
 - `inheritance` accounts for the leases that the former coordinator did not commit.
 - `core` holds the replicated state and the dispatcher, without I/O.
-- `intake` reads records from the topics and turns them into messages, or runs of them.
-- `tails` waits for new records on behalf of all queues, and `runs` turns runs into single messages.
+- `intake` reads records from the topics and `rows` turns them into messages or runs.
+- `tails` waits for new records on behalf of all queues.
 - `dead_letters` stores failed messages, and `redrive` redrives or purges them.
 - `peek` and `status` report on a queue without changing it.
 - `topic_access` reads and writes partitions on any node, and `topics` asks about whole topics.

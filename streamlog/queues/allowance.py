@@ -15,7 +15,6 @@ from typing import Final
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.shares import Shares
-from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.dispatcher import Dispatcher
 from streamlog.queues.owners import lacking
 
@@ -50,7 +49,7 @@ class Allowance:
         queue, readers = self._queue, self._limits.readers
         self.release()
         self._user = queue.owner.user
-        topics = list(filter(None, map(self._view.topic, bound_topics(queue.definition))))
+        topics = list(filter(None, map(self._view.topic, queue.topics)))
         wanted = queue.config.priority_levels * sum(len(each.partitions) for each in topics)
         held = lacking_on_topics(self._view, queue, Operation.READ)
         if not held and not readers.fits(self._user, wanted):
@@ -83,7 +82,6 @@ class Allowance:
 def lacking_on_topics(view: ClusterView, queue: Dispatcher, operation: Operation) -> str:
     """Return why the owner may not do this with one of the bound topics, or "" if it may."""
     reasons = (
-        lacking(view, queue.owner, operation, ResourceType.TOPIC, name)
-        for name in bound_topics(queue.definition)
+        lacking(view, queue.owner, operation, ResourceType.TOPIC, name) for name in queue.topics
     )
     return next(filter(None, reasons), "")

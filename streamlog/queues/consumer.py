@@ -26,8 +26,8 @@ from streamlog.queues.core.definition import check_range
 from streamlog.queues.core.dispatcher import Lease
 from streamlog.queues.core.state import EARLY_LEASE
 from streamlog.queues.deliveries import UNREADABLE_MS
-from streamlog.queues.queue import Queue
 from streamlog.queues.receivers import Receiver
+from streamlog.queues.workers import Workers
 from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse
 from streamlog.v1 import queue_service_pb2 as pb
@@ -69,13 +69,14 @@ class Consumer(Receiver):
     """The worker at the other end of a Consume stream."""
 
     def __init__(
-        self, queue: Queue, stream: ServerStream, start: pb.ConsumeStart, consumer_id: int
+        self, workers: Workers, stream: ServerStream, start: pb.ConsumeStart, consumer_id: int
     ) -> None:
         check_range("lease_ms", start.lease_ms, 0, limits.DURATION_MS_MAX)
         self.consumer_id = consumer_id
         self.lease_ms = start.lease_ms if start.HasField("lease_ms") else None
         self.several_per_key, self.has_session = start.several_per_key, start.session_leases
-        self._queue, self._stream, self._permit = queue, stream, stream.call.permit
+        self._workers, self._commits = workers, workers.commits
+        self._stream, self._permit = stream, stream.call.permit
         self._loop = asyncio.get_running_loop()
         self._deliveries: deque[_Delivery] = deque()
         self._results: deque[_Results] = deque()
@@ -97,9 +98,9 @@ class Consumer(Receiver):
         """Run the stream, whose first request has been read. Raises StreamlogError or CallFailed."""
         self._check_permissions()
         self._permit.watch(self._check_permissions)
-        with self._queue.attached(self, self._stream.call.principal.user, self._to_write.notify):
+        with self._workers.attached(self, self._stream.call.principal.user, self._to_write.notify):
             try:
-                results = await self._queue.take_over(self, first.start)
+                results = await self._workers.take_over(self, first.start)
                 confirmation = pb.ConsumeResponse(consumer_id=self.consumer_id, results=results)
                 await self._stream.send(confirmation.SerializeToString())
                 await run_duplex(self._read(first), self._write(), drain=True)
@@ -108,10 +109,10 @@ class Consumer(Receiver):
                 if self._results_timer is not None:
                     self._results_timer.cancel()
                 for delivery in self._deliveries:
-                    self._queue.deliveries.release(delivery.leases)
+                    self._workers.deliveries.release(delivery.leases)
 
     def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
-        revision, (number, credited_ms) = self._queue.next_revision, self._credited
+        revision, (number, credited_ms) = self._commits.next_revision, self._credited
         is_early = leases[0].delivery.lease == EARLY_LEASE
         waited_ms, ends_credit = int(now_ms - credited_ms), self._credit_timer is not None
         self._deliveries.append(
@@ -163,15 +164,15 @@ class Consumer(Receiver):
         check_range("wait_ms", request.wait_ms, 0, limits.RECEIVE_WAIT_MS_MAX)
         self._check_permissions()
         if settlements := request.settlements:
-            results = await self._queue.decide_settlements(settlements)
+            results = await self._workers.decide_settlements(settlements)
             self._unsent_results += len(results)
             due_s = self._loop.time() + RESULTS_WAIT_S
-            self._results.append(_Results(self._queue.next_revision, results, due_s))
+            self._results.append(_Results(self._commits.next_revision, results, due_s))
             if not request.results_may_wait or self._unsent_results >= RESULTS_MAX:
                 self._hurry_results()
             elif self._results_timer is None:
                 self._results_timer = self._loop.call_at(due_s, self._look_at_results, due_s)
-            self._queue.commit_soon()
+            self._commits.soon()
         if request.withdraw_credit and self.credit:
             self._end_credit()
         if request.credit:
@@ -188,8 +189,8 @@ class Consumer(Receiver):
         """Have all results sent as soon as they are committed."""
         if self._results:
             self._awaited_revision = self._results[-1].revision
-            if self._awaited_revision == self._queue.next_revision:
-                self._queue.commit_soon(at_once=True)
+            if self._awaited_revision == self._commits.next_revision:
+                self._commits.soon(at_once=True)
         self._to_write.notify()
 
     def _add_credit(self, credit: int, wait_ms: int) -> None:
@@ -199,22 +200,22 @@ class Consumer(Receiver):
             self._loop.call_later(wait_ms / 1_000, self._end_credit) if wait_ms else None
         )
         self.credit += credit
-        self._credited = self._requests, self._queue.moment().monotonic_ms
+        self._credited = self._requests, self._workers.moment().monotonic_ms
         self._wait_in_line()
 
     def _wait_in_line(self) -> None:
         """Join the line of receivers, unless the stream or the user's quota is behind."""
         if not self.credit or self._throttled or len(self._deliveries) >= DELIVERIES_MAX:
             return
-        if self._queue.is_waiting(self) or self._permit.take_turn_now():
-            self._queue.join(self)
+        if self._workers.is_waiting(self) or self._permit.take_turn_now():
+            self._workers.join(self)
         else:
-            self._throttled = self._queue.start_task(self._join_in_turn(), "wait for a quota")
+            self._throttled = self._workers.start_task(self._join_in_turn(), "wait for a quota")
 
     async def _join_in_turn(self) -> None:
         await self._permit.take_turn()
         self._throttled = None
-        self._queue.join(self)
+        self._workers.join(self)
 
     def _end_credit(self) -> None:
         self._stop_waiting()
@@ -227,49 +228,49 @@ class Consumer(Receiver):
                 waiting.cancel()
         self.credit, self._credit_timer, self._throttled = 0, None, None
         self._credit_epoch += 1
-        self._queue.leave(self)
+        self._workers.leave(self)
 
     def _check_permissions(self) -> None:
-        for topic in self._queue.topics:
+        for topic in self._workers.topics:
             self._permit.require(topic)
 
     # Writing.
 
     async def _write(self) -> None:
-        queue, deliveries, results = self._queue, self._deliveries, self._results
+        commits, deliveries, results = self._commits, self._deliveries, self._results
         while (deliveries or results or not self._is_closing) and not self._is_abandoned:
-            queue.check_running()
+            commits.check_running()
             revision = deliveries[0].revision if deliveries else inf
             if results and results[0].revision <= self._awaited_revision:
                 revision = min(revision, results[0].revision)
-            if revision <= queue.committed:
+            if revision <= commits.committed:
                 await self._stream.send((await self._response()).SerializeToString())
                 self._to_read.notify()
                 continue
             if isinstance(revision, int):
-                queue.call_at_commit(revision, self._to_write.notify)
+                commits.call_at(revision, self._to_write.notify)
             await self._to_write.wait()
 
     async def _response(self) -> pb.ConsumeResponse:
         """Take the next delivery if it may leave, and all results that are committed."""
-        response, queue = pb.ConsumeResponse(), self._queue
-        if self._deliveries and self._deliveries[0].revision <= queue.committed:
+        response, commits = pb.ConsumeResponse(), self._commits
+        if self._deliveries and self._deliveries[0].revision <= commits.committed:
             await self._deliver(self._deliveries.popleft(), response)
-        while self._results and self._results[0].revision <= queue.committed:
+        while self._results and self._results[0].revision <= commits.committed:
             response.results.extend(self._results.popleft().results)
         self._unsent_results -= len(response.results)
-        while self._uncommitted and self._uncommitted[0][0] <= queue.committed:
+        while self._uncommitted and self._uncommitted[0][0] <= commits.committed:
             self._uncommitted.popleft()
         response.uncommitted = sum([count for _, count in self._uncommitted])
         return response
 
     async def _deliver(self, delivery: _Delivery, response: pb.ConsumeResponse) -> None:
         try:
-            delivered = await self._queue.deliveries.of(delivery.leases)
+            delivered = await self._workers.deliveries.of(delivery.leases)
             self._check_permissions()
         except BaseException as error:
             delay_ms = UNREADABLE_MS * isinstance(error, Exception)
-            self._queue.deliveries.release(delivery.leases, delay_ms)
+            self._workers.deliveries.release(delivery.leases, delay_ms)
             raise
         for each in delivered:
             response.messages.add(**each._asdict())

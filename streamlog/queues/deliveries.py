@@ -10,7 +10,6 @@ from typing import Final, NamedTuple
 
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
 from streamlog.queues.core.open_messages import Only
 from streamlog.queues.receipts import receipts_of
@@ -108,7 +107,7 @@ class Deliveries:
         """Return a message that may be a redriven dead letter, unless this worker must not get it."""
         (record,) = stored.records
         name, partition, offset, original = as_delivered(self._queue, topic, lease.message, record)
-        if original is not record and name not in bound_topics(self._queue.definition):
+        if original is not record and name not in self._queue.topics:
             self._drop(range(lease.id, lease.id + 1), "purged")  # It was unbound since its redrive.
             return None
         if original is not record and only is not None:

@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from itertools import count, repeat
+from itertools import count
 from typing import Final
 
 from replication.tasks import TaskOwner
@@ -21,22 +20,19 @@ from streamlog.model.cluster_version import QUEUE_RUNS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_filter import passes
-from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
+from streamlog.model.settings.queue import PRIORITIES
 from streamlog.partitions.leader_calls import unavailable
-from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now, allows_runs
 from streamlog.queues.core.state import Message, key_of
+from streamlog.queues.rows import add_row, message_of, priority_of, run_of
 from streamlog.queues.tails import Sleeper, Tails
 from streamlog.queues.topic_access import Batch, TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 from streamlog.v1.queue_service_pb2 import RecordFilter
-from streamlog.v1.record_pb2 import Record
 
 TURN_RECORDS: Final = 500
-RUN_SPAN_MS: Final = 1_000
-"""How far the timestamps of a run may be from that of its first record."""
-RUN_SIZE_MARGIN: Final = 256
-"""A run takes no record that exceeds twice its batch's average size by more than these bytes."""
+CATCH_UP_S: Final = 2.0
+"""The longest time for which a call waits until the queue has read what it needs."""
 ENDS_S: Final = 2.0
 SKIPS_EVERY: Final = 15
 """After this many times ENDS_S, the cursors move past the records that the filters left out."""
@@ -84,7 +80,7 @@ class Intake:
         """Update cursors and readers after the definition or the cluster's metadata has changed."""
         queue, view = self._queue, self._topic_access.view
         self.wake()
-        names, self._filters = bound_topics(queue.definition), {}
+        names, self._filters = queue.topics, {}
         for topic in filter(None, map(view.topic, names)):
             filters = [
                 each.filter for each in queue.definition.bindings if each.topic == topic.name
@@ -396,8 +392,8 @@ class Intake:
         is_plain = allows_runs(queue.config) and max(cursor) <= offsets.start
         makes_runs = is_plain and self.stores_runs and not self.runs_forbidden
         takes_all = makes_runs and room > 0 and not filters
-        if takes_all and (run := _run_of(partition, offsets.start, batch, records[:room])):
-            _add(rows, run)
+        if takes_all and (run := run_of(partition, offsets.start, batch, records[:room])):
+            add_row(rows, run)
             return offsets.start + run.run, run.run, room - run.run
         for offset, record in enumerate(records, start=offsets.start):
             if room <= 0:
@@ -409,9 +405,9 @@ class Intake:
             if filters and not any(passes(each, record) for each in filters):
                 queue.counted["filtered"] += 1
                 continue
-            run = _run_of(partition, offset, batch, [record]) if makes_runs else None
+            run = run_of(partition, offset, batch, [record]) if makes_runs else None
             at_ms = batch.timestamp_ms(record)
-            _add(rows, run or message_of(partition, offset, at_ms, record, priority))
+            add_row(rows, run or message_of(partition, offset, at_ms, record, priority))
             room -= 1
         return offsets.start + len(records), seen, room
 
@@ -422,53 +418,3 @@ class Intake:
 
     def _position(self, partition: PartitionId, level: range) -> int:
         return min(self._queue.cursors[partition][level.start : level.stop])
-
-
-def _run_of(
-    at: PartitionId, offset: int, batch: Batch, records: Sequence[Record]
-) -> Message | None:
-    """Return a run for these records, or None if one expires or is unlike the others."""
-    largest, times_ms = max(map(Record.ByteSize, records)), batch.timestamps_ms(records)
-    if (
-        largest > 2 * batch.header.uncompressed_bytes // len(batch.records) + RUN_SIZE_MARGIN
-        or max(times_ms) - min(times_ms) > RUN_SPAN_MS
-        or any(map(Record.HasField, records, repeat("expires_at_ms")))
-    ):
-        return None
-    return Message(*at, offset, largest, 0, 0, times_ms[0], 0, len(records))
-
-
-def _add(rows: list[Message], row: Message) -> None:
-    """Append a row, or join it to the run that it continues."""
-    if row.run and rows and (last := rows[-1]).run and last.offset + last.run == row.offset:
-        smaller, larger = sorted((last.size_bytes, row.size_bytes))
-        is_close = abs(row.timestamp_ms - last.timestamp_ms) <= RUN_SPAN_MS
-        if is_close and larger <= 2 * smaller + RUN_SIZE_MARGIN:
-            rows[-1] = last._replace(size_bytes=larger, run=last.run + row.run)
-            return
-    rows.append(row)
-
-
-def message_of(
-    at: PartitionId, offset: int, timestamp_ms: int, record: Record, priority: int
-) -> Message:
-    """Build the message for a record. A collision of key hashes only makes two keys wait for each
-    other.
-    """
-    return Message(
-        *at,
-        offset,
-        record.ByteSize(),
-        zlib.crc32(record.key) + 1 if record.HasField("key") else 0,
-        priority,
-        timestamp_ms,
-        max(1, record.expires_at_ms) if record.HasField("expires_at_ms") else 0,
-    )
-
-
-def priority_of(record: Record) -> int:
-    """Return the priority in the record's header, or 0 if it has none."""
-    for header in record.headers:
-        if header.name == PRIORITY_HEADER and (digits := header.value[:9]).isdigit():
-            return min(int(digits), PRIORITIES - 1)
-    return 0

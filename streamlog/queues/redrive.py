@@ -17,10 +17,10 @@ from streamlog.model.dead_letter import PREFIX, Origin, origin_of
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import RESOLVE_LETTERS_MAX
-from streamlog.queues.core.definition import bound_topics, check_range
+from streamlog.queues.core.definition import check_range
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.state import Message, Resolved
-from streamlog.queues.intake import message_of, priority_of
+from streamlog.queues.rows import message_of, priority_of
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
@@ -139,7 +139,7 @@ class Redrive:
         if batch is None or (origin := _origin(record, request.queue)) is None:
             raise _invalid(f"{place} is not a dead letter of queue {request.queue}")
         # Its workers have shown only that they may read the topics that are bound.
-        if request.redrive and origin.topic not in bound_topics(self._queue.definition):
+        if request.redrive and origin.topic not in self._queue.topics:
             raise _invalid(
                 f"{place} came from topic {origin.topic!r}, which queue {request.queue} does not"
                 " read; bind that again, or purge its dead letters"

@@ -84,11 +84,11 @@ _METHODS: Final = {
     ),
     "Receive": _Method(
         pb.ReceiveRequest,
-        lambda queue, asked, caller: queue.receive(asked, caller.user),
+        lambda queue, asked, caller: queue.workers.receive(asked, caller.user),
         reads_topics=True,
     ),
     "Settle": _Method(
-        pb.SettleRequest, lambda queue, asked, _: queue.settle(asked), reads_topics=True
+        pb.SettleRequest, lambda queue, asked, _: queue.workers.settle(asked), reads_topics=True
     ),
     "Peek": _Method(pb.PeekRequest, lambda queue, asked, _: queue.peek(asked), reads_topics=True),
 }
@@ -185,7 +185,8 @@ class QueueService(Forwarding[QueueCoordinator]):
         check_queue_name(name := first.start.queue)
         await self._internal_topic()
         queue = await self._routing.at(stream.call.listener).call(name, lambda at: at.queue(name))
-        await Consumer(queue, stream, first.start, self._random.getrandbits(64) or 1).serve(first)
+        consumer_id = self._random.getrandbits(64) or 1
+        await Consumer(queue.workers, stream, first.start, consumer_id).serve(first)
 
     async def _answer(self, method: _Method, at: Partition, asked: Forwarded) -> ForwardedAnswer:
         request: Any = parse(method.request, asked.request)

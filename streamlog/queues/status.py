@@ -9,7 +9,6 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation
 from streamlog.model.partitioning import PartitionId
 from streamlog.queues.allowance import lacking_on_topics
-from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.state import DELAYED, LEASED, READY, Message, oldest_by_partition
 from streamlog.queues.dead_letters import DeadLetters
@@ -67,7 +66,7 @@ class Status:
         yield self._dead_letters.problem
         if queue.config.hold_retention and not status.holds_retention:
             yield f"hold.retention has no effect, because {self._why_no_hold()}"
-        for name in bound_topics(queue.definition):
+        for name in queue.topics:
             if self._view.topic(name) is None:
                 yield f"topic {name} does not exist"
         if status.unread and queue.open.is_blocked():

@@ -28,9 +28,9 @@ from streamlog.protocols.native.log import fetch
 from streamlog.protocols.native.records import subscribe
 from streamlog.queues import allowance
 from streamlog.queues.core import definition, dispatcher, state
-from streamlog.queues.queue import RECEIVERS_MAX
 from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule import service as schedule_service
+from streamlog.queues.workers import RECEIVERS_MAX
 from streamlog.storage.segments import log_state
 from streamlog.tools.outbox import table
 from streamlog.tools.record_formats import input_lines

@@ -1,18 +1,17 @@
 """A queue as the application uses it: it sends, receives and settles messages, or runs a handler.
 
-`jobs` sends, `prefetcher` receives, `settler` settles, and `handlers` runs a worker. A busy worker
+`jobs` sends, `prefetcher` receives, `settlements` settles, and `handlers` runs a worker. A busy worker
 receives and settles on its `consume_stream`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, Final, Self
+from typing import Any, Self
 
 from streamlog.client.arguments import (
     Milliseconds,
@@ -24,10 +23,9 @@ from streamlog.client.arguments import (
     whole_number,
 )
 from streamlog.client.connections.cluster_metadata import CallPolicy, ClusterMetadata
-from streamlog.client.errors import ClientError, WrongUse, closed
+from streamlog.client.errors import WrongUse, closed
 from streamlog.client.home import Home
 from streamlog.client.produce.record_encoder import Headers
-from streamlog.client.queues.consume_stream import ConsumeStream, Outcome
 from streamlog.client.queues.handlers import (
     HANDLING,
     FinalErrors,
@@ -41,26 +39,17 @@ from streamlog.client.queues.message import (
     Duration,
     Message,
     duration_ms,
-    error_text,
-    log_fields,
-    log_lost_lease,
 )
 from streamlog.client.queues.prefetcher import Prefetcher
-from streamlog.client.queues.settler import Settler
+from streamlog.client.queues.settlements import CLOSE_S, Settlements
 from streamlog.client.security import Security
 from streamlog.client.signals import stop_on_signals
 from streamlog.client.transport import Environment
 from streamlog.model.settings.queue import (
     DURATION_MS_MAX,
     RECEIVE_MESSAGES_MAX,
-    SETTLE_RECEIPTS_MAX,
 )
 from streamlog.v1 import queue_service_pb2 as pb
-
-CLOSE_S: Final = 3.0
-"""How long `close` waits for settlements. Unsettled messages come again after their leases."""
-
-_LOG = logging.getLogger("streamlog.client")
 
 Received = Message[Awaitable[bool]]
 Messages = Message[Any] | Iterable[Message[Any]]
@@ -143,17 +132,12 @@ class Queue:
         self._jobs = self._own_jobs
         """The sender of messages. A `Client` replaces it with one that all its queues share."""
         self._home = Home("queue")
-        # A reject can be refused, which must not take other settlements with it.
-        self._settler, self._rejecter = (Settler(self._metadata, name) for _ in range(2))
-        release = partial(self._send, how=pb.DISPOSITION_RELEASE, for_ms=None, error="")
         lease_ms = None if lease_ms is None else int(lease_ms)
-        start = pb.ConsumeStart(queue=name, lease_ms=lease_ms)
-        self._stream = ConsumeStream(self._metadata, start, self._settler.add)
-        self._prefetcher = Prefetcher(
-            self, self._metadata, self._stream, release, prefetch, lease_ms
+        self._settlements = Settlements(
+            self._metadata, pb.ConsumeStart(queue=name, lease_ms=lease_ms)
         )
-        self._unawaited: list[Received] = []
-        """The messages that `ack_nowait` has collected in this turn of the event loop."""
+        stream, release = self._settlements.stream, self._settlements.release
+        self._prefetcher = Prefetcher(self, self._metadata, stream, release, prefetch, lease_ms)
         self._handlers: Handlers | None = None
         self._has_run = self._is_stopped_early = False
 
@@ -180,18 +164,8 @@ class Queue:
 
     async def _disconnect(self) -> None:
         self._prefetcher.is_closed = True
-        self._send_unawaited()
         await self._prefetcher.give_back()
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + CLOSE_S
-        if outcomes := [outcome for _, outcome in self._stream.unconfirmed if not outcome.done()]:
-            await asyncio.wait(outcomes, timeout=CLOSE_S / 2)
-        await self._stream.close()
-        if tasks := [each.sending for each in (self._settler, self._rejecter) if each.sending]:
-            await asyncio.wait(tasks, timeout=max(0, deadline_s - loop.time()))
-            for task in tasks:
-                task.cancel()
-            await asyncio.wait(tasks)
+        await self._settlements.close()
         await self._own_jobs.close()
         await self._metadata.connections.close()
 
@@ -398,21 +372,8 @@ class Queue:
                 message.ack_nowait()
             ```
         """
-        given = self._own_messages(messages)
-        if not self._unawaited:
-            self._check_open()
-            asyncio.get_running_loop().call_soon(self._send_unawaited)
-        for each in given:
-            each.is_settled = True
-        self._unawaited += given
-
-    def _send_unawaited(self) -> None:
-        messages, self._unawaited = self._unawaited, []
-        sent_s, step = asyncio.get_running_loop().time(), SETTLE_RECEIPTS_MAX
-        outcomes = self._send(messages, pb.DISPOSITION_ACK, None, "", may_wait=True)
-        for number, outcome in enumerate(outcomes):
-            part = messages[number * step : (number + 1) * step]
-            outcome.add_done_callback(partial(_report_unawaited, part, sent_s))
+        self._check_open()
+        self._settlements.ack_nowait(self._own_messages(messages))
 
     async def nack(
         self, messages: Messages, *, delay: Duration | None = None, error: object = ""
@@ -484,31 +445,7 @@ class Queue:
     ) -> bool:
         self._check_open()
         messages = self._own_messages(given)
-        sent_s = asyncio.get_running_loop().time()
-        if how == pb.DISPOSITION_EXTEND:
-            results = await _results(self._send(messages, how, for_ms, ""))
-            for each, result in zip(messages, results, strict=True):
-                if result == pb.SETTLE_RESULT_OK:
-                    each.leased_at_s = sent_s
-                    each.lease_ms = each.lease_ms if for_ms is None else for_ms
-                else:
-                    log_lost_lease(each, "it had ended before it was extended")
-            return set(results) <= {pb.SETTLE_RESULT_OK}
-        # An extension that this settlement overtakes has lost nothing.
-        watched = [each.is_lease_watched for each in messages]
-        for each in messages:
-            each.is_lease_watched = False
-        try:
-            results = await _results(
-                self._send(messages, how, for_ms, error_text(error), may_wait=may_wait)
-            )
-        finally:
-            for each, was_watched in zip(messages, watched, strict=True):
-                each.is_lease_watched = was_watched
-        _log_late(messages, results, sent_s)
-        for each in messages:
-            each.is_settled, each.is_lease_watched = True, False
-        return pb.SETTLE_RESULT_LEASE_ENDED not in results
+        return await self._settlements.settle(messages, how, for_ms, error, may_wait=may_wait)
 
     def _own_messages(self, given: Messages) -> list[Received]:
         messages = [given] if isinstance(given, Message) else several("messages", given)
@@ -516,33 +453,6 @@ class Queue:
             if not isinstance(each, Message) or getattr(each.queue, "name", "") != self.name:
                 raise TypeError(f"{each!r:.200} is not a message of the queue {self.name}")
         return messages
-
-    def _send(
-        self,
-        messages: Iterable[Received],
-        how: pb.Disposition,
-        for_ms: int | None,
-        error: str,
-        *,
-        may_wait: bool = False,
-    ) -> list[Outcome]:
-        receipts, step = [each.receipt for each in messages], SETTLE_RECEIPTS_MAX
-        create_future = asyncio.get_running_loop().create_future
-        pending = [
-            (
-                pb.Settlement(receipts=part, disposition=how, duration_ms=for_ms, error=error),
-                create_future(),
-            )
-            for part in (receipts[first : first + step] for first in range(0, len(receipts), step))
-        ]
-        if how == pb.DISPOSITION_REJECT:
-            self._rejecter.add(pending)
-        elif self._stream.is_open and self._settler.sending is None:  # None overtakes another.
-            for each in pending:
-                self._stream.settle(each, may_wait=may_wait)
-        else:
-            self._settler.add(pending)
-        return [outcome for _, outcome in pending]
 
     async def _give_back_unwanted(self) -> None:
         """Release prefetched messages after a run, unless the application waits in `receive`."""
@@ -553,33 +463,6 @@ class Queue:
         self._home.check()
         if self._prefetcher.is_closed:
             raise closed("queue")
-
-
-async def _results(outcomes: list[Outcome]) -> list[pb.SettleResult]:
-    results: list[pb.SettleResult] = []
-    for outcome in outcomes:
-        if isinstance(settled := await outcome, ClientError):
-            raise settled
-        results += settled
-    return results
-
-
-def _log_late(messages: list[Received], results: list[pb.SettleResult], sent_s: float) -> None:
-    """Log the settlements that came after the end of their leases."""
-    if results.count(pb.SETTLE_RESULT_OK) == len(results):
-        return
-    for each, result in zip(messages, results, strict=True):
-        # GONE is also the answer to a settlement that had to be sent twice.
-        is_late = sent_s >= each.leased_at_s + each.lease_ms / 1_000
-        if result == pb.SETTLE_RESULT_LEASE_ENDED or (result != pb.SETTLE_RESULT_OK and is_late):
-            log_lost_lease(each, "it had ended before the message was settled")
-
-
-def _report_unawaited(messages: list[Received], sent_s: float, outcome: Outcome) -> None:
-    if isinstance(results := outcome.result(), ClientError):
-        _LOG.warning("queue_call_failed", extra={**log_fields(messages[0]), "error": str(results)})
-    else:
-        _log_late(messages, results, sent_s)
 
 
 def is_called_by_handler(queues: Iterable[Queue]) -> bool:

@@ -30,6 +30,7 @@ from typing import Final, NamedTuple
 
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import DURATION_MS_MAX, QueueConfig
+from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.open_messages import NEW, SESSION_GRACE_MS, Lessee, OpenMessages
 from streamlog.queues.core.reservation import Reservation
 from streamlog.queues.core.state import (
@@ -88,7 +89,7 @@ class Dispatcher:
 
     def __init__(self, stored: QueueState, now: Now, random: Callable[[], float]) -> None:
         self.head, self.definition = deepcopy(stored.head), stored.definition
-        self.owner = stored.owner
+        self.owner, self.topics = stored.owner, bound_topics(stored.definition)
         self.held = ""
         """Why the queue may neither read nor deliver, or "" if it may."""
         self.config = QueueConfig.from_overrides(self.definition.settings)
@@ -154,6 +155,7 @@ class Dispatcher:
     def redefine(self, definition: pb.QueueDefinition, owner: Owner) -> None:
         """Replace the definition and the owner. Running leases and delays keep their deadlines."""
         self.definition, self.owner, self._is_redefined = definition, owner, True
+        self.topics = bound_topics(definition)
         self.config = QueueConfig.from_overrides(definition.settings)
         self.open.arrange(self.config)
         self.throttle = Throttle(self.config)

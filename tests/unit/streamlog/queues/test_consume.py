@@ -48,11 +48,11 @@ def test_credit_with_a_wait_ends_with_one_response(world):
 def test_results_that_may_wait_share_commits_and_responses(world):
     world.send(*[b"a"] * 200)
     stream, (queue,) = world.consume(), world.parts(1).queues.coordinators.running()
-    got, before = stream.ask(credit=4), queue.committed
+    got, before = stream.ask(credit=4), queue.workers.commits.committed
     for _ in range(4):
         got = stream.ask(credit=4, settlements=settlement("ACK", got), results_may_wait=True)
     world.run(0.2)
-    assert (len(stream.responses), queue.committed <= before + 2) == (7, True)
+    assert (len(stream.responses), queue.workers.commits.committed <= before + 2) == (7, True)
     assert list(stream.responses[-1].results) == [OK] * 16
 
 
@@ -170,6 +170,6 @@ def test_counts_from_memory_need_no_commit(world):
     world.send(b"a", b"b")
     world.run(2)
     (queue,) = world.parts(1).queues.coordinators.running()
-    before = queue.committed
+    before = queue.workers.commits.committed
     assert world.ask("DescribeQueue", from_memory=True).queue.status.ready == 2
-    assert queue.committed == before
+    assert queue.workers.commits.committed == before

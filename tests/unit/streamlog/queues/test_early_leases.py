@@ -61,7 +61,7 @@ def test_an_early_lease_can_be_settled_before_its_record_is_read_again(world):
     crash(world)
     (queue,) = world.parts(1).queues.coordinators.running()
     request = pb.SettleRequest(settlements=settlement("ACK", held))
-    assert list(world.complete(queue.settle(request)).results) == [pb.SETTLE_RESULT_OK]
+    assert list(world.complete(queue.workers.settle(request)).results) == [pb.SETTLE_RESULT_OK]
     world.run(2 * LEASE_S)
     status = world.status()
     assert (status.backlog, status.totals.acknowledged, status.totals.deliveries) == (0, 2, 2)
@@ -130,9 +130,9 @@ def test_an_idle_queue_reserves_nothing(world):
     keeping_up(world)
     world.run(5)
     (queue,) = world.parts(1).queues.coordinators.running()
-    before = queue.committed
+    before = queue.workers.commits.committed
     world.run(60)
-    assert queue.committed == before
+    assert queue.workers.commits.committed == before
     crash(world)
     world.send(b"new")
     assert values(world.receive()) == [b"new"]

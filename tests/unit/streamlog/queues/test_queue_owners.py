@@ -241,7 +241,7 @@ def test_one_user_cannot_take_all_readers_by_adding_partitions(make_world, monke
 
 
 def test_one_user_cannot_take_all_places_for_receivers(world, monkeypatch):
-    monkeypatch.setattr("streamlog.queues.queue.RECEIVERS_MAX", 8)
+    monkeypatch.setattr("streamlog.queues.workers.RECEIVERS_MAX", 8)
     world.create()
     alice, bob = (world.user(name, *EVERYTHING) for name in ("alice", "bob"))
     waiting = [

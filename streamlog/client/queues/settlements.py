@@ -1,0 +1,169 @@
+"""Settles the messages of one `Queue`, and keeps their leases and flags up to date.
+
+A settlement travels on the queue's stream if that is open, and by a call of Settle otherwise.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterable
+from functools import partial
+from typing import Any, Final
+
+from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.errors import ClientError
+from streamlog.client.queues.consume_stream import ConsumeStream, Outcome
+from streamlog.client.queues.message import (
+    Message,
+    error_text,
+    log_fields,
+    log_lost_lease,
+)
+from streamlog.client.queues.settler import Settler
+from streamlog.model.settings.queue import (
+    SETTLE_RECEIPTS_MAX,
+)
+from streamlog.v1 import queue_service_pb2 as pb
+
+CLOSE_S: Final = 3.0
+"""How long `close` waits for settlements. Unsettled messages come again after their leases."""
+
+_LOG = logging.getLogger("streamlog.client")
+
+Received = Message[Any]
+
+
+class Settlements:
+    """The settling side of one `Queue`. It owns the stream, which the `Prefetcher` also uses."""
+
+    def __init__(self, metadata: ClusterMetadata, start: pb.ConsumeStart) -> None:
+        # A reject can be refused, which must not take other settlements with it.
+        self._settler, self._rejecter = (Settler(metadata, start.queue) for _ in range(2))
+        self.stream = ConsumeStream(metadata, start, self._settler.add)
+        self._unawaited: list[Received] = []
+        """The messages that `ack_nowait` has collected in this turn of the event loop."""
+
+    async def settle(
+        self,
+        messages: list[Received],
+        how: pb.Disposition,
+        for_ms: int | None,
+        error: object,
+        *,
+        may_wait: bool,
+    ) -> bool:
+        """Settle messages, and return whether that came in time. Raises ClientError."""
+        sent_s = asyncio.get_running_loop().time()
+        if how == pb.DISPOSITION_EXTEND:
+            results = await _results(self._send(messages, how, for_ms, ""))
+            for each, result in zip(messages, results, strict=True):
+                if result == pb.SETTLE_RESULT_OK:
+                    each.leased_at_s = sent_s
+                    each.lease_ms = each.lease_ms if for_ms is None else for_ms
+                else:
+                    log_lost_lease(each, "it had ended before it was extended")
+            return set(results) <= {pb.SETTLE_RESULT_OK}
+        # An extension that this settlement overtakes has lost nothing.
+        watched = [each.is_lease_watched for each in messages]
+        for each in messages:
+            each.is_lease_watched = False
+        try:
+            results = await _results(
+                self._send(messages, how, for_ms, error_text(error), may_wait=may_wait)
+            )
+        finally:
+            for each, was_watched in zip(messages, watched, strict=True):
+                each.is_lease_watched = was_watched
+        _log_late(messages, results, sent_s)
+        for each in messages:
+            each.is_settled, each.is_lease_watched = True, False
+        return pb.SETTLE_RESULT_LEASE_ENDED not in results
+
+    def release(self, messages: Iterable[Received]) -> list[Outcome]:
+        """Start to return messages that the application has not seen."""
+        return self._send(messages, pb.DISPOSITION_RELEASE, None, "")
+
+    def ack_nowait(self, messages: list[Received]) -> None:
+        """Acknowledge messages in the next turn of the event loop, together with any others."""
+        if not self._unawaited:
+            asyncio.get_running_loop().call_soon(self._send_unawaited)
+        for each in messages:
+            each.is_settled = True
+        self._unawaited += messages
+
+    async def close(self) -> None:
+        """Wait up to CLOSE_S for the outstanding settlements, and end the stream."""
+        self._send_unawaited()
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + CLOSE_S
+        if outcomes := [outcome for _, outcome in self.stream.unconfirmed if not outcome.done()]:
+            await asyncio.wait(outcomes, timeout=CLOSE_S / 2)
+        await self.stream.close()
+        if tasks := [each.sending for each in (self._settler, self._rejecter) if each.sending]:
+            await asyncio.wait(tasks, timeout=max(0, deadline_s - loop.time()))
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    def _send_unawaited(self) -> None:
+        messages, self._unawaited = self._unawaited, []
+        sent_s, step = asyncio.get_running_loop().time(), SETTLE_RECEIPTS_MAX
+        outcomes = self._send(messages, pb.DISPOSITION_ACK, None, "", may_wait=True)
+        for number, outcome in enumerate(outcomes):
+            part = messages[number * step : (number + 1) * step]
+            outcome.add_done_callback(partial(_report_unawaited, part, sent_s))
+
+    def _send(
+        self,
+        messages: Iterable[Received],
+        how: pb.Disposition,
+        for_ms: int | None,
+        error: str,
+        *,
+        may_wait: bool = False,
+    ) -> list[Outcome]:
+        receipts, step = [each.receipt for each in messages], SETTLE_RECEIPTS_MAX
+        create_future = asyncio.get_running_loop().create_future
+        pending = [
+            (
+                pb.Settlement(receipts=part, disposition=how, duration_ms=for_ms, error=error),
+                create_future(),
+            )
+            for part in (receipts[first : first + step] for first in range(0, len(receipts), step))
+        ]
+        if how == pb.DISPOSITION_REJECT:
+            self._rejecter.add(pending)
+        elif self.stream.is_open and self._settler.sending is None:  # None overtakes another.
+            for each in pending:
+                self.stream.settle(each, may_wait=may_wait)
+        else:
+            self._settler.add(pending)
+        return [outcome for _, outcome in pending]
+
+
+async def _results(outcomes: list[Outcome]) -> list[pb.SettleResult]:
+    results: list[pb.SettleResult] = []
+    for outcome in outcomes:
+        if isinstance(settled := await outcome, ClientError):
+            raise settled
+        results += settled
+    return results
+
+
+def _log_late(messages: list[Received], results: list[pb.SettleResult], sent_s: float) -> None:
+    """Log the settlements that came after the end of their leases."""
+    if results.count(pb.SETTLE_RESULT_OK) == len(results):
+        return
+    for each, result in zip(messages, results, strict=True):
+        # GONE is also the answer to a settlement that had to be sent twice.
+        is_late = sent_s >= each.leased_at_s + each.lease_ms / 1_000
+        if result == pb.SETTLE_RESULT_LEASE_ENDED or (result != pb.SETTLE_RESULT_OK and is_late):
+            log_lost_lease(each, "it had ended before the message was settled")
+
+
+def _report_unawaited(messages: list[Received], sent_s: float, outcome: Outcome) -> None:
+    if isinstance(results := outcome.result(), ClientError):
+        _LOG.warning("queue_call_failed", extra={**log_fields(messages[0]), "error": str(results)})
+    else:
+        _log_late(messages, results, sent_s)

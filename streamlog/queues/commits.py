@@ -1,0 +1,127 @@
+"""Decides when a queue's decisions are committed, and wakes those who wait for a commit.
+
+A decision is committed at once if a caller waits for it. Other decisions wait up to LAZY_MS for the
+next such commit. One change is committed at a time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from math import inf
+from typing import Final
+
+from replication.ports import Clock
+from replication.wakeup import Wakeup
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.queues.core.dispatcher import Dispatcher
+from streamlog.queues.v1.queues_pb2 import QueueChange
+
+LAZY_MS: Final = 50
+"""The longest time for which a decision that holds nobody up stays uncommitted."""
+CURSORS_MS: Final = 1_000
+"""The interval between commits while only the cursors have moved."""
+
+
+class Commits:
+    """The commits of one queue, and the signal that starts its next round."""
+
+    def __init__(
+        self,
+        dispatcher: Dispatcher,
+        execute: Callable[[QueueChange], Awaitable[object]],
+        clock: Clock,
+    ) -> None:
+        self._queue, self._execute, self._clock = dispatcher, execute, clock
+        self.committed, self._committed_at_ms = dispatcher.head.revision, -inf
+        """The last revision that is known to be committed."""
+        self.has_ended = False
+        self._by_ms = inf
+        self._wakeup, self._is_woken = Wakeup(), False
+        self._waiting: dict[int, dict[Callable[[], None], None]] = {}
+
+    @property
+    def next_revision(self) -> int:
+        """The revision that will contain the decisions that are made now."""
+        return self._queue.head.revision + 1
+
+    def wake(self) -> None:
+        """Have the queue run another round."""
+        self._is_woken = True
+        self._wakeup.notify()
+
+    def soon(self, *, at_once: bool = False) -> None:
+        """Have the decisions so far committed, either at once or within LAZY_MS."""
+        if at_once or self._by_ms == inf:
+            self._by_ms = -inf if at_once else self._clock.monotonic_ms() + LAZY_MS
+        self.wake()
+
+    def call_at(self, revision: int, function: Callable[[], None]) -> None:
+        """Call the function when this revision is committed, or when the queue ends."""
+        self._waiting.setdefault(revision, {})[function] = None
+
+    async def wait(self, revision: int = 0) -> None:
+        """Wait until a revision is committed, by default the one with all decisions so far."""
+        if not revision:
+            revision = self.next_revision
+            self.soon(at_once=True)
+        if self.committed < revision and not self.has_ended:
+            ended = asyncio.Event()
+            self.call_at(revision, ended.set)
+            await ended.wait()
+        if self.committed < revision:
+            why = f"the coordinator of queue {self._queue.head.name} could not commit"
+            raise StreamlogError(Reason.LEADERSHIP_LOST, why)
+
+    def check_running(self) -> None:
+        """Raise a retriable error if the queue has ended."""
+        if self.has_ended:
+            raise unavailable(f"queue {self._queue.head.name} is changing")
+
+    # Methods for the queue's rounds.
+
+    def begin_round(self) -> None:
+        """Forget the signals so far, because the round that begins now deals with their causes."""
+        self._is_woken = False
+
+    def is_due(self, now_ms: float) -> bool:
+        """Return whether the decisions so far must be committed now."""
+        if self._queue.open.has_changes:
+            self._by_ms = min(self._by_ms, now_ms + LAZY_MS)
+        return self._due_ms() <= now_ms
+
+    async def commit(self, change: QueueChange, now_ms: float) -> bool:
+        """Commit the dispatcher's latest change, and return whether it was accepted."""
+        self._by_ms = inf
+        if not await self._execute(change):
+            return False
+        self._queue.reservation.confirm()
+        self.committed, self._committed_at_ms = change.head.revision, now_ms
+        for function in self._waiting.pop(self.committed, ()):
+            function()
+        return True
+
+    async def until_next_round(self, latest_ms: float) -> None:
+        """Wait until the queue is woken or a commit is due, but at most until this time."""
+        if self._is_woken:
+            await asyncio.sleep(0)
+            return
+        left_s = max(1, min(latest_ms, self._due_ms()) - self._clock.monotonic_ms()) / 1_000
+        timer = None if left_s == inf else asyncio.get_running_loop().call_later(left_s, self.wake)
+        try:
+            await self._wakeup.wait()
+        finally:
+            if timer is not None:
+                timer.cancel()
+
+    def end(self) -> None:
+        """Wake all who wait for a commit, because none will come."""
+        self.has_ended = True
+        for waiting in self._waiting.values():
+            for function in waiting:
+                function()
+
+    def _due_ms(self) -> float:
+        cursors_ms = self._committed_at_ms + CURSORS_MS if self._queue.has_read else inf
+        return min(self._by_ms, cursors_ms, self._queue.reservation.lapses_at_ms)

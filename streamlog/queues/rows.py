@@ -1,0 +1,94 @@
+"""Builds the rows of a queue from records: single messages, and runs of similar ones."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Sequence
+from itertools import repeat
+from typing import Final
+
+from streamlog.model.partitioning import PartitionId
+from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
+from streamlog.queues.core.dispatcher import Dispatcher
+from streamlog.queues.core.state import Message
+from streamlog.queues.topic_access import Batch, TopicAccess
+from streamlog.v1.record_pb2 import Record
+
+RUN_SPAN_MS: Final = 1_000
+"""How far the timestamps of a run may be from that of its first record."""
+RUN_SIZE_MARGIN: Final = 256
+"""A run takes no record that exceeds twice its batch's average size by more than these bytes."""
+STEP_MESSAGES: Final = 2_000
+
+
+def run_of(at: PartitionId, offset: int, batch: Batch, records: Sequence[Record]) -> Message | None:
+    """Return a run for these records, or None if one expires or is unlike the others."""
+    largest, times_ms = max(map(Record.ByteSize, records)), batch.timestamps_ms(records)
+    if (
+        largest > 2 * batch.header.uncompressed_bytes // len(batch.records) + RUN_SIZE_MARGIN
+        or max(times_ms) - min(times_ms) > RUN_SPAN_MS
+        or any(map(Record.HasField, records, repeat("expires_at_ms")))
+    ):
+        return None
+    return Message(*at, offset, largest, 0, 0, times_ms[0], 0, len(records))
+
+
+def add_row(rows: list[Message], row: Message) -> None:
+    """Append a row, or join it to the run that it continues."""
+    if row.run and rows and (last := rows[-1]).run and last.offset + last.run == row.offset:
+        smaller, larger = sorted((last.size_bytes, row.size_bytes))
+        is_close = abs(row.timestamp_ms - last.timestamp_ms) <= RUN_SPAN_MS
+        if is_close and larger <= 2 * smaller + RUN_SIZE_MARGIN:
+            rows[-1] = last._replace(size_bytes=larger, run=last.run + row.run)
+            return
+    rows.append(row)
+
+
+def message_of(
+    at: PartitionId, offset: int, timestamp_ms: int, record: Record, priority: int
+) -> Message:
+    """Build the message for a record. A collision of key hashes only makes two keys wait for each
+    other.
+    """
+    return Message(
+        *at,
+        offset,
+        record.ByteSize(),
+        zlib.crc32(record.key) + 1 if record.HasField("key") else 0,
+        priority,
+        timestamp_ms,
+        max(1, record.expires_at_ms) if record.HasField("expires_at_ms") else 0,
+    )
+
+
+def priority_of(record: Record) -> int:
+    """Return the priority in the record's header, or 0 if it has none."""
+    for header in record.headers:
+        if header.name == PRIORITY_HEADER and (digits := header.value[:9]).isdigit():
+            return min(int(digits), PRIORITIES - 1)
+    return 0
+
+
+async def describe_some(queue: Dispatcher, topic_access: TopicAccess) -> None:
+    """Turn some runs into single messages with keys and priorities. Raises StreamlogError."""
+    rows, left = {}, STEP_MESSAGES
+    for id_ in queue.open.runs:
+        rows[id_] = queue.open.messages[id_]
+        if (left := left - rows[id_].length) <= 0:
+            break
+    found = await topic_access.records(list(rows.values()))
+    for (first, run), stored in zip(rows.items(), found, strict=True):
+        deleted = run.length - len(stored.records)
+        for index in range(run.length):
+            id_ = first + index
+            if (row := queue.open.row_of(id_)) is None or not queue.open.messages[row].run:
+                continue
+            queue.open.isolate(row, id_, 1)
+            message = queue.open.messages[id_]._replace(run=0)
+            if index >= deleted:
+                record, at_ms = (
+                    stored.records[index - deleted],
+                    stored.timestamps_ms[index - deleted],
+                )
+                message = message_of(run[:2], message.offset, at_ms, record, priority_of(record))
+            queue.open.describe(id_, message)

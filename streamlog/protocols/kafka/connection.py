@@ -82,7 +82,7 @@ class Shared:
 
 @dataclass(slots=True)
 class _Admitted:
-    """A request that may be read, with what its user's quota says and what it holds."""
+    """A request that may be read, and what its user's quota says about it."""
 
     api: AnyApi
     rule: Rule
@@ -91,8 +91,6 @@ class _Admitted:
     over_quota: StreamlogError | None = None
     record_bytes_max: int | None = None
     pause_ms: int = 0
-    open_bytes: int = 0
-    """The bytes of the connection's budget that a Produce request holds."""
     counted: CountedCall | None = None
     """Set while a deferred response is outstanding."""
 
@@ -112,7 +110,7 @@ class Connection:
         self._reset_audit = ResetAudit(session.audit_change, shared.clock)
         self._frames = LookAhead(stream, shared.clock, shared.read_ahead_bytes)
         self._throttle: Throttle | None = None
-        self._open = ByteBudget(shared.settings.now.connection_inflight_bytes)
+        self._open_bytes_max = shared.settings.now.connection_inflight_bytes
         self._produce_requests = OpenRequests[_OpenRequest](self, shared.clock)
         self._turn_elements = 0
         self._opened_ms = self._active_ms = shared.clock.monotonic_ms()
@@ -178,10 +176,11 @@ class Connection:
                 self._is_handling = True
                 admitted.over_quota = await throttle.admit_produce(size)
                 self._is_handling = False
-            admitted.open_bytes = max(size, self._open.limit // OPEN_REQUESTS_MAX)
-            await self._open.take(admitted.open_bytes)
-        else:
-            await self._produce_requests.all_answered()
+            cost = max(size, self._open_bytes_max // OPEN_REQUESTS_MAX)
+        # Any request but Produce runs alone, and so does one that exceeds the limit.
+        allowed_bytes = max(self._open_bytes_max - cost, 0) if is_produce else 0
+        while self._produce_requests.size_bytes > allowed_bytes:
+            await self._produce_requests.answered.wait()
         if usage is Usage.FETCH:
             await self._shared.answers.take(0, self._user)
         if size > SMALL_BYTES:
@@ -193,8 +192,6 @@ class Connection:
             except Malformed as error:
                 raise CloseConnection(f"malformed {api.name} request: {error}") from None
             if is_produce:
-                admitted.open_bytes += frame.elements * ELEMENT_BYTES
-                self._open.overdraw(frame.elements * ELEMENT_BYTES)
                 response = await self._handle(admitted, frame)
             else:
                 self._is_handling = True
@@ -210,7 +207,8 @@ class Connection:
                 requests.give(size, self._user)
         if is_produce:
             deferred = response if isinstance(response, Deferred) else _Known(response)
-            self._produce_requests.add((admitted, frame), deferred)
+            cost += frame.elements * ELEMENT_BYTES
+            self._produce_requests.add((admitted, frame), deferred, cost)
             self._turn_elements += 1 + frame.elements
             if self._turn_elements < ELEMENTS_PER_TURN:
                 return
@@ -323,11 +321,10 @@ class Connection:
             answers.give(len(answer), user)
 
     def release(self, request: _OpenRequest) -> None:
-        """End a Produce request, and make room for the next one."""
+        """Count a Produce request as ended."""
         admitted, _ = request
         if admitted.counted is not None:
             admitted.counted.end()
-        self._open.give(admitted.open_bytes)
 
     def _check_open(self) -> None:
         if self._end is not None:

@@ -40,7 +40,7 @@ class Answering(Protocol[RequestT_contra]):
         ...
 
     def release(self, request: RequestT_contra) -> None:
-        """Give back what the request holds."""
+        """Note that the request has ended."""
         ...
 
     def close(self, why: BaseException) -> None:
@@ -54,26 +54,25 @@ class OpenRequests(Generic[RequestT]):
     def __init__(self, connection: Answering[RequestT], clock: Clock) -> None:
         self._connection = connection
         self._now_ms: Callable[[], float] = clock.monotonic_ms
-        self._requests: deque[tuple[RequestT, Deferred, float]] = deque()
-        """Each request with its response and its deadline, oldest first."""
+        self._requests: deque[tuple[RequestT, Deferred, float, int]] = deque()
+        """Each request with its response, its deadline and its size, oldest first."""
         self._tasks = TaskOwner(connection.close, handles_defects=True)
         self._is_blocked = False
         """Whether a task is sending the oldest request's answer, or no more answers may be sent."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = math.inf
-        self._emptied = Wakeup()
+        self.size_bytes = 0
+        """The memory that the requests hold. It is 0 only if no request is open."""
+        self.answered = Wakeup()
+        """Wakes the connection's task when a request was answered."""
 
-    def add(self, request: RequestT, deferred: Deferred) -> None:
+    def add(self, request: RequestT, deferred: Deferred, size_bytes: int) -> None:
         """Answer the request after all earlier ones, once it is complete or has timed out."""
-        self._requests.append((request, deferred, self._now_ms() + deferred.timeout_ms))
+        self._requests.append((request, deferred, self._now_ms() + deferred.timeout_ms, size_bytes))
+        self.size_bytes += size_bytes
         deferred.on_complete = self._answer_due
         if len(self._requests) == 1:
             self._answer_due()
-
-    async def all_answered(self) -> None:
-        """Wait until no request is open."""
-        while self._requests:
-            await self._emptied.wait()
 
     async def abandon(self) -> None:
         """Release all requests without answering them. Their batches may still be stored."""
@@ -81,14 +80,14 @@ class OpenRequests(Generic[RequestT]):
         if self._timer is not None:
             self._timer.cancel()
         while self._requests:
-            self._connection.release(self._requests.popleft()[0])
+            self._release_oldest()
         await self._tasks.stop()
 
     def _answer_due(self) -> None:
         requests, connection = self._requests, self._connection
         try:
             while requests and not self._is_blocked:
-                request, deferred, deadline_ms = requests[0]
+                request, deferred, deadline_ms, _ = requests[0]
                 if not deferred.is_complete and (left_ms := deadline_ms - self._now_ms()) > 0:
                     if deadline_ms < self._timer_ms:
                         self._set_timer(deadline_ms, left_ms)
@@ -98,17 +97,20 @@ class OpenRequests(Generic[RequestT]):
                     self._is_blocked = True
                     self._tasks.start(self._send_oldest(answer), "Produce")
                     return
-                requests.popleft()
-                connection.release(request)
+                self._release_oldest()
         except Exception as error:  # It concerns this connection, and not the caller.
             self._is_blocked = True  # Otherwise the next answer would take this one's position.
             connection.close(error)
-        if not requests:
-            self._emptied.notify()
+
+    def _release_oldest(self) -> None:
+        request, _, _, size_bytes = self._requests.popleft()
+        self.size_bytes -= size_bytes
+        self._connection.release(request)
+        self.answered.notify()
 
     async def _send_oldest(self, answer: bytes | None) -> None:
         await self._connection.send(answer)
-        self._connection.release(self._requests.popleft()[0])
+        self._release_oldest()
         self._is_blocked = False
         self._answer_due()
 

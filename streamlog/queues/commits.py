@@ -77,7 +77,8 @@ class Commits:
     def check_running(self) -> None:
         """Raise a retriable error if the queue has ended."""
         if self.has_ended:
-            raise unavailable(f"queue {self._queue.head.name} is changing")
+            name = self._queue.head.name
+            raise unavailable(f"queue {name} has moved to another node, restarted or been deleted")
 
     # Methods for the queue's rounds.
 

@@ -71,7 +71,8 @@ class Consumer(Receiver):
     def __init__(
         self, workers: Workers, stream: ServerStream, start: pb.ConsumeStart, consumer_id: int
     ) -> None:
-        check_range("lease_ms", start.lease_ms, 0, limits.DURATION_MS_MAX)
+        if start.HasField("lease_ms"):
+            check_range("lease_ms", start.lease_ms, limits.LEASE_MS_MIN, limits.DURATION_MS_MAX)
         self.consumer_id = consumer_id
         self.lease_ms = start.lease_ms if start.HasField("lease_ms") else None
         self.several_per_key, self.has_session = start.several_per_key, start.session_leases

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -28,6 +29,7 @@ from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.access.rules import Right
 from streamlog.model.cluster_version import RETENTION_HOLDS, version_needed
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.partitions import Partitions
@@ -146,8 +148,15 @@ class QueueService(Forwarding[QueueCoordinator]):
                     call.permit.check(right, [needed.topic])
                 continue
             topics = list(answer.topics or topics)
-            for each in topics:  # A permission may have been revoked during a long poll.
-                call.permit.require(each)
+            try:  # A permission may have been revoked during a long poll.
+                for each in topics:
+                    call.permit.require(each)
+                if name == "Receive" and isinstance(call.permit, UserPermit):
+                    call.permit.check_again()
+            except StreamlogError:
+                if name == "Receive":
+                    await self._release(to, queue, topics, answer.response)
+                raise
             if not answer.topics:
                 if name == "DescribeQueue" and not may_change(self._view, call, queue):
                     return without_passwords(answer.response)
@@ -155,6 +164,15 @@ class QueueService(Forwarding[QueueCoordinator]):
             if len(self._topics) >= REMEMBERED_MAX:
                 self._topics.clear()
             self._topics[queue] = topics
+
+    async def _release(self, to: PartitionId, queue: str, topics: list[str], sent: bytes) -> None:
+        """Return the messages of a response that its caller may not get. Otherwise they time out."""
+        if receipts := [each.receipt for each in parse(pb.ReceiveResponse, sent).messages]:
+            how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
+            request = pb.SettleRequest(queue=queue, settlements=[how]).SerializeToString()
+            with suppress(StreamlogError):
+                forwarded = Forwarded(request=request, topics=topics)
+                await self._calls.call(to, "Settle", forwarded, ForwardedAnswer)
 
     async def _list(self, call: Call, data: bytes) -> bytes:
         request = parse(pb.ListQueuesRequest, data)
@@ -180,12 +198,12 @@ class QueueService(Forwarding[QueueCoordinator]):
         if data is None:
             return
         if not (first := parse(pb.ConsumeRequest, data)).HasField("start"):
-            why = f"a Consume stream must send a request with start within {START_S:.0f} s"
+            why = f"the first request of Consume must have start, and come within {START_S:.0f} s"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         check_queue_name(name := first.start.queue)
         await self._internal_topic()
         queue = await self._routing.at(stream.call.listener).call(name, lambda at: at.queue(name))
-        consumer_id = self._random.getrandbits(64) or 1
+        consumer_id = self._random.getrandbits(53) or 1
         await Consumer(queue.workers, stream, first.start, consumer_id).serve(first)
 
     async def _answer(self, method: _Method, at: Partition, asked: Forwarded) -> ForwardedAnswer:

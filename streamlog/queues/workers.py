@@ -173,7 +173,7 @@ class Workers:
                     async with asyncio.timeout(request.wait_ms / 1_000 or None):
                         await call.served.wait()
                 if topics != self.topics:  # The retry checks the permissions again.
-                    raise unavailable(f"queue {self._queue.head.name} is changing")
+                    raise unavailable(f"the topics of queue {self._queue.head.name} have changed")
                 if not call.leases:
                     self.commits.check_running()
                     return pb.ReceiveResponse(lease_ms=call.lessee(self._queue).lease_ms)

@@ -39,7 +39,7 @@ from streamlog.client.errors import (
 from streamlog.client.records import TopicPartition
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
-from streamlog.model.errors import UNAVAILABLE, Reason
+from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
 from streamlog.model.redaction import redact_urls
 from streamlog.v1.log_service_pb2 import (
     GetMetadataRequest,
@@ -56,6 +56,8 @@ election.
 """
 NODE_TIMEOUT_MS_FIRST: Final = 1_000
 """The first timeout per node for a request that another node could also answer."""
+AVOID_MS: Final = 30_000
+"""How long a node that has not answered is asked only after all others."""
 TOPICS_PER_QUESTION_MAX: Final = 1_000
 TOPIC_NAME_CHARACTERS_MAX: Final = 249
 """The longest valid topic name. A longer one could make a shared request too large."""
@@ -150,6 +152,7 @@ class ClusterMetadata:
         self._errors: dict[str, ClientError] = {}
         self._listeners: list[Callable[[], None]] = []
         self._turn = int(self.environment.random.random() * 1024)
+        self._avoided_until_ms: dict[str, float] = {}
         self._answers = 0
         self._refreshes = 0
         """The number of responses that covered all tracked topics."""
@@ -424,6 +427,8 @@ class ClusterMetadata:
                         + wait_ms,
                     )
                 except ClientError as failure:
+                    if failure.code == DEADLINE_EXCEEDED and isinstance(failure, ConnectionLost):
+                        self.note_silent(connection.address)
                     if not failure.retriable or (failure.indefinite and not idempotent):
                         raise
                     only_tls = only_tls and isinstance(failure, TlsFailed)
@@ -441,7 +446,7 @@ class ClusterMetadata:
     def candidates(self) -> list[Connection]:
         """Return the live nodes in rotating order, and then the bootstrap addresses.
 
-        With `bootstrap_first`, the bootstrap addresses come first.
+        With `bootstrap_first`, the bootstrap addresses come first. Silent nodes come last.
         """
         self._turn += 1
         live = [self._addresses[node_id] for node_id in self._live if node_id in self._addresses]
@@ -451,7 +456,15 @@ class ClusterMetadata:
             start = self._turn % len(addresses) if addresses else 0
             for address in (*addresses[start:], *addresses[:start]):
                 order[address] = None
-        return [self.connections.to(address) for address in order]
+        now_ms = self.environment.clock.monotonic_ms()
+        avoided = self._avoided_until_ms = {
+            address: at_ms for address, at_ms in self._avoided_until_ms.items() if now_ms < at_ms
+        }
+        return [self.connections.to(each) for each in sorted(order, key=avoided.__contains__)]
+
+    def note_silent(self, address: str) -> None:
+        """Ask this node last for a while, because each call to a frozen node costs a timeout."""
+        self._avoided_until_ms[address] = self.environment.clock.monotonic_ms() + AVOID_MS
 
     # Learning ------------------------------------------------------------------------------
 

@@ -148,7 +148,10 @@ class ConsumeStream:
             work = self._read(stream, connection.address), self._write(stream), self._watch()
             tasks += map(loop.create_task, work)
             await asyncio.wait([tasks[0], tasks[2]], return_when=asyncio.FIRST_COMPLETED)
-            return tasks[0].result() if tasks[0].done() else None
+            if tasks[0].done():
+                return tasks[0].result()
+            if not self._is_idle:
+                self._metadata.note_silent(connection.address)
         except ClientError as error:
             return error
         except TransportError as failure:
@@ -158,6 +161,7 @@ class ConsumeStream:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
+        return None
 
     async def _watch(self) -> None:
         """Return when the stream is silent or unused. A blocked event loop counts as one second."""

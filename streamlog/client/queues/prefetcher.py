@@ -27,6 +27,12 @@ from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 from streamlog.v1 import queue_service_pb2 as pb
 
 POLL_MS: Final = 5_000
+BLOCKED_S: Final = 0.01
+"""After this time, taking a prefetched message first lets the event loop run."""
+TURNS: Final = 4
+"""The iterations of the event loop that a settlement needs until it has left."""
+UNWANTED_S: Final = 0.5
+"""How long messages are kept that arrive after their caller has stopped waiting."""
 ANSWER_S: Final = 0.5
 """A poll younger than this may have its answer on the way, so a shutdown waits for it."""
 
@@ -47,7 +53,7 @@ class Prefetcher:
         self._stream, self._prefetch, self._lease_ms = stream, prefetch, lease_ms
         self._prefetched: deque[Message[Any]] = deque()
         self._timer: asyncio.TimerHandle | None = None
-        self._release_at_s = inf
+        self._release_at_s, self._loop_ran_at_s = inf, -inf
         self._polling: asyncio.Future[ClientError | None] | None = None
         self._polled_at_s: float | None = None
         self._loop: asyncio.AbstractEventLoop
@@ -62,6 +68,13 @@ class Prefetcher:
         deadline_s = inf if timeout_ms is None else loop.time() + timeout_ms / 1_000
         self.wanted += count
         try:
+            if self._prefetched and loop.time() > self._loop_ran_at_s + BLOCKED_S:
+                # Otherwise a caller that never awaits anything else would send no settlements.
+                for _ in range(TURNS):
+                    await asyncio.sleep(0)
+                self._loop_ran_at_s = loop.time()
+                if self.is_closed:
+                    raise closed("queue")
             while not self._has_messages():
                 await self._await_poll(min(max(0, deadline_s - loop.time()), POLL_MS / 1_000))
                 if loop.time() >= deadline_s and not self._has_messages():
@@ -71,8 +84,11 @@ class Prefetcher:
         return [self._prefetched.popleft() for _ in range(min(count, len(self._prefetched)))]
 
     def take_one(self) -> Message[Any] | None:
-        """Return a prefetched message, or None if there is none."""
-        return self._prefetched.popleft() if self._has_messages() else None
+        """Return a prefetched message, or None if the caller must use `take`."""
+        if not self._prefetched:
+            return None
+        until_s = min(self._loop_ran_at_s + BLOCKED_S, self._release_at_s)
+        return self._prefetched.popleft() if self._loop.time() < until_s else None
 
     async def give_back(self) -> list[Outcome]:
         """End the poll, and start to release what was leased and not handed out."""
@@ -98,7 +114,7 @@ class Prefetcher:
         if polling is None or polling.done():
             polling = self._polling = self._poll(ceil(wait_s * 1_000))
             ended = self._loop.create_future()  # This costs a fraction of `asyncio.wait`.
-            polling.add_done_callback(lambda _: ended.done() or ended.set_result(None))
+            polling.add_done_callback(lambda _: None if ended.done() else ended.set_result(None))
             await ended
         else:
             await asyncio.wait([polling], timeout=wait_s)
@@ -165,7 +181,10 @@ class Prefetcher:
         if messages:
             self._prefetched.extend(messages)
             ends_at_s = messages[0].leased_at_s + messages[0].lease_ms / 1_000
-            self._release_at_s = (self._loop.time() + ends_at_s) / 2
+            now_s = self._loop_ran_at_s = self._loop.time()
+            self._release_at_s = (now_s + ends_at_s) / 2
+            if not self.wanted:
+                self._release_at_s = min(self._release_at_s, now_s + UNWANTED_S)
             if self._timer is None or self._timer.when() > self._release_at_s:
                 self._set_timer()
 

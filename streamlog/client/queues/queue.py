@@ -226,7 +226,7 @@ class Queue:
         )
 
     async def __aiter__(self) -> AsyncIterator[Received]:
-        """Yield messages one by one, forever."""
+        """Yield messages one by one, until the queue is closed or a call fails."""
         while True:
             if (message := self._prefetcher.take_one()) is None:
                 self._check_open()
@@ -359,8 +359,9 @@ class Queue:
     def ack_nowait(self, messages: Messages) -> None:
         """Acknowledge messages without waiting for the cluster.
 
-        The acknowledgements leave together when the event loop next runs, and `close` waits for
-        them. If one is lost or late, a warning is logged, and the message is delivered again.
+        The acknowledgements leave together when the event loop next runs. If one fails or is late,
+        a warning is logged, and the message is delivered again. `close` waits for them. A program
+        that ends without closing the queue loses the last ones, without a warning.
 
         Args:
             messages: One message of this queue, or several.

@@ -24,6 +24,7 @@ from streamlog.model.settings.topic import HOUR_MS, SECOND_MS, UNLIMITED
 
 DURATION_MS_MAX: Final = 12 * HOUR_MS
 """The longest lease, and the longest delay before a retry."""
+LEASE_MS_MIN: Final = 100
 PRIORITIES: Final = 10
 PRIORITY_HEADER: Final = "priority"
 CREDIT_MAX: Final = 50_000
@@ -39,7 +40,7 @@ class QueueConfig:
     """The effective settings of a queue."""
 
     lease_ms: int = setting(
-        IntegerSetting(30 * SECOND_MS, 100, DURATION_MS_MAX),
+        IntegerSetting(30 * SECOND_MS, LEASE_MS_MIN, DURATION_MS_MAX),
         "How long a delivered message stays hidden from other workers. If the lease expires"
         " before the worker settles the message or renews the lease, the delivery has failed. A"
         " lower value recovers sooner from a dead worker.",

@@ -333,8 +333,10 @@ class Dispatcher:
         results: list[pb.SettleResult] = []
         for id_, length, row in self._rows(ids):
             result = self._claim(row, lease, is_late_ok=False)
-            if result == pb.SETTLE_RESULT_OK and lessee.session:
-                self.open.sessions[id_] = lessee
+            if result == pb.SETTLE_RESULT_OK and (lessee.session or id_ in self.open.sessions):
+                self.open.sessions.pop(id_, None)
+                if lessee.session:
+                    self.open.sessions[id_] = lessee
                 self._wait(id_, LEASED, lessee.lease_ms, now)
             results += [result] * length
         return results

@@ -27,8 +27,8 @@ NEW: Final = Delivery()
 READ_AHEAD: Final = 2_000
 READ_AHEAD_BYTES: Final = 8 << 20
 """A priority level stops reading while it offers READ_AHEAD messages or this many bytes."""
-SESSION_GRACE_MS: Final = 10_000
-"""How long a session lease outlasts its coordinator, so that its worker can reconnect."""
+SESSION_GRACE_MS: Final = 30_000
+"""How long a session lease outlasts its coordinator. Keepalives may take 15 s to notice a failure."""
 
 Only = frozenset[PartitionId] | None
 """The partitions from which a receiver accepts messages, or None for all partitions."""

@@ -287,7 +287,9 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
     def alter(self, rules):
         held = self.dispatcher.open
         for job in () if rules.levels == 1 and not rules.by_key else self.model.jobs:
-            if held.messages[row := held.row_of(job.id)].run:
+            row = held.row_of(job.id)
+            assert row is not None
+            if held.messages[row].run:
                 held.isolate(row, job.id, 1)
                 held.describe(job.id, held.messages[job.id]._replace(key_hash=job.key, run=0))
         self.dispatcher.redefine(rules.definition(), Owner())
@@ -324,12 +326,14 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
             return [row + n for row in rows for n in range(held.messages[row].length)]
 
         assert all(row == each.offset for row, each in held.messages.items())
-        assert {id_: held.delivery(held.row_of(id_))[:3] for id_ in ids_of(held.messages)} == {
+        rows = {id_: row for row in held.messages for id_ in ids_of([row])}
+        assert {id_: held.row_of(id_) for id_ in rows} == rows
+        assert {id_: held.delivery(row)[:3] for id_, row in rows.items()} == {
             job.id: (job.phase, job.attempts, job.lease) for job in self.model.jobs
         }
-        for phase, rows in enumerate(held.by_phase):
+        for phase, ids in enumerate(held.by_phase):
             expected = [job.id for job in self.model.jobs if job.phase == phase]
-            assert (ids_of(sorted(rows)), held.counts[phase]) == (expected, len(expected))
+            assert (ids_of(sorted(ids)), held.counts[phase]) == (expected, len(expected))
         offered = ids_of(held.in_turn(frozenset({(1, 0)}), several_per_key=False))
         assert offered == [job.id for job in self.model.offered()]
         assert held.has_offers() == bool(offered)

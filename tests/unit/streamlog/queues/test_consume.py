@@ -93,12 +93,13 @@ def test_only_session_leases_end_with_their_stream(world, session):
     assert told == [(b"a", 2), (b"b", 2)] * session + [(b"c", 1)]
 
 
-def test_a_new_stream_takes_over_the_session_of_one_that_looks_alive(world):
+@pytest.mark.parametrize("session", [True, False])
+def test_a_new_stream_takes_over_the_session_of_one_that_looks_alive(world, session):
     world.send(b"a", b"b")
     old = world.consume(session_leases=True)
     kept, _ = old.ask(credit=1), old.ask(credit=1)
     new = world.consume(
-        session_leases=True,
+        session_leases=session,
         previous_consumer_id=old.started.consumer_id,
         held_receipts=[*receipts(kept), bytes(24)],
     )
@@ -129,6 +130,7 @@ def test_a_wrong_request_ends_the_stream_and_changes_nothing(world, request_):
 def test_a_stream_needs_a_start_and_a_queue(world):
     assert world.open("Consume", world.admin).ask(credit=1) == "INVALID_REQUEST"
     assert world.open("Consume", world.admin).ask(start={"queue": "qq"}) == "UNKNOWN_QUEUE"
+    assert world.consume(lease_ms=99).started == "INVALID_REQUEST"
     silent, waiting = world.open("Consume", world.admin), world.consume()
     world.ask("DeleteQueue")
     world.run(11)
@@ -150,6 +152,18 @@ def test_a_stream_ends_when_its_user_may_not_read_one_of_the_topics(world):
     world.run(2)
     assert (rebound.end, pushed(*rebound.responses)) == ("PERMISSION_DENIED", [])
     assert [(each.topic, each.deliveries) for each in world.receive()] == [("secret", 1)]
+
+
+@pytest.mark.parametrize("permission", ["READ group q", "READ topic t"])
+def test_a_waiting_call_that_loses_a_permission_keeps_no_lease(world, permission):
+    token = world.user("bob", "READ group q", "READ topic t")
+    waiting = world.loop.create_task(world.calling("Receive", token, queue="q", wait_ms=9_000))
+    world.run(1)
+    world.alter(remove=[acl("bob", permission)])
+    world.send(b"a")
+    world.run(1)
+    assert "may not READ" in str(waiting.exception())
+    assert [each.deliveries for each in world.receive()] == [1]
 
 
 def test_a_quota_delays_leases_but_not_settlements(world):

@@ -117,12 +117,12 @@ def test_a_reservation_outlasts_a_second_failover(world):
 
 
 @pytest.mark.parametrize("returns", [True, False])
-def test_a_session_lease_waits_ten_seconds_for_its_worker(world, returns):
+def test_a_session_lease_waits_thirty_seconds_for_its_worker(world, returns):
     session = {"session_leases": True, "lease_ms": 3_600_000}
     previous, held = lose_an_early_lease(world, **session)
     if returns:
         world.consume(previous_consumer_id=previous, held_receipts=receipts(held), **session)
-    assert not world.receive(wait_ms=9_000)
+    assert not world.receive(wait_ms=29_000)
     assert values(world.receive(wait_ms=5_000)) == [b"held"] * (not returns)
 
 

@@ -1,11 +1,12 @@
 """A busy worker uses the Consume stream, and falls back on unary calls without it."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
 from streamlog.client import ClientClosed
-from streamlog.client.queues import consume_stream
+from streamlog.client.queues import consume_stream, prefetcher
 from tests.support.simulated.client_world import simulated
 
 
@@ -106,3 +107,49 @@ async def test_acknowledgements_that_nobody_awaits_arrive_before_the_close(world
     assert [each.msg for each in caplog.records if each.name == "streamlog.client"] == [
         "queue_lease_lost"
     ]
+
+
+@simulated
+async def test_a_loop_that_awaits_nothing_else_lets_the_event_loop_run(world, monkeypatch):
+    monkeypatch.setattr(prefetcher, "BLOCKED_S", -1)  # No virtual time passes in a blocking call.
+    async with world.client(None, as_node=True) as client:
+        queue = await working(world, client, prefetch=10)
+        for value in b"abc":
+            await world.store("orders", bytes([value]))
+        turns = []
+        async for message in queue:
+            assert len(turns) == b"abc".index(message.value)
+            asyncio.get_running_loop().call_soon(turns.append, None)
+            if message.value == b"c":
+                break
+
+
+@simulated
+async def test_a_message_for_a_cancelled_wait_soon_goes_to_another_worker(world):
+    async with world.client(None, as_node=True) as client:
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for((await working(world, client)).receive(), 1)
+        await world.store("orders", b"a")
+        (message,) = await client.queue("q").receive(timeout_ms=1_000)
+        assert message.deliveries == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("world", [3], indirect=True)
+@simulated
+async def test_a_frozen_node_is_avoided_once_it_has_held_a_worker_up(world):
+    world.fabric.conditions = replace(world.fabric.conditions, keepalive_ms=(60_000, 60_000))
+    world.address = ",".join(node.address for node in world.cluster.nodes.values())
+    async with world.client(None, as_node=True) as client:
+        queue = await working(world, client)
+        for _ in range(30):
+            await world.store("orders", b"a")
+        frozen = world.node((await world.admin.describe_queue("q")).coordinator)
+        for _ in world.cluster.nodes:  # The worker has a connection to each node.
+            assert await queue.ack(await queue.receive(timeout_ms=0))
+        world.cluster.pause(frozen)
+        began_s = asyncio.get_running_loop().time()
+        for _ in range(27):
+            assert await queue.ack(await queue.receive(timeout_ms=0))
+        assert asyncio.get_running_loop().time() - began_s < 20
+        world.cluster.resume(frozen)

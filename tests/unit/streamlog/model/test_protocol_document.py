@@ -32,6 +32,7 @@ from streamlog.v1 import (
     error_pb2,
     group_service_pb2,
     log_service_pb2,
+    queue_service_pb2,
     record_pb2,
     record_service_pb2,
 )
@@ -46,6 +47,7 @@ FILES: list[FileDescriptor] = [
         error_pb2,
         group_service_pb2,
         log_service_pb2,
+        queue_service_pb2,
         record_pb2,
         record_service_pb2,
     )

@@ -130,8 +130,11 @@ async def read_splits(client: Client) -> None:
 
 
 async def settle(client: Client) -> None:
-    (message,) = await client.queue("g").receive()
+    queue = client.queue("g")
+    (message,) = await queue.receive()
     assert await message.ack()
+    for _ in range(2):  # A worker that keeps polling opens its stream.
+        assert not await queue.receive(timeout_ms=100)
 
 
 OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
@@ -142,7 +145,7 @@ OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
     "commit": ("CommitOffsets", lambda c: consume(c, group="g")),
     "member": ("Membership FindCoordinator", lambda c: consume(c, group="g", topics=["orders"])),
     "pattern": ("Membership", lambda c: consume(c, group="g", pattern="orders.*")),
-    "queue": ("Receive Settle", settle),
+    "queue": ("Receive Consume Settle", settle),
     "schedule": ("Schedule", lambda c: c.schedule("orders", b"", delay=1)),
     "list_scheduled": ("ListScheduled", lambda c: c.list_scheduled("orders")),
     "cancel_scheduled": ("CancelScheduled", lambda c: c.cancel_scheduled("orders", "m")),

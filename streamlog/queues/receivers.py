@@ -78,7 +78,7 @@ class Receivers:
                 lessee = receiver.lessee(queue)
                 leases = queue.lease(min(receiver.credit, RECEIVE_MESSAGES_MAX), lessee, now)
                 self._hand_over(receiver, leases, lessee, now)
-                messages += sum([each.message.run or 1 for each in leases])
+                messages += sum([each.message.length for each in leases])
                 rows += len(leases)
         for receiver in list(self._impatient):
             self.leave(receiver)

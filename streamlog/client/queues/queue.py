@@ -47,6 +47,7 @@ from streamlog.client.signals import stop_on_signals
 from streamlog.client.transport import Environment
 from streamlog.model.settings.queue import (
     DURATION_MS_MAX,
+    LEASE_MS_MIN,
     RECEIVE_MESSAGES_MAX,
 )
 from streamlog.v1 import queue_service_pb2 as pb
@@ -111,7 +112,7 @@ class Queue:
     ) -> None:
         check_text(name=name)
         lease_ms = as_ms(lease_ms)
-        check_range("lease_ms", lease_ms, 100, DURATION_MS_MAX, none=True)
+        check_range("lease_ms", lease_ms, LEASE_MS_MIN, DURATION_MS_MAX, none=True)
         self.name = name
         prefetch = whole_number("prefetch", prefetch, 1, RECEIVE_MESSAGES_MAX)
         self._metadata = ClusterMetadata(

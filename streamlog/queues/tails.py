@@ -18,15 +18,11 @@ from typing import Final
 from replication.background import start_background
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.model.record_filter import Token, needed_tokens, passes, tokens_of
+from streamlog.queues.filter_index import FilterIndex
 from streamlog.queues.topic_access import Batch, TopicAccess
 from streamlog.v1.queue_service_pb2 import RecordFilter
 
 TURN_RECORDS: Final = 500
-TURN_CHECKS: Final = 1_000
-"""One turn tries filters this often. Further candidates wake, and filter the records themselves."""
-_ALWAYS: Final[Token] = ("",)
-"""The token of the filters that need no other. No condition has an empty name."""
 
 
 @dataclass(slots=True, eq=False)
@@ -41,15 +37,13 @@ class Sleeper:
     """It is called when the sleeper wakes, if the records below this offset did not concern it."""
     woken: asyncio.Future[tuple[int, int] | StreamlogError | None]
     """The result is the start and the end of the log, or the error of reading it, if either is new."""
-    tokens: list[Token] = field(default_factory=list)
 
 
 @dataclass(slots=True)
 class _Tail:
     offset: int
     sleepers: dict[Sleeper, None] = field(default_factory=dict)
-    unfiltered: dict[Sleeper, None] = field(default_factory=dict)
-    by_token: dict[Token, dict[Sleeper, None]] = field(default_factory=dict)
+    index: FilterIndex[Sleeper] = field(default_factory=FilterIndex)
     reading: asyncio.Task[None] | None = None
 
 
@@ -71,16 +65,7 @@ class Tails:
         elif tail.offset > sleeper.offset:
             return False
         tail.sleepers[sleeper] = None
-        if not sleeper.filters:
-            tail.unfiltered[sleeper] = None
-        for each in sleeper.filters:
-            sleeper.tokens += min(
-                needed_tokens(each),
-                key=lambda tokens: sum(len(tail.by_token.get(token, ())) for token in tokens),
-                default=[_ALWAYS],
-            )
-        for token in sleeper.tokens:
-            tail.by_token.setdefault(token, {})[sleeper] = None
+        tail.index.add(sleeper, sleeper.filters)
         return True
 
     def has_skipped(self, sleeper: Sleeper) -> bool:
@@ -102,11 +87,7 @@ class Tails:
         if tail is None or sleeper not in tail.sleepers:
             return None
         del tail.sleepers[sleeper]
-        tail.unfiltered.pop(sleeper, None)
-        for token in dict.fromkeys(sleeper.tokens):
-            del tail.by_token[token][sleeper]
-            if not tail.by_token[token]:
-                del tail.by_token[token]
+        tail.index.remove(sleeper)
         if not tail.sleepers:
             del self._tails[sleeper.partition]
             if tail.reading and tail.reading is not asyncio.current_task():
@@ -139,18 +120,5 @@ def _concerned(tail: _Tail, batch: Batch, end: int) -> list[Sleeper]:
     """Return the sleepers that must read the batch up to `end`. A control entry concerns all."""
     if not batch.records:
         return list(tail.sleepers)
-    concerned, base, checks = dict(tail.unfiltered), batch.header.base_offset, 0
-    all_woken: set[Token] = set()
-    for record in batch.records[tail.offset - base : end - base] if tail.by_token else ():
-        for token in (_ALWAYS, *tokens_of(record)):
-            if token not in tail.by_token or token in all_woken:
-                continue
-            if checks >= TURN_CHECKS:
-                all_woken.add(token)
-            for sleeper in tail.by_token[token]:
-                checks += len(sleeper.filters)
-                if sleeper not in concerned and (
-                    checks > TURN_CHECKS or any(passes(each, record) for each in sleeper.filters)
-                ):
-                    concerned[sleeper] = None
-    return list(concerned)
+    base = batch.header.base_offset
+    return tail.index.concerned(batch.records[tail.offset - base : end - base])

@@ -179,6 +179,7 @@ class Cluster:
         self.allocate_producer_id = self.operations.allocate_producer_id
         self.await_metadata = partial(await_metadata, node_id, view, self._channels)
         self.caught_up = self._registration.caught_up
+        self.saw_creation = self._registration.saw_creation
         self.on_replicas_changed = self._replicas.on_changed
         self.runtime: MetadataRuntime | None = None
         """The local replica of the metadata, or None before the node has joined."""

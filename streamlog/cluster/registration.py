@@ -15,7 +15,7 @@ from streamlog.cluster.executor import Executed
 from streamlog.cluster.forwarding import Forwarding
 from streamlog.cluster.membership_rules import Identity, controllers_text, overtaken_refusal
 from streamlog.cluster.metadata.records import RegisterNode
-from streamlog.cluster.metadata.state import Node
+from streamlog.cluster.metadata.state import Node, Partition
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.view import ClusterView
 from streamlog.model.cluster_version import LISTENERS, NEWEST
@@ -65,6 +65,12 @@ class Registration:
         not exist. Before that, it may show the cluster as it was when this node was its only
         member.
         """
+        self._first_new_group_id: int | None = None
+
+    def saw_creation(self, partition: Partition) -> bool:
+        """Return whether the partition was created after this start of the node had caught up."""
+        first = self._first_new_group_id
+        return first is not None and partition.group_id >= first
 
     @property
     def is_applied(self) -> bool:
@@ -127,6 +133,8 @@ class Registration:
             executed = registered or await self.register(cluster_id)
             registered = None
             await self._view.until_applied(executed.metadata_offset)
+            if not self.caught_up.is_set() and (state := self._view.state) is not None:
+                self._first_new_group_id = state.next_group_id
             self.caught_up.set()
             while (refusal := overtaken_refusal(self._identity, self._boot_id, self._node)) is None:
                 if self._lacks_listeners:

@@ -39,22 +39,24 @@ async def await_elections(parts: Parts, topics: Iterable[Topic], wait_ms: float)
                     await asyncio.sleep(0)
 
 
-def is_starting(parts: Parts, topic: Topic, leaderless: list[Partition]) -> bool:
-    """Return whether the whole topic must be reported as LEADER_NOT_AVAILABLE.
+def is_starting(parts: Parts, leaderless: list[Partition]) -> bool:
+    """Return whether the topic of these partitions must be reported as LEADER_NOT_AVAILABLE.
 
-    That is so while a partition awaits its first leader. A partition that has lost its leader, or
-    that is offline beside working ones, gets an error of its own instead, as in Kafka: after an error
-    of the whole topic, clients stop using its other partitions and consumer groups rebalance.
+    That is so while a partition is electing its first leader. A partition that has lost its leader, or
+    that is offline, gets an error of its own instead, as in Kafka: after an error of the whole topic,
+    clients stop using its other partitions and consumer groups rebalance.
     """
-    has_no_leader = len(leaderless) == len(topic.partitions)
-    return any(
-        _was_never_led(parts, each) and (has_no_leader or _can_elect(parts, each))
-        for each in leaderless
-    )
+    return any(_was_never_led(parts, each) and _can_elect(parts, each) for each in leaderless)
 
 
 def _was_never_led(parts: Parts, partition: Partition) -> bool:
-    """Return whether this node knows of no past leader. Every leader appends a first entry."""
+    """Return whether this node has known the partition since its creation, and never with a leader.
+
+    Announcements of leaders are kept only in memory, so the node cannot tell for an older partition.
+    Every leader appends a first entry.
+    """
+    if not parts.cluster.saw_creation(partition):
+        return False
     replica = parts.raft.groups.get(partition.group_id)
     is_empty = replica is None or replica.log.end.end == 0
     return is_empty and parts.raft.leader_of(partition.group_id) is None

@@ -5,6 +5,7 @@ import logging
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
+from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     TopicRequest,
@@ -28,6 +29,23 @@ def leaders(answer):
     return [each.leader_id for each in answer.topics[0].partitions]
 
 
+def descriptions(ask):
+    requests = asking("new"), DescribeTopicPartitionsRequest([TopicRequest("new")])
+    return [ask(request).topics[0] for request in requests]
+
+
+def assert_is_starting(ask):
+    for topic in descriptions(ask):
+        assert (topic.error_code, topic.partitions) == (ErrorCode.LEADER_NOT_AVAILABLE, [])
+
+
+def assert_is_offline(ask):
+    """Kafka reports a partition without a leader in that partition, and not in its topic."""
+    for topic in descriptions(ask):
+        assert topic.error_code == ErrorCode.NONE
+        assert [each.leader_id for each in topic.partitions] == [-1]
+
+
 @pytest.mark.long
 def test_every_node_names_the_leaders_of_new_partitions(world):
     """kafka-go dials whatever leader a topic without an error has."""
@@ -40,18 +58,42 @@ def test_every_node_names_the_leaders_of_new_partitions(world):
 
 
 @pytest.mark.long
-def test_a_new_topic_whose_election_fails_has_an_error_of_its_own(world):
+def test_a_new_topic_has_an_error_of_its_own_only_while_its_election_can_succeed(world):
     ask, view = world.kafka(1).ask, world.parts(1).cluster.view
-    world.cluster.kill(world.node(3), power_cut=False)
-    world.kafka(1).send(creating(on=[[3]]))
+    world.fabric.block("node2", "node3")
+    world.fabric.block("node3", "node2")
+    world.run(10)
+    world.kafka(1).send(creating(on=[[2, 3]]))
     world.wait(lambda: view.topic("new") is not None)
-    for pause_s in (0, 10):  # Before and after the node is known to be dead.
-        world.run(pause_s)
-        answer = ask(asking("new"))
-        assert errors(answer) == ["LEADER_NOT_AVAILABLE"]
-        assert not answer.topics[0].partitions
-        paged = ask(DescribeTopicPartitionsRequest([TopicRequest("new")]))
-        assert errors(paged) == ["LEADER_NOT_AVAILABLE"]
+    assert_is_starting(ask)
+    world.cluster.kill(world.node(3), power_cut=False)
+    world.run(10)
+    assert_is_offline(ask)
+
+
+@pytest.mark.long
+def test_a_restarted_node_does_not_mistake_an_offline_topic_for_a_new_one(world):
+    """It has no replica, and has forgotten who the leader was. Seed 1000367 found this."""
+    assert not errors(world.kafka(1).ask(creating(on=[[3]])))
+    for number in (1, 3):
+        world.cluster.kill(world.node(number), power_cut=False)
+    world.cluster.start(world.node(1))
+    world.wait(lambda: world.node(1).is_serving and world.parts(1).cluster.caught_up.is_set())
+    assert_is_offline(world.kafka(1).ask)
+
+
+@pytest.mark.long
+def test_a_restarted_node_does_not_mistake_a_stuck_election_for_the_first_one(world):
+    """Both replicas are alive, but they cannot reach each other."""
+    assert not errors(world.kafka(1).ask(creating(on=[[2, 3]])))
+    world.cluster.kill(world.node(1), power_cut=False)
+    world.fabric.block("node2", "node3")
+    world.fabric.block("node3", "node2")
+    world.run(10)
+    world.cluster.start(world.node(1))
+    world.run(10)
+    assert world.parts(1).raft.live_nodes() == {1, 2, 3}
+    assert_is_offline(world.kafka(1).ask)
 
 
 @pytest.mark.long

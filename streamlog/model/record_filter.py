@@ -5,9 +5,9 @@ Filters have no regular expressions, so the time that a match takes is bounded.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from math import inf
-from typing import Final
+from enum import IntEnum
+from math import inf, isnan
+from typing import Final, NamedTuple
 
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.v1.queue_service_pb2 import HeaderCondition, NumberRange, RecordFilter
@@ -20,10 +20,31 @@ the rest.
 """
 NUMBER_BYTES_MAX: Final = 64
 
-Token = bytes | tuple[str] | tuple[str, bytes]
-"""A fact about a record that an index can look up: a word of its key, the name of a header, or the
-name and the value of a header.
+Bounds = tuple[float, float]
+"""The least and the greatest number of a range, both inclusive."""
+Subject = str | int | None
+"""What a condition tests: the headers with this name, the key's word at this index (which counts
+from the end if it is negative), or with None all words of the key.
 """
+
+
+class Kind(IntEnum):
+    """How a condition compares the values of its subject with its operand."""
+
+    EQUAL = 0
+    PREFIX = 1
+    WITHIN = 2
+    NOT_EQUAL = 3
+    NOT_PREFIX = 4
+    OUTSIDE = 5
+
+
+class Condition(NamedTuple):
+    """One part of a filter, in a form that an index can look up."""
+
+    kind: Kind
+    subject: Subject
+    operand: bytes | Bounds
 
 
 def check_filter(wanted: RecordFilter) -> None:
@@ -55,29 +76,62 @@ def passes(wanted: RecordFilter, record: Record) -> bool:
     )
 
 
-def tokens_of(record: Record) -> Iterator[Token]:
-    """Yield the record's tokens."""
-    yield from record.key.split(b".", WORDS_MAX - 1)
+def values_by_subject(record: Record) -> dict[Subject, list[bytes]]:
+    """Return the values of all subjects that the record has."""
+    words = _words(record.key)
+    values: dict[Subject, list[bytes]] = {None: words}
+    for index, word in enumerate(words):
+        values[index] = values[index - len(words)] = [word]
     for header in record.headers:
-        yield (header.name,)
-        yield header.name, header.value
+        values.setdefault(header.name, []).append(header.value)
+    return values
 
 
-def needed_tokens(wanted: RecordFilter) -> list[list[Token]]:
-    """Return lists of tokens. A record that passes the filter has a token of each list."""
+def conditions_of(wanted: RecordFilter) -> tuple[list[Condition], list[Condition]]:
+    """Return a filter's required conditions and its alternatives.
 
-    def token_of(condition: HeaderCondition) -> Token:
-        is_exact = condition.WhichOneof("test") == "equals"
-        return (condition.name, condition.equals) if is_exact else (condition.name,)
+    A record that passes the filter satisfies all of the former, and one of the latter if there are
+    any. The reverse is not true, because the conditions do not capture all of a key pattern.
+    """
+    parts = wanted.key_pattern.encode().split(b".") if wanted.key_pattern else []
+    gaps = [index for index, part in enumerate(parts) if part == b"#"] or [len(parts)]
+    required = []
+    for index, part in enumerate(parts):
+        subject = index if index < gaps[0] else index - len(parts) if index > gaps[-1] else None
+        if part not in (b"#", b"*"):
+            kind = Kind.PREFIX if part.endswith(b"*") else Kind.EQUAL
+            required.append(Condition(kind, subject, part.removesuffix(b"*")))
+    required += map(_condition, wanted.all_of)
+    required += (_condition(each, is_negated=True) for each in wanted.none_of)
+    return required, list(map(_condition, wanted.any_of))
 
-    words = wanted.key_pattern.encode().split(b".") if wanted.key_pattern else []
-    needed: list[list[Token]] = [[w] for w in words if w != b"#" and not w.endswith(b"*")]
-    needed += ([token_of(each)] for each in wanted.all_of)
-    return [*needed, list(map(token_of, wanted.any_of))] if wanted.any_of else needed
+
+def number_in(value: bytes) -> float | None:
+    """Return the number that a header's value spells, or None if it is not a number."""
+    try:
+        return None if len(value) > NUMBER_BYTES_MAX or isnan(number := float(value)) else number
+    except ValueError:
+        return None
+
+
+def _condition(of: HeaderCondition, *, is_negated: bool = False) -> Condition:
+    match of.WhichOneof("test"):
+        case "equals":
+            return Condition(Kind.NOT_EQUAL if is_negated else Kind.EQUAL, of.name, of.equals)
+        case "range":
+            return Condition(
+                Kind.OUTSIDE if is_negated else Kind.WITHIN, of.name, _bounds(of.range)
+            )
+        case _:  # A header exists if its value has the empty prefix.
+            return Condition(Kind.NOT_PREFIX if is_negated else Kind.PREFIX, of.name, of.prefix)
+
+
+def _words(key: bytes) -> list[bytes]:
+    return key.split(b".", WORDS_MAX - 1) if key else []
 
 
 def _key_matches(pattern: bytes, key: bytes) -> bool:
-    words = key.split(b".", WORDS_MAX - 1) if key else []
+    words = _words(key)
     reached = [0]  # The numbers of words that the pattern so far can match, ascending.
     for part in pattern.split(b"."):
         if part == b"#":
@@ -105,13 +159,10 @@ def _holds(condition: HeaderCondition, record: Record) -> bool:
 
 
 def _is_within(value: bytes, least: float, most: float) -> bool:
-    try:
-        return len(value) <= NUMBER_BYTES_MAX and least <= float(value) <= most
-    except ValueError:
-        return False
+    return (number := number_in(value)) is not None and least <= number <= most
 
 
-def _bounds(of: NumberRange) -> tuple[float, float]:
+def _bounds(of: NumberRange) -> Bounds:
     return of.least if of.HasField("least") else -inf, of.most if of.HasField("most") else inf
 
 

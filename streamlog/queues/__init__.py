@@ -15,7 +15,8 @@ covers (ADR 54).
 - `inheritance` accounts for the leases that the former coordinator did not commit.
 - `core` holds the replicated state and the dispatcher, without I/O.
 - `intake` reads records from the topics and `rows` turns them into messages or runs.
-- `tails` waits for new records on behalf of all queues, and `filter_index` finds those to wake.
+- `tails` waits for new records on behalf of all queues.
+- `filter_index` finds the queues that a record concerns, with the tables of `value_tables`.
 - `dead_letters` stores failed messages, and `redrive` redrives or purges them.
 - `peek` and `status` report on a queue without changing it.
 - `topic_access` reads and writes partitions on any node, and `topics` asks about whole topics.

@@ -1,66 +1,210 @@
-"""Finds the members whose filters some records pass, without trying the filters of all members."""
+"""Finds the members whose filters some records pass, without trying the filters of all members.
+
+The index is a tree whose edges are conditions. A filter is stored at the end of a path of its
+conditions, with one path for each alternative of `any_of`. A look-up follows only the edges that
+hold for a record, which the tables of `value_tables` find, and it tries a filter only at the end of
+its path. Members with the same filter share that attempt.
+
+Equalities and prefixes come first in a path, because a record satisfies few of them. It can satisfy
+any number of ranges and negations, so those that most filters share come next. If one of them fails,
+it rules out all those filters at once.
+
+Invariant: a record that passes a filter satisfies every condition on one of the filter's paths.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
-from typing import Final, Generic, TypeVar
+from collections import Counter
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import filterfalse
+from typing import Any, Final, Generic, TypeVar
 
-from streamlog.model.record_filter import Token, needed_tokens, passes, tokens_of
+from streamlog.model.record_filter import (
+    Condition,
+    Kind,
+    Subject,
+    conditions_of,
+    passes,
+    values_by_subject,
+)
+from streamlog.queues import value_tables
+from streamlog.queues.value_tables import Table, count_down
 from streamlog.v1.queue_service_pb2 import RecordFilter
 from streamlog.v1.record_pb2 import Record
 
-CHECKS_MAX: Final = 1_000
-"""One look-up tries filters this often. Further candidates count as concerned."""
-_ALWAYS: Final[Token] = ("",)
-"""The token of the filters that need no other. No condition has an empty name."""
+STEPS_MAX: Final = 4_000
+STEPS_PER_RECORD: Final = 16
+"""A look-up may take STEPS_MAX steps, and this many more for each record."""
+HEADERS_PER_STEP: Final = 16
+"""A visit to a node takes one step, and another for each time this many headers of the record."""
+EDGES_MAX: Final = 512
+"""A member's paths are shortened to about this many edges in total, but to no fewer than two each."""
+
+_TABLES: Final[Mapping[Kind, type[Table[Any, Any]]]] = {
+    Kind.EQUAL: value_tables.Equal,
+    Kind.PREFIX: value_tables.Prefix,
+    Kind.WITHIN: value_tables.Within,
+    Kind.NOT_EQUAL: value_tables.NotEqual,
+    Kind.NOT_PREFIX: value_tables.NotPrefix,
+    Kind.OUTSIDE: value_tables.Outside,
+}
 
 Member = TypeVar("Member", bound=Hashable)
+_Edges = dict[Subject, dict[Kind, Table[Any, "_Node"]]]
+
+
+@dataclass(slots=True, eq=False)
+class _Node:
+    parent: _Node | None = None
+    condition: Condition | None = None
+    """The edge that leads here. Only the root has none."""
+    size: int = 0
+    """The number of its children and leaves."""
+    edges: _Edges = field(default_factory=dict)
+    negated_edges: _Edges = field(default_factory=dict)
+    """These edges also hold for a record that lacks their subject."""
+    leaves: dict[bytes, _Leaf] = field(default_factory=dict)
+    """The filters whose paths end here, by their serialized form."""
+
+    def child(self, condition: Condition) -> _Node:
+        """Return the child at the end of this edge, which is added if necessary."""
+        kind, subject, operand = condition
+        tables = self._edges_of(kind).setdefault(subject, {})
+        table = tables.get(kind) or tables.setdefault(kind, _TABLES[kind]())
+        if operand not in table.targets:
+            table.add(operand, _Node(self, condition))
+            self.size += 1
+        return table.targets[operand]
+
+    def remove_child(self, condition: Condition) -> None:
+        kind, subject, operand = condition
+        tables = (edges := self._edges_of(kind))[subject]
+        tables[kind].remove(operand)
+        self.size -= 1
+        if not tables[kind].targets:
+            del tables[kind]
+        if not tables:
+            del edges[subject]
+
+    def children_for(self, values: Mapping[Subject, Sequence[bytes]]) -> Iterator[Iterator[_Node]]:
+        """Yield the children whose edges hold for a record, table by table."""
+        for subject in min(self.edges, values, key=len):
+            if subject in self.edges and subject in values:
+                for table in self.edges[subject].values():
+                    yield map(table.targets.__getitem__, table.find(values[subject]))
+        for subject, tables in self.negated_edges.items():
+            for table in tables.values():
+                yield map(table.targets.__getitem__, table.find(values.get(subject, ())))
+
+    def _edges_of(self, kind: Kind) -> _Edges:
+        return self.negated_edges if kind >= Kind.NOT_EQUAL else self.edges
+
+
+@dataclass(slots=True, eq=False)
+class _Leaf:
+    parent: _Node
+    serialized: bytes
+    wanted: RecordFilter
+    members: dict[Any, None] = field(default_factory=dict)
 
 
 class FilterIndex(Generic[Member]):
     """A set of members, each with the filters of which a record must pass one to concern it."""
 
     def __init__(self) -> None:
-        self._tokens: dict[Member, list[Token]] = {}
+        self._root = _Node()
         self._unfiltered: dict[Member, None] = {}
-        self._by_token: dict[Token, dict[Member, Sequence[RecordFilter]]] = {}
+        self._members: dict[Member, tuple[dict[_Leaf, None], list[Condition]]] = {}
+        """Each member's leaves, and the conditions that it has added to `_uses`."""
+        self._uses: Counter[Condition] = Counter()
+        """How many paths have each range and each negation."""
 
     def add(self, member: Member, filters: Sequence[RecordFilter]) -> None:
         """Add a member that is not in the index. If it has no filters, every record concerns it."""
-        tokens = self._tokens[member] = []
+        leaves, used = self._members[member] = {}, []
         if not filters:
             self._unfiltered[member] = None
-        for each in filters:
-            tokens += min(
-                needed_tokens(each),
-                key=lambda needed: sum(len(self._by_token.get(token, ())) for token in needed),
-                default=[_ALWAYS],
-            )
-        for token in tokens:
-            self._by_token.setdefault(token, {})[member] = filters
+            return
+        depth = max(2, EDGES_MAX // sum([len(each.any_of) or 1 for each in filters]))
+        for wanted in filters:
+            required, alternatives = conditions_of(wanted)
+            paths = [[each, *required[: depth - 1]] for each in alternatives] or [required[:depth]]
+            serialized = wanted.SerializeToString()
+            for path in paths:
+                node = self._root
+                for condition in sorted(path, key=self._precedence):
+                    node = node.child(condition)
+                if (leaf := node.leaves.get(serialized)) is None:
+                    leaf = node.leaves[serialized] = _Leaf(node, serialized, wanted)
+                    node.size += 1
+                leaf.members[member] = leaves[leaf] = None
+                used += (each for each in path if each.kind >= Kind.WITHIN)
+        self._uses.update(used)
 
     def remove(self, member: Member) -> None:
         """Remove a member that is in the index."""
         self._unfiltered.pop(member, None)
-        for token in dict.fromkeys(self._tokens.pop(member)):
-            del self._by_token[token][member]
-            if not self._by_token[token]:
-                del self._by_token[token]
+        leaves, used = self._members.pop(member)
+        for condition in used:
+            count_down(self._uses, condition)
+        for leaf in leaves:
+            del leaf.members[member]
+            if leaf.members:
+                continue
+            del (node := leaf.parent).leaves[leaf.serialized]
+            node.size -= 1
+            while not node.size and node.parent and node.condition:
+                node.parent.remove_child(node.condition)
+                node = node.parent
 
     def concerned(self, records: Sequence[Record]) -> list[Member]:
-        """Return every member that one of the records concerns, and past CHECKS_MAX some others."""
-        concerned, checks = dict(self._unfiltered), 0
-        exhausted: set[Token] = set()
-        for record in records if self._by_token else ():
-            for token in (_ALWAYS, *tokens_of(record)):
-                if token not in self._by_token or token in exhausted:
-                    continue
-                if checks >= CHECKS_MAX:
-                    exhausted.add(token)
-                for member, filters in self._by_token[token].items():
-                    checks += len(filters)
-                    if member not in concerned and (
-                        checks > CHECKS_MAX or any(passes(each, record) for each in filters)
-                    ):
-                        concerned[member] = None
-        return list(concerned)
+        """Return the members that one of the records concerns.
+
+        If finding them takes too many steps, return all members. They then filter the records
+        themselves, in turns that do not block the event loop.
+        """
+        search = _Search(dict(self._unfiltered), STEPS_MAX + STEPS_PER_RECORD * len(records))
+        for record in records:
+            if not self._root.size or self._root in search.finished:
+                break
+            search.visit(self._root, record, values_by_subject(record))
+            if search.steps_left < 0:
+                return list(self._members)
+        return list(search.found)
+
+    def _precedence(self, condition: Condition) -> tuple[bool, int, Kind]:
+        return condition.kind >= Kind.WITHIN, -self._uses.get(condition, 0), condition.kind
+
+
+@dataclass(slots=True)
+class _Search:
+    """The state of one look-up, which skips the parts of the tree whose members it has all found."""
+
+    found: dict[Any, None]
+    steps_left: int
+    finished: set[_Node | _Leaf] = field(default_factory=set)
+    finished_parts: dict[_Node, int] = field(default_factory=dict)
+
+    def visit(self, node: _Node, record: Record, values: Mapping[Subject, Sequence[bytes]]) -> None:
+        is_finished, steps = self.finished.__contains__, 1 + len(record.headers) // HEADERS_PER_STEP
+        self.steps_left -= steps + len(node.negated_edges)
+        for leaf in filterfalse(is_finished, node.leaves.values()):
+            self.steps_left -= steps
+            if self.steps_left < 0:
+                return
+            if passes(leaf.wanted, record):
+                self.found |= leaf.members
+                self._finish(leaf)
+        for children in node.children_for(values):
+            for child in filterfalse(is_finished, children):
+                if self.steps_left < 0:
+                    return
+                self.visit(child, record, values)
+
+    def _finish(self, part: _Node | _Leaf) -> None:
+        self.finished.add(part)
+        if (parent := part.parent) is not None:
+            self.finished_parts[parent] = self.finished_parts.get(parent, 0) + 1
+            if self.finished_parts[parent] == parent.size:
+                self._finish(parent)

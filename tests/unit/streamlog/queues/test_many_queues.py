@@ -4,17 +4,18 @@ import sys
 from collections import Counter
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from streamlog.model.record_filter import needed_tokens, passes, tokens_of
-from streamlog.v1.queue_service_pb2 import RecordFilter
-from streamlog.v1.record_pb2 import Record
 from tests.support.simulated.queue_world import values
 
 FILTERS = {
     "key": lambda n: {"key_pattern": f"orders.*.{n}"},
     "header": lambda n: {"all_of": [{"name": "to", "equals": b"%d" % n}]},
+    "key prefix": lambda n: {"key_pattern": f"orders.*.{n}*"},
+    "header prefix": lambda n: {"all_of": [{"name": "to", "prefix": b"%d" % n}]},
+    "range": lambda n: {"any_of": [{"name": "to", "range": {"least": n, "most": n + 0.5}}]},
+    "exclusions": lambda n: {
+        "none_of": [{"name": "to", "range": each} for each in ({"most": n - 1}, {"least": n + 1})]
+    },
 }
 
 
@@ -62,7 +63,7 @@ def test_queues_that_do_not_match_cost_nothing(world, kind):
     assert world.ask("DescribeQueue", "q7").queue.status.totals.filtered == 12
 
 
-def test_filters_that_no_index_finds_get_their_records_of_a_large_batch(world):
+def test_filtered_queues_get_their_records_of_a_large_batch(world):
     for n in range(5):
         only = {"name": "to", "range": {"least": 300 * n, "most": 300 * n}}
         world.create(f"q{n}", [{"topic": "t", "filter": {"all_of": [only]}}])
@@ -90,28 +91,3 @@ def test_a_sleeping_queue_misses_nothing(world, levels):
     (coordinator,) = world.parts(1).queues.coordinators.coordinators()
     assert set(*coordinator.state["q"].cursors.values()) == {9}
     assert (values(world.receive()), world.status().totals.filtered) == ([b"1", b"2"], 6)
-
-
-WORDS = st.sampled_from(["a", "b", "ab", ""])
-NAMES, VALUES = st.sampled_from("xy"), st.sampled_from([b"", b"1", b"12"])
-TESTS = st.sampled_from(
-    [{}, {"equals": b"1"}, {"equals": b""}, {"prefix": b"1"}, {"range": {"least": 2}}]
-)
-CONDITIONS = st.lists(
-    st.builds(lambda name, test: {"name": name, **test}, NAMES, TESTS), max_size=2
-)
-
-
-@given(
-    pattern=st.lists(WORDS | st.sampled_from(["*", "#", "a*"]), max_size=3).map(".".join),
-    conditions=st.fixed_dictionaries(dict.fromkeys(["all_of", "any_of", "none_of"], CONDITIONS)),
-    keys=st.lists(st.lists(WORDS, max_size=3).map(".".join), min_size=8, max_size=8),
-    headers=st.lists(
-        st.fixed_dictionaries({"name": NAMES, "value": st.none() | VALUES}), max_size=3
-    ),
-)
-def test_the_index_finds_every_record_that_passes(pattern, conditions, keys, headers):
-    for wanted in (RecordFilter(key_pattern=pattern), RecordFilter(**conditions)):
-        for record in (Record(key=key.encode(), headers=headers) for key in keys):
-            if passes(wanted, record):
-                assert all({*each} & {*tokens_of(record)} for each in needed_tokens(wanted))

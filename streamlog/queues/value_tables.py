@@ -1,0 +1,210 @@
+"""Tables of conditions of one kind, which find the conditions that some values satisfy.
+
+`filter_index` keeps such tables for each header and for each word of the key. The time of a look-up
+depends on the conditions that it finds, and not on the others. A condition may be found twice.
+"""
+
+from __future__ import annotations
+
+import struct
+from bisect import bisect_left, bisect_right, insort
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from itertools import chain, filterfalse
+from operator import itemgetter
+from typing import Final, Generic, TypeVar
+
+from streamlog.model.record_filter import Bounds, number_in
+
+Operand = TypeVar("Operand")
+Target = TypeVar("Target")
+
+_LEAST: Final = itemgetter(0)
+_MOST: Final = itemgetter(1)
+_SIGN: Final = 1 << 63
+
+
+class Table(Generic[Operand, Target]):
+    """Maps the operand of each condition to a target. Subclasses define the kind of condition."""
+
+    __slots__ = ("targets",)
+
+    def __init__(self) -> None:
+        self.targets: dict[Operand, Target] = {}
+
+    def add(self, operand: Operand, target: Target) -> None:
+        """Add a condition that is not in the table."""
+        self.targets[operand] = target
+
+    def remove(self, operand: Operand) -> None:
+        """Remove a condition that is in the table."""
+        del self.targets[operand]
+
+    def find(self, values: Sequence[bytes]) -> Iterable[Operand]:
+        """Return the operands of the conditions that hold for these values."""
+        raise NotImplementedError
+
+
+class Equal(Table[bytes, Target]):
+    """One of the values must equal the operand."""
+
+    __slots__ = ()
+
+    def find(self, values: Sequence[bytes]) -> Iterable[bytes]:
+        return filter(self.targets.__contains__, values)
+
+
+class Prefix(Table[bytes, Target]):
+    """One of the values must start with the operand. Only the lengths in use are looked up."""
+
+    __slots__ = ("_lengths",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lengths: Counter[int] = Counter()
+
+    def add(self, operand: bytes, target: Target) -> None:
+        super().add(operand, target)
+        self._lengths[len(operand)] += 1
+
+    def remove(self, operand: bytes) -> None:
+        super().remove(operand)
+        count_down(self._lengths, len(operand))
+
+    def find(self, values: Sequence[bytes]) -> Iterable[bytes]:
+        starts = (value[:n] for value in values for n in self._lengths if n <= len(value))
+        return filter(self.targets.__contains__, starts)
+
+
+class NotEqual(Equal[Target]):
+    """No value may equal the operand."""
+
+    __slots__ = ()
+
+    def find(self, values: Sequence[bytes]) -> Iterable[bytes]:
+        return filterfalse(set(values).__contains__, self.targets)
+
+
+class NotPrefix(Prefix[Target]):
+    """No value may start with the operand."""
+
+    __slots__ = ()
+
+    def find(self, values: Sequence[bytes]) -> Iterable[bytes]:
+        return filterfalse(set(super().find(values)).__contains__, self.targets)
+
+
+class _SortedRanges:
+    """Some ranges, sorted by each of their ends."""
+
+    __slots__ = ("by_least", "by_most")
+
+    def __init__(self) -> None:
+        self.by_least: list[Bounds] = []
+        self.by_most: list[Bounds] = []
+
+    def add(self, bounds: Bounds) -> None:
+        insort(self.by_least, bounds)
+        insort(self.by_most, bounds, key=_reversed)
+
+    def remove(self, bounds: Bounds) -> None:
+        del self.by_least[bisect_left(self.by_least, bounds)]
+        del self.by_most[bisect_left(self.by_most, _reversed(bounds), key=_reversed)]
+
+
+class Within(Table[Bounds, Target]):
+    """One of the values must be a number in the range.
+
+    This is an interval tree that needs no balancing. Numbers are ranked as 64-bit integers, and a
+    range belongs to the smallest aligned block of ranks that contains it. It therefore spans the
+    middle of that block, and only one of its ends can exclude a number in the block. A look-up
+    visits at most one block of each of the 65 sizes.
+    """
+
+    __slots__ = ("_blocks",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._blocks: dict[int, dict[int, _SortedRanges]] = {}
+        """The keys are the number of bits that vary within a block, and then the other bits."""
+
+    def add(self, operand: Bounds, target: Target) -> None:
+        super().add(operand, target)
+        bits, block = _block_of(operand)
+        self._blocks.setdefault(bits, {}).setdefault(block, _SortedRanges()).add(operand)
+
+    def remove(self, operand: Bounds) -> None:
+        super().remove(operand)
+        bits, block = _block_of(operand)
+        (ranges := self._blocks[bits][block]).remove(operand)
+        if not ranges.by_least:
+            del self._blocks[bits][block]
+        if not self._blocks[bits]:
+            del self._blocks[bits]
+
+    def find(self, values: Sequence[bytes]) -> Iterable[Bounds]:
+        return chain.from_iterable(
+            part for number in _numbers(values) for part in self._containing(number)
+        )
+
+    def _containing(self, number: float) -> Iterable[list[Bounds]]:
+        rank = _rank(number)
+        for bits, blocks in self._blocks.items():
+            if (ranges := blocks.get(rank >> bits)) is None:
+                continue
+            if bits and rank >> (bits - 1) & 1:  # The number is in the upper half of the block.
+                yield ranges.by_most[bisect_left(ranges.by_most, number, key=_MOST) :]
+            else:
+                yield ranges.by_least[: bisect_right(ranges.by_least, number, key=_LEAST)]
+
+
+class Outside(Table[Bounds, Target]):
+    """No value may be a number in the range. A look-up considers only the first number."""
+
+    __slots__ = ("_ranges",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._ranges = _SortedRanges()
+
+    def add(self, operand: Bounds, target: Target) -> None:
+        super().add(operand, target)
+        self._ranges.add(operand)
+
+    def remove(self, operand: Bounds) -> None:
+        super().remove(operand)
+        self._ranges.remove(operand)
+
+    def find(self, values: Sequence[bytes]) -> Iterable[Bounds]:
+        for number in _numbers(values):
+            by_least, by_most = self._ranges.by_least, self._ranges.by_most
+            below = by_most[: bisect_left(by_most, number, key=_MOST)]
+            return below + by_least[bisect_right(by_least, number, key=_LEAST) :]
+        return self.targets
+
+
+def count_down(counts: Counter[Operand], key: Operand) -> None:
+    """Subtract one, and remove the key when its count reaches zero."""
+    counts[key] -= 1
+    if not counts[key]:
+        del counts[key]
+
+
+def _numbers(values: Sequence[bytes]) -> Iterable[float]:
+    return (number for number in map(number_in, values) if number is not None)
+
+
+def _reversed(bounds: Bounds) -> Bounds:
+    return bounds[1], bounds[0]
+
+
+def _rank(number: float) -> int:
+    """Return a 64-bit integer that sorts as the number does. Both zeros have the same one."""
+    magnitude = int.from_bytes(struct.pack(">d", abs(number)))
+    return _SIGN - magnitude if number < 0 else _SIGN + magnitude
+
+
+def _block_of(bounds: Bounds) -> tuple[int, int]:
+    least, most = map(_rank, bounds)
+    bits = (least ^ most).bit_length()
+    return bits, least >> bits

@@ -8,7 +8,7 @@ NEWEST_PYTHON ?= 3.14
 SUITABLE := import ensurepip, sys; sys.exit(sys.version_info < (3, 11))
 VENV := .venv
 BIN := $(VENV)/bin
-CODEC := streamlog/client/_codec.c
+C_SOURCES := $(wildcard streamlog/*/*.[ch])
 DEV := --group dev --editable '.[server,console,sqs]'
 JOBS ?= 2
 # How many times a failed test is tried again. The output names each test that needed it.
@@ -39,8 +39,8 @@ $(VENV)/.installed: pyproject.toml
 	@touch $@
 
 # pip has tried this, too, but hides the notice when there is no compiler. Then it is tried each time.
-$(VENV)/.compiled: $(CODEC) hatch_build.py | $(VENV)/.installed
-	@if $(BIN)/python hatch_build.py $(CODEC); then touch $@; fi
+$(VENV)/.compiled: $(C_SOURCES) hatch_build.py | $(VENV)/.installed
+	@if $(BIN)/python hatch_build.py .; then touch $@; fi
 
 install: $(VENV)/.installed $(VENV)/.compiled  ## Create the virtual environment in .venv, and compile the optional codec.
 
@@ -219,12 +219,12 @@ wheels: install  ## Build the source archive and the wheels into dist/.
 sanitize: install
 	rm -rf var/sanitize && mkdir -p var/sanitize && cp -r streamlog tests pyproject.toml var/sanitize
 	CC=gcc CFLAGS='-O1 -g -UNDEBUG -fsanitize=address,undefined -fno-sanitize-recover=all' \
-	  $(BIN)/python hatch_build.py var/sanitize/$(CODEC)
+	  $(BIN)/python hatch_build.py var/sanitize
 	cd var/sanitize && export PYTHONMALLOC=malloc ASAN_OPTIONS=detect_leaks=0 \
 	  LD_PRELOAD="$$(gcc -print-file-name=libasan.so) $$(gcc -print-file-name=libstdc++.so.6)" && \
 	  $(abspath $(BIN))/python -m streamlog.cli.main version | grep 'codec: on' && \
 	  $(abspath $(BIN))/python -m pytest --capture=sys -k compiled \
-	  tests/properties/streamlog/client/test_compiled_*.py tests/unit/streamlog/client/{produce,consume}
+	  tests/properties/streamlog/*/test_compiled_*.py tests/unit/streamlog/client/{produce,consume}
 
 demo: install  ## Load a year of flights into three nodes, kill a leader, and check that nothing is lost.
 	$(BIN)/python -m examples.flights.demo
@@ -259,4 +259,4 @@ cluster: install  ## Run three nodes on loopback until Ctrl-C.
 	$(BIN)/streamlog dev --nodes 3
 
 clean:  ## Remove everything that the targets created.
-	rm -rf $(VENV) var build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis $(CODEC:.c=.*.so)
+	rm -rf $(VENV) var build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis streamlog/*/_*.so

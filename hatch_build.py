@@ -1,7 +1,7 @@
 """What a build does besides packing files. Whoever installs from source comes through here.
 
-It compiles the client's record codec where it can (docs/reference/compiled-codec.md): into the wheel, or
-beside its source for an editable installation.
+It compiles the C sources where it can (docs/reference/compiled-codec.md): into the wheel, or
+beside the sources for an editable installation.
 
 It puts all that the wheel installs into one package: `replication` and `consumer_groups`, which are
 beside `streamlog` here, are below it there. Their names may be those of a user's own modules;
@@ -34,14 +34,14 @@ MOVED = re.compile(
     r"(^\s*from (?=\S+ import\b)|DESCRIPTOR, ')(replication|consumer_groups)\b", re.MULTILINE
 )
 """What names a module: an import, and in generated code the module of its classes."""
-CODEC = "streamlog/client/_codec.c"
+SOURCES = ("streamlog/client/_codec.c", "streamlog/extensions/_frames.c")
 
 
-def compile_codec(source: Path) -> bool:
-    """Build the extension module beside its source, or say in one line why not."""
-    why_not = _compile(source)
+def compile_codec(root: Path) -> bool:
+    """Build the extension modules beside their sources, or say in one line why not."""
+    why_not = next(filter(None, (_compile(root / source) for source in SOURCES)), "")
     if why_not:
-        notice = f"streamlog: the compiled codec is left out, the client will be slower: {why_not}"
+        notice = f"streamlog: the compiled codec is left out, so clients and nodes will be slower: {why_not}"
         print(notice, file=sys.stderr)
     return not why_not
 
@@ -57,12 +57,14 @@ def _compile(source: Path) -> str:
     suffix = sysconfig.get_config_var("EXT_SUFFIX")
     if sys.platform == "linux":  # _PYTHON_HOST_PLATFORM may name another machine.
         suffix = suffix.replace(platform.machine(), sysconfig.get_platform().partition("-")[2])
+    # streamlog/extensions/loading.py computes the same checksum.
+    checksum = crc32(b"".join(path.read_bytes() for path in sorted(source.parent.glob("*.[ch]"))))
     command = [
         *shlex.split(os.environ.get("CC") or "cc"),
         *("-O3", "-std=c11", "-fPIC", "-shared", "-DNDEBUG"),
         *(("-undefined", "dynamic_lookup") if sys.platform == "darwin" else ()),
         f"-I{sysconfig.get_path('include')}",
-        f'-DSOURCE_CHECKSUM="{crc32(source.read_bytes())}"',
+        f'-DSOURCE_CHECKSUM="{checksum}"',
         *shlex.split(os.environ.get("CFLAGS", "")),
     ]
     try:
@@ -84,7 +86,7 @@ class OnePackage(BuildHookInterface[Any]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Make the copy, and have it packed."""
         if version == "editable":
-            compile_codec(Path(self.root, CODEC))
+            compile_codec(Path(self.root))
             return
         self._copy = tempfile.TemporaryDirectory()
         copy = Path(self._copy.name)
@@ -97,7 +99,7 @@ class OnePackage(BuildHookInterface[Any]):
                 text = source.read_text(encoding="utf-8")
                 source.write_text(MOVED.sub(r"\1streamlog.\2", text), encoding="utf-8")
         is_wanted = os.environ.get("STREAMLOG_NO_EXTENSIONS", "") in ("", "0")
-        if is_wanted and compile_codec(copy / CODEC):
+        if is_wanted and compile_codec(copy):
             if sys.platform == "linux":  # It may be for another machine.
                 python = f"cp{sysconfig.get_config_var('py_version_nodot')}"
                 machine = sysconfig.get_platform().replace("-", "_")
@@ -105,6 +107,9 @@ class OnePackage(BuildHookInterface[Any]):
             else:
                 build_data["infer_tag"] = True
             build_data["pure_python"] = False
+        else:
+            for built in copy.rglob("*.so"):  # One source may compile and the next one fail.
+                built.unlink()
         build_data["force_include"][str(copy / "streamlog")] = "streamlog"
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:

@@ -34,6 +34,7 @@ from jepsen_like.sim.ports.disk import DiskLatency
 from jepsen_like.sim.ports.scheduler import silence
 from jepsen_like.sim.simulation import Simulation
 from streamlog.client import Admin, Producer, Queue, compiled
+from streamlog.extensions import compiled_frames
 from streamlog.node.node import build_node
 from streamlog.protocols.kafka.messages.init_producer_id import InitProducerIdRequest
 from streamlog.protocols.kafka.messages.produce import (
@@ -166,7 +167,11 @@ CASES: Final[dict[str, Case]] = {
 
 def count_calls(case: str) -> dict[str, float]:
     """Return the calls per record or message that all nodes make together, by function."""
-    with silence(), patch.object(compiled, "codec", None):
+    with (
+        silence(),
+        patch.object(compiled, "codec", None),
+        patch.object(compiled_frames, "codec", None),
+    ):
         simulation = Simulation(OPTIONS, build_node)
         try:
             return _count(simulation, CASES[case])

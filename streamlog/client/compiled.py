@@ -2,22 +2,17 @@
 
 Callers read `compiled.codec` at each use. The codec may decline any input, and the caller then does
 the work in Python.
-
-Invariant: a build is used only if it was made from the source next to this module.
 """
 
 from __future__ import annotations
 
-import os
-from binascii import crc32
 from collections.abc import Callable, Sequence
-from importlib import import_module
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
 from streamlog.client.records import ConsumerRecord
-
-SWITCH: Final = "STREAMLOG_NO_EXTENSIONS"
+from streamlog.extensions.loading import SWITCH as SWITCH  # noqa: PLC0414 - a released name
+from streamlog.extensions.loading import load_extension
 
 Base = tuple[int, int, bool]
 """The offset and the timestamp that a batch's deltas are relative to, and whether all its records
@@ -75,20 +70,5 @@ class Codec(Protocol):
     def native_to_kafka(self, serialized: bytes, /) -> bytes | None: ...
 
 
-def _load() -> tuple[Codec | None, str]:
-    """Return the codec, or None and the reason why it is unavailable."""
-    if os.environ.get(SWITCH, "") not in ("", "0"):
-        return None, f"{SWITCH} is set"
-    try:
-        module = import_module("streamlog.client._codec")
-    except ModuleNotFoundError:
-        return None, "not built; install again with a C compiler and Python's headers"
-    except ImportError as error:
-        return None, f"the build does not load: {error}; install again"
-    source = Path(__file__).with_name("_codec.c")  # A bundled application has none.
-    if source.exists() and str(crc32(source.read_bytes())) != module.SOURCE_CHECKSUM:
-        return None, "the C source has changed since it was built; install again"
-    return module, ""
-
-
-codec, why_not = _load()
+codec: Codec | None
+codec, why_not = load_extension("streamlog.client._codec", Path(__file__).parent)

@@ -40,7 +40,8 @@ After a crash a frame may be torn or missing, so no field is trusted until the C
 
 Invariant: `read_header(draft.frame(base, term), 0)` returns the draft's fields.
 
-Headers are read with `struct`, because parsing them with protobuf would copy the payload.
+Headers are read with `struct`, because parsing them with protobuf would copy the payload. The code
+here is the reference for `streamlog/extensions/_frames.c`, which is used where it was built.
 `record_set` encodes the payload, and `streamlog/storage/validation` validates producers' batches.
 """
 
@@ -52,6 +53,8 @@ from dataclasses import dataclass, replace
 from typing import Final, NamedTuple, Protocol
 
 import google_crc32c
+
+from streamlog.extensions import compiled_frames
 
 FORMAT_VERSION: Final = 1
 """The format whose payload is a RecordSet. Native clients send and receive only this format."""
@@ -334,6 +337,8 @@ class BatchDraft:
         """
         if append_time_ms is not None:
             return self.stamped(append_time_ms).frame(base, term)
+        if (codec := compiled_frames.codec) and (frame := codec.build_frame(self, base, term)):
+            return frame
         payload = self.payload
         size = len(payload)
         rest = _REST.pack(
@@ -474,6 +479,9 @@ def read_header(buffer: bytes, position: int = 0) -> BatchHeader:
 
     Raises CorruptFrame if the tags or lengths are invalid. The CRC is not checked.
     """
+    codec = compiled_frames.codec
+    if codec and (header := codec.read_header(buffer, position, BatchHeader)):
+        return header
     try:
         fields = _PREFIX.unpack_from(buffer, position)
     except struct.error:
@@ -506,11 +514,29 @@ def check_frame(buffer: bytes, position: int, header: BatchHeader) -> None:
     end = position + header.frame_bytes
     if end > len(buffer):
         raise CorruptFrame(position, f"{header.frame_bytes} bytes, but the buffer ends before")
-    checksum = google_crc32c.value(buffer[position + CHECKED_FROM : end])
+    checksum = checksum_of(buffer, position + CHECKED_FROM, end)
     if checksum != header.frame_crc32c:
         raise CorruptFrame(
             position, f"CRC32C is {checksum:#010x}, the frame says {header.frame_crc32c:#010x}"
         )
+
+
+def checksum_of(buffer: bytes, start: int, end: int) -> int:
+    """Return the CRC32C of buffer[start:end]. The compiled code does not copy those bytes."""
+    codec = compiled_frames.codec
+    checksum: int | None = codec.checksum(buffer, start, end) if codec else None
+    return google_crc32c.value(buffer[start:end]) if checksum is None else checksum
+
+
+def extend_checksum(checksum: int, frame: bytes) -> int:
+    """Return the CRC32C of the bytes that `checksum` covers, followed by a whole frame.
+
+    The frame's own CRC must be right. The compiled code derives the result from it, and so does not
+    read a large frame again.
+    """
+    codec = compiled_frames.codec
+    extended: int | None = codec.extend_checksum(checksum, frame) if codec else None
+    return google_crc32c.extend(checksum, frame) if extended is None else extended
 
 
 def check_payload(header: BatchHeader, payload: bytes) -> bool:

@@ -19,6 +19,7 @@ from replication.raft.effects import ControlBody, LeaderNoOp, LogStartMoved
 from replication.types import EntryMeta, GroupCreation, GroupId, Membership, Offset, Term
 from replication.v1 import membership_pb2
 from replication.v1.membership_mapping import membership_from_proto, membership_to_proto
+from streamlog.extensions import compiled_frames
 from streamlog.model.batch import (
     CODEC_NONE,
     CONTROL,
@@ -99,6 +100,10 @@ class BatchEntryCodec:
         Raises LogCorrupt.
         """
         topic_id = topic_identity(group)
+        if (codec := compiled_frames.codec) and (
+            run := codec.split_frames(frames, topic_id, group.partition, BatchHeader, EntryMeta)
+        ):
+            return run
         entries: list[EntryMeta] = []
         parts: list[bytes] = []
         position, expected_base, last_term = 0, -1, 0

@@ -16,7 +16,7 @@ from streamlog.client.compiled import SWITCH
 pytestmark = pytest.mark.exhaustive
 
 ROOT = Path(__file__).parents[2]
-SOURCE = "streamlog/client/_codec.c"
+SOURCES = ("client/_codec.c", "extensions/_frames.c", "extensions/crc32c.h")
 CAN_COMPILE = shutil.which("cc") and Path(sysconfig.get_path("include"), "Python.h").exists()
 
 
@@ -50,15 +50,17 @@ def shown(folder, **environment):
 @pytest.mark.skipif(not CAN_COMPILE, reason="there is no C compiler, or no Python.h")
 def test_a_build_is_used_unless_switched_off_stale_or_broken(checkout):
     assert shown(checkout).startswith("off (not built")
-    done = python(checkout, ROOT / "hatch_build.py", SOURCE, CFLAGS="-O0 -Wall -Wextra -Werror")
+    done = python(checkout, ROOT / "hatch_build.py", ".", CFLAGS="-O0 -Wall -Wextra -Werror")
     assert (done.returncode, done.stderr) == (0, "")
     assert shown(checkout) == "on"
     assert shown(checkout, **{SWITCH: "1"}) == f"off ({SWITCH} is set)"
-    with (checkout / SOURCE).open("a") as source:
-        source.write("\n")
-    assert shown(checkout).startswith("off (the C source has changed")
-    (built,) = checkout.rglob("*.so")
-    built.write_bytes(b"")
+    for name in SOURCES:
+        source = checkout / "streamlog" / name
+        text = source.read_text()
+        source.write_text(text + "\n")
+        assert shown(checkout).startswith("off (the C source has changed")
+        source.write_text(text)
+    next(checkout.rglob("*.so")).write_bytes(b"")
     assert shown(checkout).startswith("off (the build does not load")
 
 

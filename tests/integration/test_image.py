@@ -62,6 +62,7 @@ def test_nothing_of_the_build_is_left_in_the_image(build: tuple[ImageBuild, Laye
     (packages,) = layer.upper.glob("opt/streamlog/lib/python*/site-packages")
     assert (packages / "streamlog/py.typed").exists()
     assert list(packages.glob("streamlog/client/_codec.*.so"))
+    assert list(packages.glob("streamlog/extensions/_frames.*.so"))
     assert not (packages / "tests").exists()
 
 

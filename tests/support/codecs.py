@@ -1,4 +1,4 @@
-"""The client with the compiled codec, and without it."""
+"""The client and the frames with the compiled codec, and without it."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ from contextlib import contextmanager
 import pytest
 
 from streamlog.client import compiled
+from streamlog.extensions import compiled_frames
 
-needs_codec = pytest.mark.skipif(compiled.codec is None, reason=f"no codec: {compiled.why_not}")
+WHY_NOT = compiled.why_not or compiled_frames.why_not
+needs_codec = pytest.mark.skipif(bool(WHY_NOT), reason=f"no codec: {WHY_NOT}")
 
 
 @contextmanager
@@ -16,6 +18,8 @@ def using(codec):
     """None: the Python path."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(compiled, "codec", codec)
+        if codec is None:
+            patch.setattr(compiled_frames, "codec", None)
         yield
 
 

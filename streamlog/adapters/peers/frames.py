@@ -189,13 +189,13 @@ class FrameReader:
             position += _FRAME.size
             if end - position < length:
                 self._kind, self._missing = kind, length
-                self._gather(data[position:])
+                self._gather(memoryview(data)[position:])
                 return
             yield kind, data[position : position + length]
             position += length
         self._start = data[position:]
 
-    def _gather(self, data: bytes) -> None:
+    def _gather(self, data: bytes | memoryview) -> None:
         self._missing -= len(data)
         if len(data) >= _GATHER_BELOW_BYTES:
             self._chunks.append(data)

@@ -19,8 +19,6 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-import google_crc32c
-
 from replication.errors import StorageFailed, invariant
 from replication.types import (
     EntryMeta,
@@ -31,6 +29,7 @@ from replication.types import (
     Term,
     WriteSequence,
 )
+from streamlog.model.batch import extend_checksum
 from streamlog.storage.journal.frame import (
     APPEND_PREFIX_BYTES,
     AppendHead,
@@ -118,7 +117,7 @@ def reference_frame(group_id: GroupId, direct: DirectAppend) -> PendingFrame:
     """Build the journal frame that refers to a large append whose bytes are fsynced."""
     crc = 0
     for frame in direct.frames:
-        crc = google_crc32c.extend(crc, frame)
+        crc = extend_checksum(crc, frame)
     last = direct.entries[-1]
     message = storage_pb2.SegmentReference(
         segment_base=direct.place.segment_base,

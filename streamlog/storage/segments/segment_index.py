@@ -36,6 +36,7 @@ import google_crc32c
 
 from replication.errors import invariant
 from replication.ports import Disk
+from streamlog.model.batch import extend_checksum
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, read_sealed, write_sealed
 
 INDEX_VERSION: Final = 1
@@ -98,7 +99,10 @@ class SegmentIndex:
         begun = self.positions[-1]
         if position != begun and position - begun + len(frame) > self._interval:
             self._close_range(base, position)
-        self.open_crc = google_crc32c.extend(self.open_crc, frame)
+        if len(frame) > self._interval:
+            self.open_crc = extend_checksum(self.open_crc, frame)
+        else:  # Reading a small frame costs less than another call.
+            self.open_crc = google_crc32c.extend(self.open_crc, frame)
         if timestamp_ms is not None and timestamp_ms > self.max_timestamp_ms:
             self.max_timestamp_ms = timestamp_ms
             if self.time_offsets and self.time_offsets[-1] == self.offsets[-1]:

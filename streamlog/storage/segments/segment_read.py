@@ -20,9 +20,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeAlias
 
-import google_crc32c
-
-from streamlog.model.batch import BatchHeader, CorruptFrame, check_frame, read_header, read_place
+from streamlog.model.batch import (
+    BatchHeader,
+    CorruptFrame,
+    check_frame,
+    checksum_of,
+    read_header,
+    read_place,
+)
 from streamlog.storage.segments.segment_index import SegmentIndex
 
 CheckPlace: TypeAlias = Callable[[BatchHeader, int, int], None]
@@ -78,8 +83,7 @@ def extract(
         raise CorruptFrame(len(data), f"the file ends {plan.length - len(data)} bytes early")
     at = 0
     for range_end, checksum in plan.ranges:
-        part = data if range_end - at == len(data) else data[at:range_end]
-        found = google_crc32c.value(part)
+        found = checksum_of(data, at, range_end)
         if found != checksum:
             raise CorruptFrame(
                 at, f"CRC32C of {range_end - at} bytes is {found:#010x}, not {checksum:#010x}"

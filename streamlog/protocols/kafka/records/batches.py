@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 import google_crc32c
 
+from streamlog.extensions import compiled_frames
 from streamlog.model.batch import (
     APPEND_TIME,
     CODEC_GZIP,
@@ -24,11 +25,15 @@ from streamlog.model.batch import (
     CODEC_SHIFT,
     CODEC_SNAPPY,
     CODEC_ZSTD,
+    CONTROL,
     HAS_PRODUCER,
     KAFKA_FORMAT_VERSION,
     KAFKA_RECORDS_PER_BATCH_MAX,
+    PREFIX_BYTES,
+    VERSION_MASK,
     BatchDraft,
     BatchHeader,
+    read_header,
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.validation import invalid
@@ -55,6 +60,54 @@ class _Checked(NamedTuple):
     producer_epoch: int
     base_sequence: int
     record_count: int
+
+
+class ServedRun(NamedTuple):
+    """Consecutive frames in the form that a Fetch response carries."""
+
+    batches: bytes
+    position: int
+    """The position of the first frame that was not taken."""
+    frames: int
+    """The number of frames that were taken, including control frames."""
+    end_offset: int
+    """The offset after those frames, or 0 if there are none."""
+    records: int
+    left_out_bytes: int
+    """The size of the next batch if it did not fit, and otherwise 0."""
+
+
+def served_run(
+    frames: bytes, position: int, room_bytes: int, *, takes_first: bool, frames_max: int
+) -> ServedRun:
+    """Convert checked frames from `position` on to Kafka's batches, and skip control frames.
+
+    The run ends before a native batch, and before a batch that exceeds `room_bytes`. With
+    `takes_first`, its first batch may have any size.
+    """
+    if (codec := compiled_frames.codec) and (
+        fields := codec.kafka_batches(frames, position, room_bytes, takes_first, frames_max)
+    ):
+        return ServedRun(*fields)
+    chunks: list[bytes] = []
+    count = end_offset = records = left_out_bytes = 0
+    while position < len(frames) and count < frames_max:
+        header = read_header(frames, position)
+        if not header.format_and_flags & CONTROL:
+            if header.format_and_flags & VERSION_MASK != KAFKA_FORMAT_VERSION:
+                break
+            size_bytes = HEADER_BYTES + header.payload_bytes
+            if (room_bytes := room_bytes - size_bytes) < 0 and (chunks or not takes_first):
+                left_out_bytes = size_bytes
+                break
+            begin = position + PREFIX_BYTES
+            payload = frames[begin : begin + header.payload_bytes]
+            chunks += kafka_header(header, payload), payload
+            records += header.record_count
+        end_offset = header.base_offset + header.last_offset_delta + 1
+        position += header.frame_bytes
+        count += 1
+    return ServedRun(b"".join(chunks), position, count, end_offset, records, left_out_bytes)
 
 
 def kafka_header(header: BatchHeader, payload: bytes) -> bytes:

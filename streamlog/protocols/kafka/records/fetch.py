@@ -20,14 +20,7 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from replication.types import Offset
-from streamlog.model.batch import (
-    CONTROL,
-    KAFKA_FORMAT_VERSION,
-    PREFIX_BYTES,
-    VERSION_AT,
-    VERSION_MASK,
-    read_header,
-)
+from streamlog.model.batch import KAFKA_FORMAT_VERSION, VERSION_AT
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.watermarks import Follower
@@ -41,7 +34,7 @@ from streamlog.protocols.kafka.messages.fetch import (
     FetchTopic,
     PartitionData,
 )
-from streamlog.protocols.kafka.records.batches import HEADER_BYTES, kafka_header
+from streamlog.protocols.kafka.records.batches import served_run
 from streamlog.protocols.kafka.records.leaders import code_for_reader, find_readable_topic
 from streamlog.protocols.kafka.topic_ids import topic_of
 from streamlog.protocols.native.log.fetch import (
@@ -246,26 +239,24 @@ class _Poll:
 
         This stops before a native batch, which the next read converts.
         """
-        at, count, chunks = 0, 0, cursor.chunks
-        while at < len(frames):
-            if (count := count + 1) % BATCHES_PER_TURN == 0:
-                await asyncio.sleep(0)
-            header = read_header(frames, at)
-            if not header.format_and_flags & CONTROL:
-                if header.format_and_flags & VERSION_MASK != KAFKA_FORMAT_VERSION:
-                    break
-                size_bytes = HEADER_BYTES + header.payload_bytes
-                self._room_bytes -= size_bytes  # Count skipped batches too, to bound the work.
-                if (room := room - size_bytes) < 0 and self._size_bytes:
-                    return False
-                payload = frames[at + PREFIX_BYTES : at + PREFIX_BYTES + header.payload_bytes]
-                chunks += kafka_header(header, payload), payload
-                cursor.records += header.record_count
-                cursor.size_bytes += size_bytes
-                self._size_bytes += size_bytes
-            cursor.offset = header.base_offset + header.last_offset_delta + 1
-            at += header.frame_bytes
-        return bool(frames)
+        at = 0
+        while True:
+            run = served_run(
+                frames, at, room, takes_first=not self._size_bytes, frames_max=BATCHES_PER_TURN
+            )
+            if size_bytes := len(run.batches):
+                cursor.chunks.append(run.batches)
+            cursor.records += run.records
+            cursor.size_bytes += size_bytes
+            self._size_bytes += size_bytes
+            # A batch that was left out counts too, to bound the work.
+            self._room_bytes -= size_bytes + run.left_out_bytes
+            if run.frames:
+                cursor.offset = run.end_offset
+            if run.frames < BATCHES_PER_TURN:
+                return bool(frames) and not run.left_out_bytes
+            at, room = run.position, room - size_bytes
+            await asyncio.sleep(0)
 
     def response(self) -> FetchResponse:
         if self._rack and any(cursor.error for _, cursors in self._topics for cursor in cursors):

@@ -1,0 +1,46 @@
+"""Loads the compiled code for frames, `_frames.c`, and describes its functions.
+
+Callers read `compiled_frames.codec` at each use. Each function has a reference in Python, which its
+docstring names. A function that returns None has declined its input. The caller then runs the
+reference, which gives the result or the error.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Protocol, TypeVar
+
+from streamlog.extensions.loading import load_extension
+
+Header = TypeVar("Header")
+Entry = TypeVar("Entry")
+
+
+class FrameCodec(Protocol):
+    """The functions of the compiled module. Callers pass the classes of the objects to create."""
+
+    def read_header(self, buffer: bytes, position: int, kind: type[Header], /) -> Header | None:
+        """Return the same as `batch.read_header`."""
+
+    def build_frame(self, draft: object, base: int, term: int, /) -> bytes | None:
+        """Return the same as `BatchDraft.frame`."""
+
+    def split_frames(
+        self, frames: bytes, topic_id: int, partition: int, header: type, entry: type[Entry], /
+    ) -> tuple[tuple[Entry, ...], tuple[bytes, ...]] | None:
+        """Return the same as `BatchEntryCodec.split`. Runs with a control frame are declined."""
+
+    def checksum(self, buffer: bytes, start: int, end: int, /) -> int | None:
+        """Return the same as `batch.checksum_of`."""
+
+    def extend_checksum(self, checksum: int, frame: bytes, /) -> int | None:
+        """Return the same as `batch.extend_checksum`."""
+
+    def kafka_batches(
+        self, frames: bytes, position: int, room_bytes: int, takes_first: bool, frames_max: int, /
+    ) -> tuple[bytes, int, int, int, int, int] | None:
+        """Return the fields of the result of `kafka.records.batches.served_run`."""
+
+
+codec: FrameCodec | None
+codec, why_not = load_extension("streamlog.extensions._frames", Path(__file__).parent)

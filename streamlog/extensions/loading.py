@@ -1,0 +1,31 @@
+"""Imports an extension module, if it was built and is not switched off.
+
+Invariant: a build is used only if it was made from the sources next to it.
+"""
+
+from __future__ import annotations
+
+import os
+from binascii import crc32
+from importlib import import_module
+from pathlib import Path
+from typing import Any, Final
+
+SWITCH: Final = "STREAMLOG_NO_EXTENSIONS"
+
+
+def load_extension(name: str, folder: Path) -> tuple[Any, str]:
+    """Return the module, or None and the reason why it is unavailable. `folder` has its sources."""
+    if os.environ.get(SWITCH, "") not in ("", "0"):
+        return None, f"{SWITCH} is set"
+    try:
+        module = import_module(name)
+    except ModuleNotFoundError:
+        return None, "not built; install again with a C compiler and Python's headers"
+    except ImportError as error:
+        return None, f"the build does not load: {error}; install again"
+    # hatch_build.py computes the same checksum. A bundled application has no sources.
+    sources = b"".join(path.read_bytes() for path in sorted(folder.glob("*.[ch]")))
+    if sources and str(crc32(sources)) != module.SOURCE_CHECKSUM:
+        return None, "the C source has changed since it was built; install again"
+    return module, ""

@@ -62,6 +62,7 @@ REMEMBERED_MAX: Final = 10_000
 """The most queues whose topics a node caches."""
 START_S: Final = 10.0
 """How long a Consume stream may take to send its first request."""
+_ABOUT_LEADERSHIP: Final = (Reason.NOT_LEADER, Reason.LEADER_NOT_AVAILABLE, Reason.LEADERSHIP_LOST)
 
 
 class _Method(NamedTuple):
@@ -141,7 +142,10 @@ class QueueService(Forwarding[QueueCoordinator]):
         permissions: Sequence[Permission] = ()
         while True:
             forwarded = Forwarded(request=data, topics=topics, owner=owner, permissions=permissions)
-            answer = await self._ask(to, name, forwarded, ForwardedAnswer)
+            try:
+                answer = await self._ask(to, name, forwarded, ForwardedAnswer)
+            except StreamlogError as error:
+                raise _naming(queue, error) from None
             if answer.permissions and isinstance(call.permit, UserPermit):
                 for needed in (permissions := answer.permissions):
                     right = Right(ResourceType.TOPIC, Operation(needed.operation))
@@ -202,7 +206,11 @@ class QueueService(Forwarding[QueueCoordinator]):
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         check_queue_name(name := first.start.queue)
         await self._internal_topic()
-        queue = await self._routing.at(stream.call.listener).call(name, lambda at: at.queue(name))
+        routing = self._routing.at(stream.call.listener)
+        try:
+            queue = await routing.call(name, lambda at: at.queue(name))
+        except StreamlogError as error:
+            raise _naming(name, error) from None
         consumer_id = self._random.getrandbits(53) or 1
         await Consumer(queue.workers, stream, first.start, consumer_id).serve(first)
 
@@ -250,3 +258,16 @@ class QueueService(Forwarding[QueueCoordinator]):
                 told.status.coordinator = self._node_id
                 response.queues.append(told)
         return response
+
+
+def _naming(queue: str, error: StreamlogError) -> StreamlogError:
+    """Name the queue in an error about leadership, because its user knows no Raft groups."""
+    values = error.metadata
+    if error.reason is Reason.NOT_LEADER and "leader_address" in values:
+        node = f"node {values['leader_node_id']} at {values['leader_address']}"
+        why = f"{node} coordinates queue {queue}"
+    elif error.reason in _ABOUT_LEADERSHIP and f"queue {queue}" not in error.message:
+        why = f"queue {queue} is unavailable for now: {error.message}"
+    else:
+        return error
+    return StreamlogError(error.reason, why, values, retry_after_ms=error.retry_after_ms)

@@ -399,12 +399,14 @@ class ClusterMetadata:
         idempotent: bool,
         timeout_ms: float | None = None,
         wait_ms: float = 0,
+        on_repeat: Callable[[], None] | None = None,
     ) -> ResponseT:
         """Call a method that any node answers, trying nodes in turn until the total timeout.
 
         A failure that may have taken effect is retried only if the call is idempotent. An
         idempotent call also leaves a silent node quickly, and allows more time in each round.
         `wait_ms` is how long the node may hold the call on purpose, and is added to each attempt.
+        `on_repeat` is called before an attempt that may have taken effect is repeated.
 
         Raises the last ClientError. Raises TlsFailed at once if no node has ever answered and all
         fail in that way.
@@ -431,6 +433,8 @@ class ClusterMetadata:
                         self.note_silent(connection.address)
                     if not failure.retriable or (failure.indefinite and not idempotent):
                         raise
+                    if failure.indefinite and on_repeat is not None:
+                        on_repeat()
                     only_tls = only_tls and isinstance(failure, TlsFailed)
                     self._unanswered = error = _more_informative(failure, error)
                 else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from google.protobuf.message import Message
@@ -15,15 +16,20 @@ COORDINATOR_MS: Final = 5_000
 
 
 async def call_queues(
-    metadata: ClusterMetadata, request: Message, response: type[ResponseT]
+    metadata: ClusterMetadata,
+    request: Message,
+    response: type[ResponseT],
+    on_repeat: Callable[[], None] | None = None,
 ) -> ResponseT:
     """Call the method that takes this request. Raises ClientError.
 
     A Receive whose response is lost is repeated. Its messages return when their leases end.
+    `on_repeat` is called before an attempt that may have taken effect is repeated.
     """
     return await metadata.call_any(
         request,
         response,
         idempotent=not isinstance(request, DeleteQueueRequest | PurgeQueueRequest),
         wait_ms=COORDINATOR_MS + getattr(request, "wait_ms", 0),
+        on_repeat=on_repeat,
     )

@@ -82,6 +82,8 @@ class Message(Generic[Result]):
             loss of the lease was logged.
         is_redelivered: Whether a worker may have seen the message before. Unlike `deliveries`,
             this includes deliveries that were released.
+        may_be_acknowledged: For the client's own use. It is True once an acknowledgement was sent,
+            unless that is known to have failed.
 
     Example:
         ```python
@@ -109,6 +111,7 @@ class Message(Generic[Result]):
     is_last_delivery: bool = field(default=False, repr=False)
     is_lease_watched: bool = field(default=True, repr=False)
     is_redelivered: bool = field(default=False, repr=False)
+    may_be_acknowledged: bool = field(default=False, repr=False)
 
     @property
     def id(self) -> str:
@@ -126,7 +129,7 @@ class Message(Generic[Result]):
         """Acknowledge the message, so that it is not delivered again.
 
         Returns:
-            True, or False if the lease had already ended. Another worker may then get the message.
+            True, or False if the lease had ended or the queue no longer has the message.
         """
         return self.queue.ack(self)
 
@@ -146,7 +149,7 @@ class Message(Generic[Result]):
             error: An exception or a text to record in a dead letter.
 
         Returns:
-            True, or False if the lease had already ended. Another worker may then get the message.
+            True, or False if the lease had ended or the queue no longer has the message.
         """
         return self.queue.nack(self, delay=delay, error=error)
 
@@ -157,7 +160,7 @@ class Message(Generic[Result]):
             error: An exception or a text to record in the dead letter.
 
         Returns:
-            True, or False if the lease had already ended. Another worker may then get the message.
+            True, or False if the lease had ended or the queue no longer has the message.
         """
         return self.queue.reject(self, error)
 
@@ -165,7 +168,7 @@ class Message(Generic[Result]):
         """Return the message to the queue without counting this delivery.
 
         Returns:
-            True, or False if the lease had already ended. Another worker may then get the message.
+            True, or False if the lease had ended or the queue no longer has the message.
         """
         return self.queue.release(self)
 
@@ -177,7 +180,7 @@ class Message(Generic[Result]):
                 is its previous length.
 
         Returns:
-            True, or False if the lease had already ended. Another worker may then get the message.
+            True, or False if the lease had ended or the queue no longer has the message.
         """
         return self.queue.extend(self, duration)
 

@@ -353,7 +353,7 @@ class Queue:
             messages: One message of this queue, or several.
 
         Returns:
-            True, or False if a lease had already ended. Another worker may then get that message.
+            True, or False if a lease had ended or the queue no longer has one of the messages.
         """
         return await self._settle(messages, pb.DISPOSITION_ACK)
 
@@ -391,7 +391,7 @@ class Queue:
             error: An exception or a text to record in a dead letter.
 
         Returns:
-            True, or False if a lease had already ended. Another worker may then get that message.
+            True, or False if a lease had ended or the queue no longer has one of the messages.
         """
         return await self._settle(messages, pb.DISPOSITION_NACK, duration_ms("delay", delay), error)
 
@@ -403,7 +403,7 @@ class Queue:
             error: An exception or a text to record in the dead letters.
 
         Returns:
-            True, or False if a lease had already ended. Another worker may then get that message.
+            True, or False if a lease had ended or the queue no longer has one of the messages.
 
         Raises:
             ClientError: The queue has no dead-letter topic.
@@ -417,7 +417,7 @@ class Queue:
             messages: One message of this queue, or several.
 
         Returns:
-            True, or False if a lease had already ended. Another worker may then get that message.
+            True, or False if a lease had ended or the queue no longer has one of the messages.
         """
         return await self._settle(messages, pb.DISPOSITION_RELEASE)
 
@@ -430,7 +430,7 @@ class Queue:
                 is their previous length.
 
         Returns:
-            True, or False if a lease had already ended. Another worker may then get that message.
+            True, or False if a lease had ended or the queue no longer has one of the messages.
         """
         return await self._settle(
             messages, pb.DISPOSITION_EXTEND, duration_ms("duration", duration)

@@ -20,7 +20,7 @@ from streamlog.client.queues.message import (
     log_fields,
     log_lost_lease,
 )
-from streamlog.client.queues.settler import Settler
+from streamlog.client.queues.settler import GONE_WHEN_REPEATED, Settler
 from streamlog.model.settings.queue import (
     SETTLE_RECEIPTS_MAX,
 )
@@ -28,6 +28,7 @@ from streamlog.v1 import queue_service_pb2 as pb
 
 CLOSE_S: Final = 3.0
 """How long `close` waits for settlements. Unsettled messages come again after their leases."""
+_SUCCESSES: Final = (pb.SETTLE_RESULT_OK, GONE_WHEN_REPEATED)
 
 _LOG = logging.getLogger("streamlog.client")
 
@@ -40,7 +41,7 @@ class Settlements:
     def __init__(self, metadata: ClusterMetadata, start: pb.ConsumeStart) -> None:
         # A reject can be refused, which must not take other settlements with it.
         self._settler, self._rejecter = (Settler(metadata, start.queue) for _ in range(2))
-        self.stream = ConsumeStream(metadata, start, self._settler.add)
+        self.stream = ConsumeStream(metadata, start, self._settler.repeat)
         self._unawaited: list[Received] = []
         """The messages that `ack_nowait` has collected in this turn of the event loop."""
 
@@ -53,7 +54,7 @@ class Settlements:
         *,
         may_wait: bool,
     ) -> bool:
-        """Settle messages, and return whether that came in time. Raises ClientError."""
+        """Settle messages, and return whether all of them were still this worker's. Raises ClientError."""
         sent_s = asyncio.get_running_loop().time()
         if how == pb.DISPOSITION_EXTEND:
             results = await _results(self._send(messages, how, for_ms, ""))
@@ -66,7 +67,10 @@ class Settlements:
             return set(results) <= {pb.SETTLE_RESULT_OK}
         # An extension that this settlement overtakes has lost nothing.
         watched = [each.is_lease_watched for each in messages]
+        is_ack, repeats = how == pb.DISPOSITION_ACK, []
         for each in messages:
+            repeats.append(is_ack and each.may_be_acknowledged)
+            each.may_be_acknowledged |= is_ack
             each.is_lease_watched = False
         try:
             results = await _results(
@@ -76,9 +80,13 @@ class Settlements:
             for each, was_watched in zip(messages, watched, strict=True):
                 each.is_lease_watched = was_watched
         _log_late(messages, results, sent_s)
-        for each in messages:
+        are_all_settled = True
+        for each, result, is_repeat in zip(messages, results, repeats, strict=True):
             each.is_settled, each.is_lease_watched = True, False
-        return pb.SETTLE_RESULT_LEASE_ENDED not in results
+            if result not in _SUCCESSES and not (is_repeat and result == pb.SETTLE_RESULT_GONE):
+                are_all_settled = False
+                each.may_be_acknowledged &= not is_ack
+        return are_all_settled
 
     def release(self, messages: Iterable[Received]) -> list[Outcome]:
         """Start to return messages that the application has not seen."""
@@ -89,7 +97,7 @@ class Settlements:
         if not self._unawaited:
             asyncio.get_running_loop().call_soon(self._send_unawaited)
         for each in messages:
-            each.is_settled = True
+            each.is_settled = each.may_be_acknowledged = True
         self._unawaited += messages
 
     async def close(self) -> None:

@@ -5,13 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from itertools import islice
+from typing import Final
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import ClientError, closed, copy_of
 from streamlog.client.queues.calls import call_queues
-from streamlog.client.queues.consume_stream import Pending
+from streamlog.client.queues.consume_stream import Outcome, Pending
 from streamlog.model.settings.queue import SETTLE_RECEIPTS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
+
+GONE_WHEN_REPEATED: Final = pb.SETTLE_RESULT_UNSPECIFIED
+"""This result replaces GONE if an earlier attempt may have finished the message. No node sends it."""
 
 
 class Settler:
@@ -20,6 +24,8 @@ class Settler:
     def __init__(self, metadata: ClusterMetadata, queue: str) -> None:
         self._metadata, self._queue = metadata, queue
         self._waiting: deque[Pending] = deque()
+        self._repeated: set[Outcome] = set()
+        """The outcomes of the waiting settlements that the cluster may have applied already."""
         self.sending: asyncio.Task[None] | None = None
 
     def add(self, pending: list[Pending]) -> None:
@@ -27,6 +33,11 @@ class Settler:
         self._waiting += pending
         if pending and self.sending is None:
             self.sending = asyncio.get_running_loop().create_task(self._send_all())
+
+    def repeat(self, pending: list[Pending]) -> None:
+        """Queue the settlements that a broken stream has left unanswered."""
+        self._repeated.update(outcome for _, outcome in pending)
+        self.add(pending)
 
     async def _send_all(self) -> None:
         error: ClientError = closed("queue")
@@ -46,10 +57,20 @@ class Settler:
             if (room := room - len(settlement.receipts)) < 0:
                 break
             request.settlements.append(settlement)
-        results = iter((await call_queues(self._metadata, request, pb.SettleResponse)).results)
+
+        def note_repeat() -> None:
+            sent = islice(self._waiting, len(request.settlements))
+            self._repeated.update(outcome for _, outcome in sent)
+
+        response = await call_queues(self._metadata, request, pb.SettleResponse, note_repeat)
+        results = iter(response.results)
         for settlement in request.settlements:
             self._resolve_next(list(islice(results, len(settlement.receipts))))
 
     def _resolve_next(self, result: list[pb.SettleResult] | ClientError) -> None:
-        if not (outcome := self._waiting.popleft()[1]).done():
+        _, outcome = self._waiting.popleft()
+        if outcome in self._repeated and not isinstance(result, ClientError):
+            result = [GONE_WHEN_REPEATED if r == pb.SETTLE_RESULT_GONE else r for r in result]
+        self._repeated.discard(outcome)
+        if not outcome.done():
             outcome.set_result(result)

@@ -406,3 +406,37 @@ def test_a_closed_client_disconnects_without_the_garbage_collector(bootstrap, to
     """
     done = program(bootstrap, topic, code)
     assert (done.stdout, done.stderr) == ("0\n", "")
+
+
+@pytest.mark.parametrize(
+    ("ending", "busy"),
+    [
+        ("pass", False),
+        ("await asyncio.sleep(0)", False),
+        ("await asyncio.sleep(0)", True),
+        ("await queue.close()", True),
+    ],
+)
+def test_an_unclosed_queue_reports_its_lost_acknowledgements(bootstrap, topic, ending, busy):
+    code = f"""
+        import asyncio, os
+        from streamlog.client import Admin, Queue
+        A, T = os.environ["A"], os.environ["T"]
+        async def main():
+            async with Admin(A) as admin:
+                await admin.create_queue(T, topic=T)
+            queue = Queue(A, T)
+            await queue.send(b"x")
+            messages = await queue.receive()
+            while {busy!r} and not queue._settlements.stream.is_open:
+                await queue.receive(timeout_ms=20)
+            queue.ack_nowait(messages)
+            {ending}
+        asyncio.run(main())
+    """
+    done = program(bootstrap, topic, code)
+    assert done.returncode == 0, done.stderr
+    if "close" in ending:
+        assert done.stderr == ""
+    else:
+        assert "was not closed, and 1 of its acknowledgements" in done.stderr

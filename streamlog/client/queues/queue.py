@@ -362,7 +362,8 @@ class Queue:
 
         The acknowledgements leave together when the event loop next runs. If one fails or is late,
         a warning is logged, and the message is delivered again. `close` waits for them. A program
-        that ends without closing the queue loses the last ones, without a warning.
+        that ends without closing the queue may lose the last ones. It then reports their number to
+        the event loop's exception handler, which logs it.
 
         Args:
             messages: One message of this queue, or several.

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.errors import ClientError
+from streamlog.client.errors import ClientClosed, ClientError
 from streamlog.client.queues.consume_stream import ConsumeStream, Outcome
 from streamlog.client.queues.message import (
     Message,
@@ -38,12 +38,28 @@ Received = Message[Any]
 class Settlements:
     """The settling side of one `Queue`. It owns the stream, which the `Prefetcher` also uses."""
 
+    _loop: asyncio.AbstractEventLoop | None = None
+    """The event loop of `ack_nowait`, from its first call until the queue is closed."""
+
     def __init__(self, metadata: ClusterMetadata, start: pb.ConsumeStart) -> None:
         # A reject can be refused, which must not take other settlements with it.
         self._settler, self._rejecter = (Settler(metadata, start.queue) for _ in range(2))
         self.stream = ConsumeStream(metadata, start, self._settler.repeat)
         self._unawaited: list[Received] = []
         """The messages that `ack_nowait` has collected in this turn of the event loop."""
+        self._queue = start.queue
+        self._unconfirmed = 0
+        """The number of messages given to `ack_nowait` whose outcome is not known yet."""
+
+    def __del__(self) -> None:
+        """Report unconfirmed acknowledgements to the event loop if the queue was never closed."""
+        if self._loop is not None and self._unconfirmed:
+            message = (
+                f"the Queue {self._queue} was not closed, and {self._unconfirmed} of its"
+                " acknowledgements were not confirmed, so those messages may be delivered again;"
+                " await queue.close(), or leave its `async with` block"
+            )
+            self._loop.call_exception_handler({"message": message})
 
     async def settle(
         self,
@@ -95,10 +111,12 @@ class Settlements:
     def ack_nowait(self, messages: list[Received]) -> None:
         """Acknowledge messages in the next turn of the event loop, together with any others."""
         if not self._unawaited:
-            asyncio.get_running_loop().call_soon(self._send_unawaited)
+            self._loop = asyncio.get_running_loop()
+            self._loop.call_soon(self._send_unawaited)
         for each in messages:
             each.is_settled = each.may_be_acknowledged = True
         self._unawaited += messages
+        self._unconfirmed += len(messages)
 
     async def close(self) -> None:
         """Wait up to CLOSE_S for the outstanding settlements, and end the stream."""
@@ -113,6 +131,7 @@ class Settlements:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
+        self._loop = None
 
     def _send_unawaited(self) -> None:
         messages, self._unawaited = self._unawaited, []
@@ -120,7 +139,18 @@ class Settlements:
         outcomes = self._send(messages, pb.DISPOSITION_ACK, None, "", may_wait=True)
         for number, outcome in enumerate(outcomes):
             part = messages[number * step : (number + 1) * step]
-            outcome.add_done_callback(partial(_report_unawaited, part, sent_s))
+            outcome.add_done_callback(partial(self._report_unawaited, part, sent_s))
+
+    def _report_unawaited(self, messages: list[Received], sent_s: float, outcome: Outcome) -> None:
+        if isinstance(results := outcome.result(), ClientError):
+            fields = {**log_fields(messages[0]), "error": str(results)}
+            _LOG.warning("queue_call_failed", extra=fields)
+        else:
+            _log_late(messages, results, sent_s)
+        if not isinstance(
+            results, ClientClosed
+        ):  # The end of the event loop causes that error too.
+            self._unconfirmed -= len(messages)
 
     def _send(
         self,
@@ -168,10 +198,3 @@ def _log_late(messages: list[Received], results: list[pb.SettleResult], sent_s: 
         is_late = sent_s >= each.leased_at_s + each.lease_ms / 1_000
         if result == pb.SETTLE_RESULT_LEASE_ENDED or (result != pb.SETTLE_RESULT_OK and is_late):
             log_lost_lease(each, "it had ended before the message was settled")
-
-
-def _report_unawaited(messages: list[Received], sent_s: float, outcome: Outcome) -> None:
-    if isinstance(results := outcome.result(), ClientError):
-        _LOG.warning("queue_call_failed", extra={**log_fields(messages[0]), "error": str(results)})
-    else:
-        _log_late(messages, results, sent_s)

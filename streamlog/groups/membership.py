@@ -125,6 +125,13 @@ class _Part:
         self._coordinators, self._found = coordinators, found
         self._coordinator = found.coordinator
         self._session, self._stream = session, stream
+        self._loop = asyncio.get_running_loop()
+        self._writing = asyncio.timeout(None)
+        """A timeout that `_check_send` expires, to interrupt a blocked send."""
+        self._send_due_s: float | None = None
+        """The deadline of the send in progress."""
+        self._send_timer: asyncio.TimerHandle | None = None
+        """One timer serves many sends, because it keeps running when a send ends in time."""
 
     # Requests from the member.
 
@@ -225,6 +232,19 @@ class _Part:
 
     async def write(self) -> None:
         """Send assignments and responses until the session ends, then raise its error, if any."""
+        try:
+            async with self._writing:
+                await self._write()
+        except TimeoutError:
+            raise StreamlogError(
+                Reason.OVERLOADED,
+                f"the member has not read from its stream for {SEND_TIMEOUT_MS} ms",
+            ) from None
+        finally:
+            if self._send_timer is not None:
+                self._send_timer.cancel()
+
+    async def _write(self) -> None:
         session = self._session
         while True:
             await session.something_to_send()
@@ -248,11 +268,16 @@ class _Part:
         ).SerializeToString()
 
     async def _send(self, message: bytes) -> None:
-        try:
-            async with asyncio.timeout(SEND_TIMEOUT_MS / 1_000):
-                await self._stream.send(message)
-        except TimeoutError:
-            raise StreamlogError(
-                Reason.OVERLOADED,
-                f"the member has not read from its stream for {SEND_TIMEOUT_MS} ms",
-            ) from None
+        due_s = self._send_due_s = self._loop.time() + SEND_TIMEOUT_MS / 1_000
+        if self._send_timer is None:
+            self._send_timer = self._loop.call_at(due_s, self._check_send, due_s)
+        await self._stream.send(message)
+        self._send_due_s = None
+
+    def _check_send(self, now_s: float) -> None:
+        if (due_s := self._send_due_s) is None:
+            self._send_timer = None
+        elif due_s > now_s:
+            self._send_timer = self._loop.call_at(due_s, self._check_send, due_s)
+        else:
+            self._writing.reschedule(now_s)

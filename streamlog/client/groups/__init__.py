@@ -26,6 +26,7 @@ more or commits it. It is "done" afterwards.
 | `placer` | Finds start offsets in the background. |
 | `committing` | Decides what is committed, when, and under which epoch. |
 | `commits` | Queues commits, so that one is sent at a time (no I/O). |
+| `answer_timeouts` | Times out awaited commits with one timer. |
 | `progress` | Tracks which records are in hand and which are done (no I/O). |
 | `member` | Tracks the owned partitions, their epochs and the session (no I/O). |
 | `held` | Reports slow records in heartbeats. |

@@ -19,6 +19,7 @@ from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.consume.placement import Placement
 from streamlog.client.consume.starting import GroupStart
 from streamlog.client.errors import ClientError, CommitRefused, ConnectionLost, TopicUnknown
+from streamlog.client.groups.answer_timeouts import AnswerTimeouts
 from streamlog.client.groups.commits import Commit, Commits, OnOutcome
 from streamlog.client.groups.committed_offsets import CommittedOffsets
 from streamlog.client.groups.coordinator_calls import may_help
@@ -61,6 +62,7 @@ class Committing:
         self._group, self._commits, self._progress = group, commits, progress
         self._placement, self._committed, self._metadata = placement, committed, metadata
         self._clock, self._tasks, self._automatic = clock, tasks, automatic
+        self.timeouts = AnswerTimeouts(metadata.policy.total_timeout_ms)
         self._answered = asyncio.Event()
         self._refused: dict[TopicPartition, None] = {}
         """The partitions whose background commits were refused since this was last cleared."""
@@ -86,14 +88,12 @@ class Committing:
         added = self._add(
             chosen, on_outcome, merges=False, by_application=self._states_progress(offsets)
         )
-        timeout_ms = self._metadata.policy.total_timeout_ms
         try:
-            async with asyncio.timeout(timeout_ms / 1_000):
-                error = await ended
+            error = await self.timeouts.wait(ended)
         except TimeoutError:
             raise ConnectionLost(
                 f"the coordinator of group {self._group} did not answer the commit within"
-                f" {timeout_ms:.0f} ms",
+                f" {self.timeouts.timeout_ms:.0f} ms",
                 code=DEADLINE_EXCEEDED,
                 retriable=True,
                 indefinite=any(commit.was_sent for commit in added),

@@ -156,6 +156,7 @@ class ConsumerGroup:
             self._stream.stop()
             await self._tasks.close()
             self._commits.close()
+            self.committing.timeouts.close()
             # No read is left that could raise the errors of the last callbacks.
             for raised in self._rebalancer.raised:
                 _LOG.error("callback_failed", exc_info=raised)

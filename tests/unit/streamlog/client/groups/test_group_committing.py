@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any, cast
 
-from streamlog.client import ClientError, TopicPartition
+from streamlog.client import CallPolicy, ClientError, TopicPartition
 from streamlog.client.groups.commits import Commit, Commits
 from streamlog.client.groups.committing import Committing
 from streamlog.client.groups.member import Member
@@ -47,7 +48,7 @@ class Part:
             self.progress,
             nothing,
             nothing,
-            nothing,
+            cast("Any", SimpleNamespace(policy=CallPolicy())),
             Clock(),
             nothing,
             automatic=True,

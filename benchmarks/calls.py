@@ -1,5 +1,7 @@
 """This module counts the Python calls that three simulated nodes make for one record or message.
 
+In the case `commits`, the unit is one offset commit.
+
     python -m benchmarks.calls               # the counts, beside the recorded ones
     python -m benchmarks.calls kafka queue   # the counts of these cases, by function
     python -m benchmarks.calls --record      # replace the recorded counts
@@ -33,7 +35,7 @@ from jepsen_like.sim.options import draw_options
 from jepsen_like.sim.ports.disk import DiskLatency
 from jepsen_like.sim.ports.scheduler import silence
 from jepsen_like.sim.simulation import Simulation
-from streamlog.client import Admin, Producer, Queue, compiled
+from streamlog.client import Admin, Consumer, Producer, Queue, compiled
 from streamlog.extensions import compiled_frames
 from streamlog.node.node import build_node
 from streamlog.protocols.kafka.messages.init_producer_id import InitProducerIdRequest
@@ -53,6 +55,8 @@ PARTITIONS: Final = 3
 """Each node leads one partition, so the counts do not depend on which node is a coordinator."""
 WORKERS: Final = 6
 PREFETCH: Final = 10
+GROUP: Final = "commits"
+MEMBERS: Final = 20
 PAUSE_S: Final = 0.005
 HOP_MS: Final = 0.05
 FSYNC_MS: Final = 0.3
@@ -156,12 +160,35 @@ async def _queue(simulation: Simulation, client: Client, *, paced: bool) -> Asyn
         worker.cancel()
 
 
+async def _commits(simulation: Simulation, client: Client) -> AsyncIterator[int]:
+    """The native members of one consumer group each make one offset commit at a time."""
+    addresses, environment = simulation.cluster.addresses, client.environment
+    async with Admin(addresses, environment=environment) as admin:
+        await admin.create_topic(GROUP, partitions=MEMBERS, replication_factor=1)
+    members = [
+        Consumer(addresses, group=GROUP, topics=[GROUP], environment=environment)
+        for _ in range(MEMBERS)
+    ]
+    await asyncio.gather(*(member.subscribe([GROUP]) for member in members))
+    while any(len(member.assignment) != 1 for member in members):
+        await asyncio.sleep(PAUSE_S)
+
+    async def commit(member: Consumer, times: int) -> None:
+        for offset in range(times):
+            await member.commit(dict.fromkeys(member.assignment, offset))
+
+    for times in 2, 10:
+        await asyncio.gather(*(commit(member, times) for member in members))
+        yield times * MEMBERS
+
+
 CASES: Final[dict[str, Case]] = {
     "native": _native,
     "kafka": partial(_kafka, producers=1),
     "kafka-crowd": partial(_kafka, producers=30),
     "queue": partial(_queue, paced=True),
     "queue-backlog": partial(_queue, paced=False),
+    "commits": _commits,
 }
 
 

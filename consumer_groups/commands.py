@@ -268,6 +268,19 @@ class ClassicCommit:
     now_ms: int
 
 
+MemberCommit = CommitOffsets | ClassicCommit
+
+
+@dataclass(frozen=True, slots=True)
+class GatheredCommits:
+    """Several commits of members, of any groups. Each is accepted or refused by itself, in order."""
+
+    commits: tuple[MemberCommit, ...]
+    catalog: TopicCatalog
+    """This replaces the catalogs of classic commits, which may have become stale while they waited.
+    """
+
+
 Command = (
     Join
     | Poll
@@ -285,4 +298,5 @@ Command = (
     | ClassicSync
     | ClassicLeave
     | ClassicCommit
+    | GatheredCommits
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from consumer_groups.errors import GroupError
 from consumer_groups.types import (
     NO_EPOCH,
     NOBODY,
@@ -124,6 +125,18 @@ class OffsetsStored:
 
 
 @dataclass(frozen=True, slots=True)
+class CommitsDecided:
+    """The response to GatheredCommits."""
+
+    refusals: tuple[GroupError | None, ...]
+    """The refusal of each commit, or None if it was accepted."""
+    merged_commits: int
+    """How many more commits were accepted than there are records."""
+    merged_offsets: int
+    """How many accepted offsets the records omit, because a later commit replaced them."""
+
+
+@dataclass(frozen=True, slots=True)
 class OffsetsRemoved:
     """The response to DeleteOffsets, ExpireOffsets and DeleteGroup."""
 
@@ -133,4 +146,13 @@ class OffsetsRemoved:
     group_deleted: bool = False
 
 
-Response = Changed | Joined | Polled | Acknowledged | Expired | OffsetsStored | OffsetsRemoved
+Response = (
+    Changed
+    | Joined
+    | Polled
+    | Acknowledged
+    | Expired
+    | OffsetsStored
+    | CommitsDecided
+    | OffsetsRemoved
+)

@@ -8,6 +8,7 @@
 | Leave, ExpireMember | MemberRemoved, EpochBumped, TopicsResolved, TargetAssigned, MembersReconciled | UNKNOWN_MEMBER (Leave) |
 | TopicsChanged | TopicsResolved, PartitionsFenced, OffsetsForgotten, EpochBumped, TargetAssigned, MembersReconciled | UNKNOWN_GROUP, STALE_CATALOG, TOO_MANY_* |
 | CommitOffsets | OffsetsCommitted | UNKNOWN_MEMBER, STALE_MEMBER_EPOCH, UNKNOWN_TOPIC, OFFSET_OUT_OF_RANGE, METADATA_TOO_LARGE, TOO_MANY_* |
+| GatheredCommits | one OffsetsCommitted for each group | nothing; the response has each commit's refusal |
 | StoreOffsets | GroupCreated, OffsetsCommitted | GROUP_NOT_EMPTY, UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
 | ResetOffsets | PartitionsFenced, OffsetsCommitted, EpochBumped, TargetAssigned, MembersReconciled | UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
 | DeleteOffsets, ExpireOffsets | OffsetsForgotten, GroupDeleted | UNKNOWN_GROUP, GROUP_SUBSCRIBED |
@@ -23,6 +24,7 @@ records.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import assert_never
 
@@ -38,6 +40,7 @@ from consumer_groups.commands import (
     DeleteOffsets,
     ExpireMember,
     ExpireOffsets,
+    GatheredCommits,
     Join,
     Leave,
     Poll,
@@ -101,7 +104,7 @@ class CoordinatorMachine:
         return codec.decode_snapshot(data)
 
 
-def _decided(state: CoordinatorState, command: Command) -> tuple[list[Record], Response]:
+def _decided(state: CoordinatorState, command: Command) -> tuple[Sequence[Record], Response]:
     match command:
         case Join():
             return membership.join(state, command)
@@ -135,5 +138,7 @@ def _decided(state: CoordinatorState, command: Command) -> tuple[list[Record], R
             return classic.leave(state, command)
         case ClassicCommit():
             return offsets.commit_classic(state, command)
+        case GatheredCommits():
+            return offsets.commit_gathered(state, command)
         case _:
             assert_never(command)

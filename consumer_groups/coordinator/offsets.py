@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from consumer_groups.commands import (
     ClassicCommit,
@@ -10,6 +11,7 @@ from consumer_groups.commands import (
     DeleteGroup,
     DeleteOffsets,
     ExpireOffsets,
+    GatheredCommits,
     OffsetToCommit,
     ResetOffsets,
     StoreOffsets,
@@ -24,6 +26,7 @@ from consumer_groups.coordinator.checks import (
 from consumer_groups.coordinator.classic import ClassicPhase, classic_phase
 from consumer_groups.coordinator.classic_checks import in_generation, rebalancing
 from consumer_groups.coordinator.draft import Draft, check_epoch, known_group, known_member
+from consumer_groups.coordinator.replay import replay_all
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
 from consumer_groups.coordinator.topics import check_catalog, take_catalog
 from consumer_groups.errors import GroupError, Reason
@@ -37,11 +40,13 @@ from consumer_groups.records import (
     PartitionsFenced,
     Record,
 )
-from consumer_groups.responses import Changed, OffsetsRemoved, OffsetsStored
-from consumer_groups.types import NO_EPOCH, Epoch, PartitionNumber, TopicPartition
+from consumer_groups.responses import Changed, CommitsDecided, OffsetsRemoved, OffsetsStored
+from consumer_groups.types import NO_EPOCH, Epoch, GroupName, PartitionNumber, TopicPartition
 
 
-def commit(state: CoordinatorState, command: CommitOffsets) -> tuple[list[Record], OffsetsStored]:
+def commit(
+    state: CoordinatorState, command: CommitOffsets
+) -> tuple[list[OffsetsCommitted], OffsetsStored]:
     """Decide a CommitOffsets.
 
     A commit is accepted if the member owns each partition (assigned or revoking) through a grant
@@ -95,7 +100,7 @@ def _fenced(
 
 def commit_classic(
     state: CoordinatorState, command: ClassicCommit
-) -> tuple[list[Record], OffsetsStored]:
+) -> tuple[list[OffsetsCommitted], OffsetsStored]:
     """Decide a ClassicCommit.
 
     It is accepted while the group is JOINING, because members then commit the partitions that they
@@ -110,6 +115,52 @@ def commit_classic(
     _check_room(state, group, offsets)
     record = OffsetsCommitted(group.name, command.now_ms, offsets, command.catalog.version)
     return [record], OffsetsStored(group.name, len(offsets))
+
+
+def commit_gathered(
+    state: CoordinatorState, command: GatheredCommits
+) -> tuple[list[Record], CommitsDecided]:
+    """Decide a GatheredCommits, with the same outcomes as if its commits were decided one by one.
+
+    An accepted commit matters to the next one only through COMMITS_MAX, so the state is updated
+    between them only near that limit. A group's offsets all get the time of its last commit.
+    """
+    is_near_limit = (
+        state.commit_count + sum([len(each.offsets) for each in command.commits]) > COMMITS_MAX
+    )
+    accepted: dict[GroupName, list[OffsetsCommitted]] = {}
+    refusals: list[GroupError | None] = []
+    offset_count = 0
+    for each in command.commits:
+        try:
+            if isinstance(each, CommitOffsets):
+                records, stored = commit(state, each)
+            else:
+                is_current = each.catalog is command.catalog
+                current = each if is_current else replace(each, catalog=command.catalog)
+                records, stored = commit_classic(state, current)
+        except GroupError as refusal:
+            refusals.append(refusal)
+            continue
+        refusals.append(None)
+        accepted.setdefault(stored.group, []).extend(records)
+        offset_count += stored.count
+        if is_near_limit:
+            state = replay_all(state, records)
+    merged = [_merged(records) for records in accepted.values()]
+    return [*merged], CommitsDecided(
+        tuple(refusals),
+        refusals.count(None) - len(merged),
+        offset_count - sum(len(record.offsets) for record in merged),
+    )
+
+
+def _merged(records: list[OffsetsCommitted]) -> OffsetsCommitted:
+    """Return one record with each partition's last offset. The records are of one group."""
+    if len(records) == 1:
+        return records[0]
+    newest = {offset.partition: offset for record in records for offset in record.offsets}
+    return replace(records[-1], offsets=tuple(sorted(newest.values())))
 
 
 def store(state: CoordinatorState, command: StoreOffsets) -> tuple[list[Record], OffsetsStored]:

@@ -7,6 +7,7 @@
 - `machine` adapts the rules to the state machine interface of `replication.runtime`.
 - `leading` holds a leader's timers and streams, which are not replicated.
 - `sessions` buffers what is sent to one member, and `held` keeps the records that it reports.
+- `waiting_commits` gathers the members' offset commits into one command.
 - `classic` and `classic_waits` serve members that use Kafka's classic protocol.
 - `catalogs` gives the coordinators the cluster's topics.
 - `findings` detects stalled members, unowned partitions and missing topics.

@@ -54,7 +54,7 @@ async def heartbeat(at: GroupCoordinator, caller: ClassicCaller) -> None:
 async def commit(at: GroupCoordinator, command: ClassicCommit) -> None:
     """Store the offsets, and return once they are committed."""
     _heard(at, command.caller)
-    await at.execute(command)
+    await at.leading().commits.add(command)
 
 
 async def _wait(at: GroupCoordinator, caller: ClassicCaller, group: Group) -> None:

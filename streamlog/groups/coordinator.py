@@ -17,8 +17,10 @@ from consumer_groups.commands import (
     DeleteGroup,
     DeleteOffsets,
     ExpireOffsets,
+    GatheredCommits,
     Join,
     Leave,
+    MemberCommit,
     OffsetToCommit,
     Poll,
     ResetOffsets,
@@ -29,7 +31,14 @@ from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.errors import GroupError
 from consumer_groups.errors import Reason as GroupReason
 from consumer_groups.records import Record
-from consumer_groups.responses import Changed, MemberAssignment, OffsetsRemoved, Polled, Response
+from consumer_groups.responses import (
+    Changed,
+    CommitsDecided,
+    MemberAssignment,
+    OffsetsRemoved,
+    Polled,
+    Response,
+)
 from consumer_groups.types import (
     Commit,
     Epoch,
@@ -51,6 +60,7 @@ from streamlog.groups.held import Held
 from streamlog.groups.leading import Leading
 from streamlog.groups.machine import GroupMachine
 from streamlog.groups.sessions import MemberSession
+from streamlog.groups.waiting_commits import WaitingCommits
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
@@ -154,8 +164,9 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         self, session: MemberSession, epoch: Epoch, offsets: Sequence[OffsetToCommit]
     ) -> None:
         """Store the member's offsets, and return once they are committed."""
-        self._of(session).heard(session)
-        await self._execute(
+        lead = self._of(session)
+        lead.heard(session)
+        await lead.commits.add(
             CommitOffsets(
                 session.group, session.member_id, epoch, tuple(offsets), self._clock.wall_ms()
             )
@@ -327,6 +338,9 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
             now_state=lambda: self.state,
             clock=self._clock,
             catalogs=self._catalogs,
+            commits=WaitingCommits(
+                self.group, self._commit_all, self.not_leader, self._tasks.start
+            ),
             no_progress_ms=self._settings.now.groups_no_progress_ms,
         )
 
@@ -351,6 +365,12 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
 
     async def _execute(self, command: Command) -> Response:
         return cast("Response", await self.execute(command))
+
+    async def _commit_all(self, commits: tuple[MemberCommit, ...]) -> CommitsDecided:
+        command = GatheredCommits(commits, self._catalogs.current())
+        decided = cast("CommitsDecided", await self.execute(command))
+        self._counters.merged(decided)
+        return decided
 
     def refresh_if_changed(self, name: GroupName, catalog: TopicCatalog) -> None:
         """Refresh the group's topics if they changed while a command was using `catalog`.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consumer_groups.records import Cause, EpochBumped, OffsetsCommitted, Record
+from consumer_groups.responses import CommitsDecided
 
 
 class GroupCounters:
@@ -24,3 +25,8 @@ class GroupCounters:
                 self.committed_positions += len(record.offsets)
             elif isinstance(record, EpochBumped):
                 self.rebalances[record.cause] += 1
+
+    def merged(self, decided: CommitsDecided) -> None:
+        """Count the commits and offsets that `applied` missed, because they shared a record."""
+        self.commits += decided.merged_commits
+        self.committed_positions += decided.merged_offsets

@@ -38,6 +38,7 @@ from streamlog.groups.classic_waits import ClassicWaits
 from streamlog.groups.findings import AlarmBounds, Finding, findings_of
 from streamlog.groups.held import Held
 from streamlog.groups.sessions import MemberSession
+from streamlog.groups.waiting_commits import WaitingCommits
 from streamlog.model.errors import Reason, StreamlogError
 
 CONCURRENT: Final = 64
@@ -61,6 +62,7 @@ class Leading:
         now_state: Callable[[], CoordinatorState],
         clock: Clock,
         catalogs: Catalogs,
+        commits: WaitingCommits,
         no_progress_ms: int,
     ) -> None:
         """Give every member in `state` a full session timeout, starting now.
@@ -73,6 +75,7 @@ class Leading:
         self._deadlines = Deadlines(state, clock.monotonic_ms(), no_progress_ms or None)
         self._sessions: dict[GroupName, dict[MemberId, MemberSession]] = {}
         self._joining: dict[tuple[GroupName, InstanceId], MemberId] = {}
+        self.commits = commits
         self.classic = ClassicWaits()
         self._sleeps_until_ms = float("inf")
         self._timer_moved = asyncio.Event()
@@ -183,6 +186,7 @@ class Leading:
                 session.end(reason)
         self._sessions.clear()
         self.classic.end()
+        self.commits.refuse()
 
     # What operators ask.
 

@@ -15,6 +15,7 @@ from consumer_groups.types import (
     TopicPartition,
 )
 from replication.ports import Call
+from streamlog.coordinators.routing import Coordination
 from streamlog.groups import classic
 from streamlog.groups.codec import to_partitions
 from streamlog.groups.coordinator import GroupCoordinator
@@ -60,7 +61,7 @@ def find_partitions(
 
 async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetCommitResponse:
     """Commit offsets of any value. If a partition is named twice, its last offset counts."""
-    await _until_loaded(parts, request.body.group_id)
+    routed = await _loaded_coordinator(parts, request.body.group_id)
     offsets: dict[TopicPartition, OffsetToCommit] = {}
     given: dict[tuple[str, int], int] = {}
     refused: dict[tuple[str, int], ErrorCode] = {}
@@ -83,52 +84,50 @@ async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetC
     user = request.call.principal.user
     outcome = "UNKNOWN"  # A cancelled request may still take effect.
     try:
-        code, outcome = await _commit(parts, request.body, (*offsets.values(),), user)
+        code, outcome = await _commit(parts, routed, request.body, (*offsets.values(),), user)
     finally:
         if request.body.generation_id_or_member_epoch < 0:
             request.reset_audit.committed(request.call, request.body.group_id, given, outcome)
     return _answer(request.body, code, refused)
 
 
-async def _until_loaded(parts: Parts, name: str) -> None:
-    """Wait for a new coordinator to load its state. Raises as `CoordinatorRouting.of` does.
+async def _loaded_coordinator(parts: Parts, name: str) -> Coordination[GroupCoordinator]:
+    """Find the coordinator, and let a new one load its state. Raises as `CoordinatorRouting.of` does.
 
     Clients learn of a coordinator as soon as it is elected, and librdkafka's admin client asks it
     only once.
     """
+    routing = parts.native.group_coordinators
     for _ in range(LOAD_WAIT_MS // LOAD_CHECK_MS):
-        if (await parts.native.group_coordinators.of(name)).coordinator.leads:
-            return
+        if (routed := await routing.of(name)).coordinator.leads:
+            return routed
         await asyncio.sleep(LOAD_CHECK_MS / 1_000)
+    return await routing.of(name)
 
 
 async def _commit(
-    parts: Parts, body: OffsetCommitRequest, offsets: tuple[OffsetToCommit, ...], user: str
+    parts: Parts,
+    routed: Coordination[GroupCoordinator],
+    body: OffsetCommitRequest,
+    offsets: tuple[OffsetToCommit, ...],
+    user: str,
 ) -> tuple[ErrorCode, str]:
     """Return the code for the client, and the outcome for the audit log."""
     caller = caller_of(
         body.group_id, body.member_id, body.group_instance_id, body.generation_id_or_member_epoch
     )
     name, member_id, _, epoch = caller
-    now_ms, catalog, is_classic = (
-        parts.clock.wall_ms(),
-        parts.consumer_groups.catalogs.current(),
-        False,
-    )
-
-    async def work(at: GroupCoordinator) -> None:
-        nonlocal is_classic
+    at, now_ms, is_classic = routed.coordinator, parts.clock.wall_ms(), False
+    try:
         if epoch < 0:
             await at.store(name, offsets, user)
         elif (group := at.state.groups.get(name)) and group.protocol_type:
-            is_classic = True
+            is_classic, catalog = True, parts.consumer_groups.catalogs.current()
             await classic.commit(at, ClassicCommit(caller, offsets, catalog, now_ms))
         else:
-            await at.execute(CommitOffsets(name, member_id, epoch, offsets, now_ms))
-
-    try:
-        await parts.native.group_coordinators.call(name, work)
-    except StreamlogError as error:
+            await at.leading().commits.add(CommitOffsets(name, member_id, epoch, offsets, now_ms))
+    except Exception as failure:
+        error = parts.native.group_coordinators.explain(routed, failure)
         parts.counters.refuse("Kafka/OffsetCommit", error.reason.name)
         # Not STALE_MEMBER_EPOCH: clients would retry, and the partition is another member's.
         if not is_classic and error.reason in (Reason.GROUP_NOT_EMPTY, Reason.STALE_MEMBER_EPOCH):

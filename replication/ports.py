@@ -287,6 +287,26 @@ class ServerStream(Protocol):
 
 
 @runtime_checkable
+class DirectStream(Protocol):
+    """Either end of a stream that can also be used without waking a task for each message."""
+
+    def send_nowait(self, message: bytes) -> bool:
+        """Send a message, or return False and do nothing if `send` would wait or fail.
+
+        Do not call this while a task waits in `send`.
+        """
+        ...
+
+    async def receive_each(self, take: Callable[[bytes], ResultT | None]) -> ResultT | None:
+        """Pass each message to `take` until it returns a result, and return that result.
+
+        `take` may run outside the caller's task, but its exceptions are raised here. The end of the
+        stream, failures and cancellation are as for `receive`.
+        """
+        ...
+
+
+@runtime_checkable
 class FramedStream(ServerStream, Protocol):
     """A stream whose handler limits the message size itself, by peeking before each `receive`."""
 

@@ -40,6 +40,11 @@ class NodeBudget:
         if self.unsynced_bytes <= self.unsynced_max:
             self._room.set()
 
+    @property
+    def has_room(self) -> bool:
+        """Whether the node may receive more entries."""
+        return self.unsynced_bytes <= self.unsynced_max
+
     async def room(self) -> None:
         """Wait until the node may receive more entries."""
         if not self._room.is_set():

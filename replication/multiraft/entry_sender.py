@@ -4,8 +4,8 @@ Entries that are in memory are read immediately. Otherwise a task waits for the 
 limits the number of such reads. A learner that is behind the end of the log is always throttled by
 `copy_rate`, even for entries in memory, because the network is shared too.
 
-A peer that owes no response gets new entries at once. Any other peer is busy, and gets all entries
-of one iteration of the event loop in one message.
+A peer that owes no response gets a proposal at once, even before the leader's log has it. Any other
+peer is busy, and gets all entries of one iteration of the event loop in one message.
 
 If the queue to a peer is full, the sender waits for room. If the stream is down, the sender reports
 to the core that nothing was sent, and the peer is probed when the stream is up again.
@@ -22,7 +22,7 @@ from dataclasses import dataclass
 
 from replication.errors import LogCorrupt, OffsetOutOfRange
 from replication.multiraft.context import DrivenReplica
-from replication.raft.effects import Role, SendEntries
+from replication.raft.effects import AppendProposal, Role, SendEntries
 from replication.raft.events import EntriesSent, LogReleased, PeerDisconnected
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
 from replication.types import EntryMeta, LogPosition, NodeId, Offset, ReplicaId, Term
@@ -74,6 +74,31 @@ class EntrySender:
         self._recent.clear()
 
     # -- sending -------------------------------------------------------------------------------
+
+    def idle_peers(self) -> tuple[ReplicaId, ...]:
+        """Return the peers that have accepted all they were sent, and can be sent more now."""
+        group, awaited = self._group, self._awaited
+        takes_entries = group.node.peers.takes_entries
+        return tuple(
+            [
+                peer
+                for peer in self._answering
+                if peer not in awaited and takes_entries(group.node_of(peer))
+            ]
+        )
+
+    def send_proposal(self, effect: AppendProposal, frames: bytes) -> None:
+        """Send a proposal's frames to `effect.send_to`. Call this before they are appended."""
+        group = self._group
+        previous, start = group.log.end, group.log.start.end
+        for peer in effect.send_to:
+            node_id = group.node_of(peer)
+            assert node_id is not None
+            message = AppendEntries(
+                group.replica_id, peer, effect.term, previous, group.commit_end, start
+            )
+            group.node.peers.send_entries(node_id, group.group_id, message, frames, at_once=True)
+            self._await(peer, effect.end)
 
     def send(self, effect: SendEntries) -> None:
         """Carry out SendEntries. The core asks for no more for this peer until that is done."""

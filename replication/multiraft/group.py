@@ -118,7 +118,7 @@ class Group(ReplicaDriver):
         invariant(not self._stepping, "a proposal within a step", group_id=self.group_id)
         self._tokens += 1
         self._drafts = drafts
-        self.step(Propose(self._tokens, span, size_bytes))
+        self.step(Propose(self._tokens, span, size_bytes, self.sender.idle_peers()))
         appended, self._appended = self._appended, None
         if appended is None:
             raise self._failure() or self._not_leader()

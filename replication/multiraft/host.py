@@ -442,6 +442,7 @@ class MultiRaft:
             group = self._groups.get(group_id)
             if group is not None:
                 group.write_completed(write)
+        self._peers.flush_responses()
 
     def storage_failed(self, error: Exception) -> None:
         """Stop all groups and heartbeats, because no write will ever complete again."""
@@ -556,6 +557,9 @@ class MultiRaft:
             self.dropped_messages += 1
             return True
         return group.receive_append(node_id, message, frames)
+
+    def has_append_room(self) -> bool:
+        return self._node.budget.has_room
 
     async def append_room(self) -> None:
         await self._node.budget.room()

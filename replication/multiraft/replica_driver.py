@@ -232,6 +232,8 @@ class ReplicaDriver(ABC):
         if not drafts or end != effect.end:
             raise InvariantViolation(f"group {self.group_id}: {effect} answers no proposal")
         size_bytes = sum(map(len, frames))
+        if effect.send_to:  # The followers can work while this node stores the entries.
+            self.sender.send_proposal(effect, b"".join(frames))
         self._wrote(effect.write)
         self.log.append(effect.write, frames, entries)
         self.sender.appended(EntryMeta(effect.base, end, term, size_bytes))

@@ -35,7 +35,8 @@ The driver's duties
    EntriesSent in the same turn of the event loop. The AppendEntries carries the core's `term`,
    `commit_end` and `start.end` at that moment. If there is nothing to read, send nothing and report
    `last == previous`. Drop a SendEntries or BeginInstall if, in the meantime, the term has changed,
-   the replica has stopped leading, or the peer has left `membership`.
+   the replica has stopped leading, or the peer has left `membership`. Send a proposal to the peers
+   in `AppendProposal.send_to` while carrying out that effect.
 5. AppendEntries and their responses either arrive in order, or the stream breaks. When it breaks,
    drop the waiting SendEntries and step PeerDisconnected. That step may emit a new SendEntries,
    which waits for the next stream. Do the same when the peer's node could not accept an

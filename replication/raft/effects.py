@@ -64,6 +64,11 @@ class AppendProposal:
     base: Offset
     end: Offset
     term: Term
+    send_to: tuple[ReplicaId, ...] = ()
+    """The peers that get exactly these entries in one AppendEntries, without a SendEntries.
+
+    The core already counts the entries as sent to them, so no EntriesSent follows.
+    """
 
 
 @value_object

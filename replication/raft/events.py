@@ -78,6 +78,8 @@ class Propose:
     token: int
     span: int
     size_bytes: int
+    ready_peers: tuple[ReplicaId, ...] = ()
+    """The peers to which the driver could send the entries in this step."""
 
 
 @value_object

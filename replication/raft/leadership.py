@@ -17,6 +17,7 @@ from replication.raft.effects import (
     ReadReady,
     ReadRefused,
 )
+from replication.raft.events import Propose
 from replication.raft.membership_change import enter_change, leave_joint, refusal
 from replication.raft.messages import (
     AppendEntriesResponse,
@@ -88,13 +89,15 @@ class Leadership:
 
     # Entries and their commit -----------------------------------------------------------------
 
-    def propose(self, token: int, span: int) -> None:
-        """Append a client's entry and replicate it."""
+    def propose(self, event: Propose) -> None:
+        """Append a client's entries and replicate them."""
         state = self._state
         base = state.terms.end.end
-        end = Offset(base + span)
+        end = Offset(base + event.span)
         state.terms.append(state.term, end)
-        state.effects.append(AppendProposal(state.writes.append(end), token, base, end, state.term))
+        send_to = self.flow.send_proposal(base, event)
+        write = state.writes.append(end)
+        state.effects.append(AppendProposal(write, event.token, base, end, state.term, send_to))
         self.flow.send_new()
 
     def propose_log_start(self, start: Offset) -> None:

@@ -250,7 +250,7 @@ class RaftReplica(ReadableReplica):
     def _propose(self, event: Propose) -> None:
         leadership = self._leadership
         if leadership is not None and leadership.transfer_target is None:
-            leadership.propose(event.token, event.span)
+            leadership.propose(event)
 
     def _propose_log_start(self, event: ProposeLogStart) -> None:
         if self._leadership is not None and self._leadership.accepts_proposals:

@@ -1,14 +1,15 @@
 """The leader's side of log replication: what to send to each peer (thesis sections 3.5 and 10.2.1).
 
 The driver reads and sends entries when it can. The core requests them with SendEntries, and the
-driver reports what it sent with EntriesSent. Peers are served in the order of their ids.
+driver reports what it sent with EntriesSent. In the steady state, a proposal skips both steps
+(`send_proposal`). Peers are served in the order of their ids.
 """
 
 from __future__ import annotations
 
 from replication.errors import invariant
 from replication.raft.effects import BeginInstall, NotifyCommit, SendEntries
-from replication.raft.events import EntriesSent
+from replication.raft.events import EntriesSent, Propose
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
 from replication.raft.progress import INSTALL, PROBE, REPLICATE, PeerProgress
 from replication.raft.replica_state import ReplicaState
@@ -54,6 +55,29 @@ class ReplicationFlow:
         """Send newly appended entries to every peer that can accept them."""
         for peer in self.peers:
             self._pump(peer)
+
+    def send_proposal(self, base: Offset, event: Propose) -> tuple[ReplicaId, ...]:
+        """Count a new proposal as sent to the ready peers that lack nothing else, and return them.
+
+        This is the steady state. For those peers, it has the same result as a SendEntries that the
+        driver carries out at once.
+        """
+        state = self._state
+        if event.size_bytes > state.limits.append_bytes_max:
+            return ()
+        send_to: list[ReplicaId] = []
+        for peer in self.peers:
+            if (
+                peer.replica_id in event.ready_peers
+                and peer.state is REPLICATE
+                and peer.next.end == base
+                and peer.pending_send is None
+                and peer.inflight_bytes < state.limits.inflight_bytes_max
+            ):
+                peer.sent(state.terms.end, event.size_bytes)
+                peer.sent_commit = state.commit_end
+                send_to.append(peer.replica_id)
+        return tuple(send_to)
 
     def _pump(self, peer: PeerProgress) -> None:
         if peer.pending_send is not None:

@@ -9,12 +9,13 @@ stream, and the transport's flow control holds the sender back.
 from __future__ import annotations
 
 import asyncio
-import itertools
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import TypeVar
 
 from replication.errors import LogCorrupt
 from replication.ports import CallFailed, ServerStream, Service, StatusCode
+from replication.streams import Outbox, receive_each
 from replication.tasks import TaskOwner, end
 from replication.transport import wire
 from replication.transport.handshake import claim_of, heard_in, hello_of, refusal
@@ -26,7 +27,7 @@ from replication.transport.messages import (
     InstallProgress,
     PeerHandler,
 )
-from replication.transport.outbox import AppendReplies, ControlReplies, Outbox
+from replication.transport.outbox import AppendReplies, ControlReplies
 from replication.transport.settings import TransportSettings
 from replication.types import NodeId
 from replication.v1 import peer_service_pb2 as pb
@@ -61,6 +62,45 @@ class _Session:
             self.ended.set_result(None)
         else:
             self.ended.set_exception(failure)
+
+
+class _AppendReader:
+    """Passes the messages of one append stream to the handler, in order."""
+
+    def __init__(self, node_id: NodeId, handler: PeerHandler, session: _Session) -> None:
+        self._node_id, self._handler, self._session = node_id, handler, session
+        self._appends_left = _APPENDS_PER_TURN
+
+    async def read(self, stream: ServerStream) -> None:
+        """Read until the stream or the session ends. Raises CallFailed, ProtocolError, LogCorrupt."""
+        ended = self._session.ended
+        while (rest := await receive_each(stream, self._take)) is not None and not ended.done():
+            offers = 0
+            while rest and not ended.done():
+                is_refused, self._appends_left = self._appends_left > 0, _APPENDS_PER_TURN
+                await asyncio.sleep(_OFFER_PAUSE_S if is_refused else 0)
+                before, rest = len(rest), self._offer(rest)
+                offers = offers + 1 if len(rest) == before else 0
+                if offers == _OFFERS_MAX:
+                    offers, rest = 0, self._offer(rest[1:])
+            await self._handler.append_room()
+
+    def _take(self, data: bytes) -> Sequence[pb.AppendEntries] | None:
+        """Handle a message. Return what is left of it if `read` has to wait before it continues."""
+        if self._session.ended.done():
+            return ()
+        rest = self._offer(wire.parse(pb.AppendRequest(), data).appends)
+        return rest if rest or not self._handler.has_append_room() else None
+
+    def _offer(self, appends: Sequence[pb.AppendEntries]) -> Sequence[pb.AppendEntries]:
+        """Offer appends until one is refused or it is time to yield, and return the others."""
+        for number, append in enumerate(appends):
+            if not self._appends_left or not self._handler.append_received(
+                self._node_id, *wire.read_append(append)
+            ):
+                return appends[number:]
+            self._appends_left -= 1
+        return ()
 
 
 class InboundStreams:
@@ -131,11 +171,14 @@ class InboundStreams:
         self._control[node_id] = (session, replies)
         self._heard_from(node_id)
 
-        async def take(data: bytes) -> None:
+        def take(data: bytes) -> bool | None:
+            if session.ended.done():
+                return True
             self._control_request(node_id, replies, data)
+            return None
 
         try:
-            await self._serve(stream, session, take)
+            await self._serve(stream, session, partial(receive_each, stream, take))
         finally:
             if self._control.get(node_id) == (session, replies):
                 del self._control[node_id]
@@ -148,21 +191,9 @@ class InboundStreams:
         session = _Session(replies)
         self._supersede(self._appends.get(node_id))
         self._appends[node_id] = (session, replies)
-        taken = itertools.count(1)
-
-        async def take(data: bytes) -> None:
-            for append in wire.parse(pb.AppendRequest(), data).appends:
-                group_id, message, frames = wire.read_append(append)
-                for _ in range(_OFFERS_MAX):
-                    if self._handler.append_received(node_id, group_id, message, frames):
-                        break
-                    await asyncio.sleep(_OFFER_PAUSE_S)
-                if next(taken) % _APPENDS_PER_TURN == 0:
-                    await asyncio.sleep(0)
-            await self._handler.append_room()
-
+        reader = _AppendReader(node_id, self._handler, session)
         try:
-            await self._serve(stream, session, take)
+            await self._serve(stream, session, partial(reader.read, stream))
         finally:
             if self._appends.get(node_id) == (session, replies):
                 del self._appends[node_id]
@@ -243,16 +274,13 @@ class InboundStreams:
         self,
         stream: ServerStream,
         session: _Session,
-        take: Callable[[bytes], Awaitable[None]],
+        receive: Callable[[], Awaitable[object]],
     ) -> None:
         """Read and respond until the peer ends the stream, it fails, or it is replaced."""
 
         async def read() -> None:
             try:
-                while (data := await stream.receive()) is not None:
-                    if session.ended.done():
-                        return
-                    await take(data)
+                await receive()
                 session.finish()
             except CallFailed as failure:
                 session.finish(failure)
@@ -261,12 +289,7 @@ class InboundStreams:
 
         async def write() -> None:
             try:
-                while True:
-                    message = session.outbox.take()
-                    if message is None:
-                        await session.outbox.wait()
-                    else:
-                        await stream.send(message)
+                await session.outbox.drain(stream)
             except CallFailed as failure:
                 session.finish(failure)
 

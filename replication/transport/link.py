@@ -17,6 +17,7 @@ from collections.abc import Awaitable, Callable
 
 from replication.group import AddressBook
 from replication.ports import CallFailed, Channel, ClientStream, Network, Random, StatusCode
+from replication.streams import Outbox, receive_each
 from replication.tasks import TaskOwner, end, settled
 from replication.transport import wire
 from replication.transport.handshake import heard_in, hello_of, refusal
@@ -28,7 +29,7 @@ from replication.transport.messages import (
     InstallProgress,
     PeerHandler,
 )
-from replication.transport.outbox import AppendOutbox, ControlOutbox, Outbox
+from replication.transport.outbox import AppendOutbox, ControlOutbox
 from replication.transport.settings import TransportSettings
 from replication.types import NodeId
 from replication.v1 import peer_service_pb2 as pb
@@ -201,7 +202,7 @@ class PeerLink:
             self.appends.clear()
             self.appends_up = True
             self._handler.appends_connected(self.node_id)
-            await self._exchange(stream, self.appends, self._append_answers(stream))
+            await self._exchange(stream, self.appends, receive_each(stream, self._take_answers))
         except (CallFailed, TimeoutError, wire.ProtocolError):
             pass
         finally:
@@ -245,12 +246,7 @@ class PeerLink:
 
         async def send_all() -> None:
             try:
-                while True:
-                    message = outbox.take()
-                    if message is None:
-                        await outbox.wait()
-                    else:
-                        await stream.send(message)
+                await outbox.drain(stream)
             except CallFailed:
                 stream.cancel()  # This also ends the receiving side.
 
@@ -274,11 +270,10 @@ class PeerLink:
                 for group_id, message in wire.read_control_reply(response):
                     self._handler.message_received(self.node_id, group_id, message)
 
-    async def _append_answers(self, stream: ClientStream) -> None:
-        while (data := await stream.receive()) is not None:
-            for answer in wire.parse(pb.AppendResponse(), data).responses:
-                group_id, message = wire.read_append_reply(answer)
-                self._handler.message_received(self.node_id, group_id, message)
+    def _take_answers(self, data: bytes) -> None:
+        for answer in wire.parse(pb.AppendResponse(), data).responses:
+            group_id, message = wire.read_append_reply(answer)
+            self._handler.message_received(self.node_id, group_id, message)
 
 
 class _BulkClient:

@@ -196,6 +196,10 @@ class PeerHandler(Protocol):
         """
         ...
 
+    def has_append_room(self) -> bool:
+        """Return whether `append_room` would return without waiting."""
+        ...
+
     async def append_room(self) -> None:
         """Wait until the node can accept more entries."""
         ...

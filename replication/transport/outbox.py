@@ -1,19 +1,18 @@
 """The send queues of the peer streams, which batch their contents into few messages.
 
-Everything that is queued during one event loop iteration is sent together, because the sending task
-wakes one iteration after the first `put`. Every outbox is bounded. The outboxes for control
-requests and for responses drop and count messages above their limit, and the requester retries. The
-append outbox instead reports `full`, and groups wait for room.
+Every outbox is bounded. The outboxes for control requests and for responses drop and count messages
+above their limit, and the requester retries. The append outbox instead reports `full`, and groups
+wait for room.
 """
 
 from __future__ import annotations
 
-import asyncio
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections import deque
 from collections.abc import Callable
 
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
+from replication.streams import Outbox
 from replication.transport import wire
 from replication.transport.messages import Announcement, Heartbeat, HeartbeatAnswer
 from replication.types import GroupId
@@ -23,34 +22,23 @@ from replication.v1.peer_service_mapping import (
     heartbeat_answer_to_proto,
     heartbeat_to_proto,
 )
-from replication.wakeup import Wakeup
 
 _MESSAGES_PER_SEND = 2_000
 """The most Raft messages in one batch. This keeps a batch below 100 KB and a few milliseconds."""
 
 
-class Outbox(ABC):
-    """The base class of the queues that a stream's sending task drains."""
+class PeerOutbox(Outbox):
+    """The base class of the send queues of the peer streams."""
 
-    def __init__(self) -> None:
-        self._filled = Wakeup()
-        self.dropped = 0
-        """The number of messages that were dropped because the outbox was full."""
-
-    @abstractmethod
-    def take(self) -> bytes | None:
-        """Remove and return the next serialized message, or None if the outbox is empty."""
+    dropped = 0
+    """The number of messages that were dropped because the outbox was full."""
 
     @abstractmethod
     def clear(self) -> None:
         """Discard all queued messages, because their stream has ended."""
 
-    def wait(self) -> asyncio.Future[None]:
-        """Return a future that completes when more is queued. Call it only when empty."""
-        return self._filled.wait()
 
-
-class ControlOutbox(Outbox):
+class ControlOutbox(PeerOutbox):
     """Queues requests for the control stream. A newer heartbeat replaces a queued one."""
 
     def __init__(self, messages_max: int) -> None:
@@ -62,18 +50,18 @@ class ControlOutbox(Outbox):
 
     def put_heartbeat(self, heartbeat: Heartbeat) -> None:
         self._heartbeat = heartbeat
-        self._filled.notify()
+        self._queued()
 
     def put(self, group_id: GroupId, message: wire.ControlMessage) -> None:
         if len(self._messages) >= self._messages_max:
             self.dropped += 1
             return
         self._messages.append((group_id, message))
-        self._filled.notify()
+        self._queued()
 
     def announce(self, announcement: Announcement) -> None:
         self._announcements[announcement.group_id] = announcement
-        self._filled.notify()
+        self._queued()
 
     def take(self) -> bytes | None:
         if self._heartbeat is None and not self._messages and not self._announcements:
@@ -94,7 +82,7 @@ class ControlOutbox(Outbox):
         self._announcements.clear()
 
 
-class ControlReplies(Outbox):
+class ControlReplies(PeerOutbox):
     """Queues responses for a peer's control stream."""
 
     def __init__(self, messages_max: int) -> None:
@@ -105,14 +93,14 @@ class ControlReplies(Outbox):
 
     def put_answer(self, answer: HeartbeatAnswer) -> None:
         self._answer = answer
-        self._filled.notify()
+        self._queued()
 
     def put(self, group_id: GroupId, message: wire.ControlReply) -> None:
         if len(self._messages) >= self._messages_max:
             self.dropped += 1
             return
         self._messages.append((group_id, message))
-        self._filled.notify()
+        self._queued()
 
     def take(self) -> bytes | None:
         if self._answer is None and not self._messages:
@@ -130,7 +118,7 @@ class ControlReplies(Outbox):
         self._messages.clear()
 
 
-class AppendOutbox(Outbox):
+class AppendOutbox(PeerOutbox):
     """Queues AppendEntries for one peer.
 
     Invariant: `queued_bytes` is the size of the queued frames, and `full` is true at or above the
@@ -154,10 +142,13 @@ class AppendOutbox(Outbox):
         """Call `resume` once when there is room. At most one callback waits per group and peer."""
         self._waiting.append(resume)
 
-    def put(self, group_id: GroupId, message: AppendEntries, frames: bytes) -> None:
+    def put(
+        self, group_id: GroupId, message: AppendEntries, frames: bytes, *, at_once: bool = False
+    ) -> None:
+        """Queue a message. With `at_once`, the first of an iteration does not wait for others."""
         self._appends.append((group_id, message, frames))
         self.queued_bytes += len(frames)
-        self._filled.notify()
+        self._queued(at_once=at_once)
 
     def take(self) -> bytes | None:
         if not self._appends:
@@ -181,7 +172,7 @@ class AppendOutbox(Outbox):
         self.queued_bytes = 0
 
 
-class AppendReplies(Outbox):
+class AppendReplies(PeerOutbox):
     """Queues responses for a peer's append stream."""
 
     def __init__(self, messages_max: int) -> None:
@@ -194,7 +185,7 @@ class AppendReplies(Outbox):
             self.dropped += 1
             return
         self._responses.append((group_id, message))
-        self._filled.notify()
+        self._queued()
 
     def take(self) -> bytes | None:
         if not self._responses:

@@ -22,6 +22,7 @@ from replication.raft.messages import (
     VoteRequest,
     VoteResponse,
 )
+from replication.streams import Outbox
 from replication.tasks import TaskOwner
 from replication.transport.identity import NodeIdentity
 from replication.transport.inbound import InboundStreams
@@ -63,6 +64,8 @@ class Peers:
         self._tasks = TaskOwner(on_failure, handles_defects=True)
         self._links: dict[NodeId, PeerLink] = {}
         self._inbound = InboundStreams(identity, settings, handler, self._tasks, self._heard_from)
+        self._responding: dict[NodeId, Outbox] = {}
+        """The outboxes that got a response to AppendEntries since the last `flush_responses`."""
         self._running = False
 
     def services(self) -> Sequence[Service]:
@@ -151,16 +154,36 @@ class Peers:
                 answers = self._inbound.append_replies(node_id)
                 if answers is not None:
                     answers.put(group_id, message)
+                    self._responding[node_id] = answers
             case _:
                 assert_never(message)
 
     def send_entries(
-        self, node_id: NodeId, group_id: GroupId, message: AppendEntries, frames: bytes
+        self,
+        node_id: NodeId,
+        group_id: GroupId,
+        message: AppendEntries,
+        frames: bytes,
+        *,
+        at_once: bool = False,
     ) -> None:
-        """Send an AppendEntries with its frames, or drop it if the append stream is down."""
+        """Send an AppendEntries with its frames, or drop it if the append stream is down.
+
+        With `at_once`, it leaves before this call returns, unless other messages are on their way.
+        """
         link = self._links.get(node_id)
         if link is not None and link.appends_up:
-            link.appends.put(group_id, message, frames)
+            link.appends.put(group_id, message, frames, at_once=at_once)
+
+    def flush_responses(self) -> None:
+        """Send the queued responses to AppendEntries without waiting for further ones."""
+        while self._responding:
+            self._responding.popitem()[1].flush()
+
+    def takes_entries(self, node_id: NodeId | None) -> bool:
+        """Return whether the append stream to the peer is up and its queue has room."""
+        link = None if node_id is None else self._links.get(node_id)
+        return link is not None and link.appends_up and not link.appends.full
 
     def appends_up(self, node_id: NodeId) -> bool:
         """Return whether the append stream to the peer is up."""

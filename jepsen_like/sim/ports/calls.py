@@ -13,8 +13,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar
 
 from jepsen_like.sim.ports.fabric import Fabric, Listening, Pipe, Process
 from replication.errors import invariant
@@ -25,6 +26,7 @@ from replication.ports import (
     Service,
     StatusCode,
 )
+from replication.streams import receive_each_in_task
 
 MESSAGE_OVERHEAD_BYTES: Final = 5
 """The size of gRPC's message prefix. It also limits how many empty messages fit into a window."""
@@ -68,6 +70,9 @@ class Reset:
     reason: str
 
 
+T = TypeVar("T")
+
+
 class Half:
     """A half is one direction of a call, with the state of its sender and its receiver.
 
@@ -104,6 +109,18 @@ class Half:
         if self.sender_error is not None:
             raise self.sender_error
         self.outstanding += len(message) + MESSAGE_OVERHEAD_BYTES
+
+    def take_window(self, message: bytes) -> bool:
+        """Count a message as sent, or return False if its sender would have to wait or fail."""
+        conditions = self._fabric.conditions
+        if (
+            self.sender_error is not None
+            or self.outstanding >= conditions.window_bytes
+            or self._fabric.rng.random() < conditions.send_yield_probability
+        ):
+            return False
+        self.outstanding += len(message) + MESSAGE_OVERHEAD_BYTES
+        return True
 
     def arrived(self, message: bytes) -> None:
         """Queue a message that has reached the receiver."""
@@ -228,6 +245,13 @@ class SimCall:
         self._count(message)
         self._to_server(message)
 
+    def client_send_nowait(self, message: bytes) -> bool:
+        """Implement `DirectStream.send_nowait` for the client."""
+        if is_sent := self.up.take_window(message):
+            self._count(message)
+            self._to_server(message)
+        return is_sent
+
     def half_close(self) -> None:
         """Implement `ClientStream.done_sending`."""
         if not self.client_done:
@@ -267,6 +291,15 @@ class SimCall:
         await self.down.wait_for_window(message)
         self._count(message)
         self._to_client(message)
+
+    def send_nowait(self, message: bytes) -> bool:
+        if is_sent := self.down.take_window(message):
+            self._count(message)
+            self._to_client(message)
+        return is_sent
+
+    async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
+        return await receive_each_in_task(self, take)
 
     def _at_server(self, item: object) -> None:
         if isinstance(item, bytes):

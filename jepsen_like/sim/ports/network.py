@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, TypeVar
 
 from jepsen_like.sim.ports.calls import GIVEN_UP, Connection, SimCall
 from jepsen_like.sim.ports.fabric import Fabric, Listening
@@ -27,11 +27,13 @@ from replication.ports import (
     StreamHandler,
     UnaryHandler,
 )
+from replication.streams import receive_each_in_task
 
 FIRST_EPHEMERAL_PORT: Final = 32_768
 CONNECT_RETRY_MS: Final = (200.0, 300.0)
 """The range of the pause between two attempts to connect to a silent host."""
 CLOSE_POLL_MS: Final = 5.0
+T = TypeVar("T")
 
 
 class SimNetwork:
@@ -333,6 +335,12 @@ class _ClientCall:
         if message is None:
             self._channel.forget(self)
         return message
+
+    def send_nowait(self, message: bytes) -> bool:
+        return self._call is not None and self._call.client_send_nowait(message)
+
+    async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
+        return await receive_each_in_task(self, take)
 
     async def done_sending(self) -> None:
         call = await self._started()

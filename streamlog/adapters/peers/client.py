@@ -13,9 +13,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from replication.errors import invariant
 from replication.ports import CallFailed, StatusCode
@@ -36,6 +37,7 @@ NO_REUSE_MS: Final = 10_000
 """After a node has refused `reuse.UNARY_CALLS`, each call gets its own connection for this long."""
 
 _LOG = logging.getLogger(__name__)
+T = TypeVar("T")
 
 
 class PeerClientStream:
@@ -56,6 +58,13 @@ class PeerClientStream:
     async def receive(self) -> bytes | None:
         call = self._call if self._call is not None else await self.opened()
         return await call.receive()
+
+    def send_nowait(self, message: bytes) -> bool:
+        return self._call is not None and self._call.send_nowait(message)
+
+    async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
+        call = self._call if self._call is not None else await self.opened()
+        return await call.receive_each(take)
 
     async def done_sending(self) -> None:
         call = self._call if self._call is not None else await self.opened()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeVar
 
 from replication.errors import invariant
 from replication.ports import CallFailed, StatusCode
@@ -23,6 +23,7 @@ from streamlog.adapters.peers.protocol import PeerConnection
 GIVEN_UP: Final = "the call was given up here"
 
 _LOG = logging.getLogger(__name__)
+T = TypeVar("T")
 
 
 class ClientConnection(PeerConnection):
@@ -65,6 +66,14 @@ class ClientConnection(PeerConnection):
         """Receive a message. Cancelling the receive cancels the whole call."""
         try:
             return await super().receive()
+        except asyncio.CancelledError:
+            self.cancel()
+            raise
+
+    async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
+        """Receive messages. Cancelling the wait cancels the whole call."""
+        try:
+            return await super().receive_each(take)
         except asyncio.CancelledError:
             self.cancel()
             raise

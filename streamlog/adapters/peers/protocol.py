@@ -4,8 +4,7 @@ The event loop calls this code when bytes arrive or leave, and it has no thread 
 When too many messages are unread, the transport pauses, so the sender's kernel and then its `send`
 wait. When too much is unsent, `send` waits.
 
-Messages are not batched here, because uvloop already combines the writes of one loop iteration into
-one system call. `BufferedProtocol` is not used: messages are `bytes`, so it would save no copy, and
+Messages are not batched here, because their senders do that. `BufferedProtocol` is not used: messages are `bytes`, so it would save no copy, and
 small frames would need more calls.
 
 Invariant: once the call has ended, nothing waits in `send` or `receive`.
@@ -16,7 +15,9 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections import deque
-from typing import ClassVar, Final, cast
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, ClassVar, Final, Generic, TypeVar, cast
 
 from replication.errors import invariant
 from replication.ports import CallFailed, StatusCode
@@ -40,6 +41,19 @@ _UNACKNOWLEDGED_MS: Final = 60_000
 also applies it to a live peer that does not read, so it is far above the delay of a slow disk. It
 also determines how long keepalive probes may go unanswered.
 """
+
+
+T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class _Taker(Generic[T]):
+    """A call of `receive_each` that sleeps. It takes no more messages once it is woken."""
+
+    take: Callable[[bytes], T | None]
+    woken: asyncio.Future[None]
+    result: T | None = None
+    error: Exception | None = None
 
 
 class PeerConnection(asyncio.Protocol):
@@ -70,6 +84,7 @@ class PeerConnection(asyncio.Protocol):
         self._failure: CallFailed | None = None
         self._receiver: asyncio.Future[None] | None = None
         self._sender: asyncio.Future[None] | None = None
+        self._taker: _Taker[Any] | None = None
         self.closed: asyncio.Future[None] = self._loop.create_future()
         """A future that completes when the connection is closed."""
 
@@ -94,13 +109,7 @@ class PeerConnection(asyncio.Protocol):
                 f"a message of {len(message)} bytes is larger than max"
                 f" ({self._message_bytes_max} bytes)",
             )
-        assert self._transport is not None
-        header = frame_header(FrameType.MESSAGE, len(message))
-        if len(message) < _JOIN_BELOW_BYTES:
-            self._transport.write(header + message)
-        else:  # asyncio's `writelines` lacks flow control in Python 3.12.0-3.12.8 and 3.13.0-3.13.1.
-            self._transport.write(header)
-            self._transport.write(message)
+        self._write(message)
         while self._writing_paused:
             invariant(self._sender is None, "two senders on one stream")
             self._sender = self._loop.create_future()
@@ -109,6 +118,42 @@ class PeerConnection(asyncio.Protocol):
             finally:
                 self._sender = None
             self._check_sending()
+
+    def send_nowait(self, message: bytes) -> bool:
+        """Send a message, or return False if `send` would wait or fail."""
+        if (
+            self._writing_paused
+            or self._closed_for_sending
+            or self._failure is not None
+            or len(message) > min(self._message_bytes_max, UNSENT_BYTES_HIGH)
+        ):
+            return False
+        self._write(message)
+        return True
+
+    async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
+        """Pass each message to `take`, as `DirectStream.receive_each` specifies.
+
+        While nothing is unread, `data_received` calls `take` itself, and this task sleeps.
+        """
+        while True:
+            if self._unread or self._failure is not None or self._no_more:
+                if (message := await self.receive()) is None:
+                    return None
+                result = take(message)
+            else:
+                invariant(self._receiver is None, "two receivers on one stream")
+                self._receiver = self._loop.create_future()
+                taker = self._taker = _Taker(take, self._receiver)
+                try:
+                    await self._receiver
+                finally:
+                    self._receiver = self._taker = None
+                if taker.error is not None:
+                    raise taker.error
+                result = taker.result
+            if result is not None:
+                return result
 
     async def receive(self) -> bytes | None:
         """Return the next message, or None after the last one. Raises CallFailed."""
@@ -203,11 +248,27 @@ class PeerConnection(asyncio.Protocol):
 
     # -- parts -------------------------------------------------------------------------------
 
+    def _write(self, message: bytes) -> None:
+        assert self._transport is not None
+        header = frame_header(FrameType.MESSAGE, len(message))
+        if len(message) < _JOIN_BELOW_BYTES:
+            self._transport.write(header + message)
+        else:  # asyncio's `writelines` lacks flow control in Python 3.12.0-3.12.8 and 3.13.0-3.13.1.
+            self._transport.write(header)
+            self._transport.write(message)
+
     def _take(self, kind: FrameType, payload: bytes) -> None:
         if kind is not FrameType.MESSAGE:
             self._take_control(kind, payload)
         elif self._no_more:
             raise MalformedStream("a message after the last one")
+        elif (taker := self._taker) is not None and not taker.woken.done():
+            try:
+                taker.result = taker.take(payload)
+            except Exception as error:  # `receive_each` raises it.
+                taker.error = error
+            if taker.result is not None or taker.error is not None:
+                _wake(taker.woken)
         else:
             self._unread.append(payload)
             self._unread_bytes += len(payload)

@@ -256,7 +256,9 @@ class Life:
     def _propose(self, node: Node) -> None:
         if node.core.accepts_proposals:
             self._token += 1
-            node.propose(self.random.randint(1, 3), self._token % 97 + 10, self._token)
+            members = node.core.membership.replicas()
+            ready = tuple(each.replica_id for each in members if self.random.random() < 0.5)
+            node.propose(self.random.randint(1, 3), self._token % 97 + 10, self._token, ready)
 
     def _timeout(self, node: Node) -> None:
         node.leader_live = False

@@ -6,19 +6,22 @@ A failure names its seed; `Life(SEED).run(STEPS)` replays it.
 from __future__ import annotations
 
 from collections.abc import Callable, Container
+from copy import deepcopy
+from dataclasses import replace
 
 import pytest
 
 from replication.errors import InvariantViolation
 from replication.raft import elections, leadership
-from replication.raft.effects import Effect, Send
-from replication.raft.events import Event
+from replication.raft.effects import AppendProposal, Effect, Send, SendEntries
+from replication.raft.events import EntriesSent, Event, Propose
 from replication.raft.messages import VoteResponse
 from replication.raft.pending_writes import SENT_AT_ONCE, PendingWrites
 from replication.raft.quorum import majority_end
 from replication.raft.replica import RaftReplica
 from replication.types import Membership, Offset, WriteSequence
 from tests.properties.raft.raft_fuzz import Life, PropertyViolated
+from tests.scenarios.raft.raft_cluster import SMALL
 from tests.support.tiers import tiered
 
 SEEDS = range(60)
@@ -30,6 +33,33 @@ def test_the_properties_hold_in_every_step_and_the_group_serves_after_healing(se
     """One leader a term, one vote a term, log matching, leader completeness, one history of
     committed entries on a majority of disks, reads that miss nothing, and liveness at the end."""
     Life(seed).run(STEPS)
+
+
+@pytest.mark.parametrize("seed", tiered(range(10), quick=2))
+def test_sending_with_a_proposal_has_the_result_of_send_entries(seed):
+    """A twin of the leader takes the long way, and must end with the same progress for each peer."""
+    sent = []
+
+    def progress(core):
+        return [[getattr(p, name) for name in p.__slots__] for p in core._leadership.flow.peers]
+
+    class WithTwin(RaftReplica):
+        def step(self, event):
+            if not isinstance(event, Propose):
+                return super().step(event)
+            twin, previous = deepcopy(self), self.end
+            long_way = RaftReplica.step(twin, replace(event, ready_peers=()))
+            effects = super().step(event)
+            assert isinstance(effects[0], AppendProposal)
+            for peer in effects[0].send_to:
+                long_way.remove(SendEntries(peer, previous, SMALL.append_bytes_max))
+                long_way += twin.step(EntriesSent(peer, previous, self.end, event.size_bytes))
+                sent.append(peer)
+            assert (progress(self), effects[1:]) == (progress(twin), long_way[1:])
+            return effects
+
+    Life(seed, WithTwin).run(STEPS)
+    assert sent
 
 
 class CountsItsCopyBeforeFsync(RaftReplica):

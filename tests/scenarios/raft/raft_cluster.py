@@ -237,9 +237,11 @@ class Node:
             self.installs.clear()
         return effects
 
-    def propose(self, span: int, size_bytes: int, token: int = 0) -> list[Effect]:
+    def propose(
+        self, span: int, size_bytes: int, token: int = 0, ready_peers: tuple[ReplicaId, ...] = ()
+    ) -> list[Effect]:
         self._size = size_bytes
-        return self.step(Propose(token, span, size_bytes))
+        return self.step(Propose(token, span, size_bytes, ready_peers))
 
     def _write(
         self, write: WriteSequence, *, log: MemoryLog | None = None, hard: HardState | None = None
@@ -256,6 +258,14 @@ class Node:
             self._write(effect.write, hard=effect.state)
         elif isinstance(effect, AppendProposal):
             entry = EntryMeta(effect.base, effect.end, effect.term, self._size)
+            for to in effect.send_to:
+                assert to not in self.asked, "a proposal overtakes a SendEntries"
+                offsets = self.core.commit_end, self.core.start.end
+                self.network.put(
+                    AppendEntries(
+                        self.replica_id, to, effect.term, self.log.end, *offsets, (entry,)
+                    )
+                )
             self._write(effect.write, log=self.log.append([entry]))
         elif isinstance(effect, AppendControl):
             body = effect.body

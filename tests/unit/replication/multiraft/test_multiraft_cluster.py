@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Iterator
-from unittest.mock import Mock
+from itertools import chain, repeat
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -21,8 +22,7 @@ from replication.errors import (
 from replication.multiraft import ReplicationSettings
 from replication.ports import Principal, PrincipalKind
 from replication.raft.effects import Role
-from replication.raft.events import ReadRequested
-from replication.raft.messages import AppendEntries
+from replication.raft.events import Propose, ReadRequested
 from replication.types import GroupId, Membership, NodeId, Offset, ReplicaId
 from tests.support.simulated.multiraft_cluster import Cluster, Recorder, replica
 
@@ -55,9 +55,9 @@ def test_the_entries_of_one_iteration_share_a_message(three: Cluster) -> None:
     node, sent = three.nodes[leader], list[int]()
     group, peers, send = node.group(7), node.host._peers, node.host._peers.send_entries
 
-    def counted(to: NodeId, group_id: GroupId, message: AppendEntries, frames: bytes) -> None:
+    def counted(to, group_id, message, frames, **options):
         sent.append(len(node.codec.values(frames)))
-        send(to, group_id, message, frames)
+        send(to, group_id, message, frames, **options)
 
     peers.send_entries = counted  # type: ignore[method-assign, assignment]
 
@@ -514,11 +514,11 @@ def test_damaged_frames_end_the_stream_and_are_never_appended(three: Cluster) ->
     put = link.appends.put
     broken: list[int] = []
 
-    def corrupt(group_id: GroupId, message: AppendEntries, frames: bytes) -> None:
+    def corrupt(group_id, message, frames, **options):
         if frames and not broken:
             broken.append(1)
             frames = frames[:-1] + bytes([frames[-1] ^ 1])
-        put(group_id, message, frames)
+        put(group_id, message, frames, **options)
 
     link.appends.put = corrupt  # type: ignore[method-assign]
     three.write(leader, 7, b"precious")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from replication.raft.messages import AppendEntries, TimeoutNow
 from replication.transport import wire
 from replication.transport.messages import Announcement, Heartbeat
@@ -67,16 +65,4 @@ async def test_control_is_bounded_and_a_newer_heartbeat_replaces() -> None:
     assert request.heartbeat.set_version == 2
     assert len(request.timeout_nows) == 2
     assert [a.term for a in request.announcements] == [4]
-    assert outbox.take() is None
-
-
-async def test_a_waiting_sender_wakes_for_what_is_put() -> None:
-    """`wait` returns after a put, also one that came before the wait began was taken."""
-    outbox = ControlOutbox(messages_max=10)
-    waiting = asyncio.ensure_future(outbox.wait())
-    await asyncio.sleep(0)
-    assert not waiting.done()
-    outbox.put(GroupId(1), TimeoutNow(A, B, Term(1)))
-    await waiting
-    outbox.clear()
     assert outbox.take() is None

@@ -682,3 +682,52 @@ async def test_no_connection_is_left_behind(node: Node) -> None:
     await asyncio.sleep(0)
     assert not node.channel._connections
     assert not node.channel._streams
+
+
+@pytest.mark.parametrize("how", ["result", "exception"])
+async def test_receiving_in_callbacks_stops_at_a_result_and_keeps_the_rest(node, how):
+    """The messages that follow in the same read must wait for the next call, in their order."""
+    assert await node.works()
+    stream, taken = node.channel.stream(ECHO), []
+    await stream.opened()
+
+    def take(message):
+        taken.append((message, asyncio.current_task()))
+        if message == b"1" and how == "exception":
+            raise ValueError("stop")
+        return {b"1": "stop", b"3": "end"}.get(message)
+
+    receiving = asyncio.create_task(stream.receive_each(take))
+    await asyncio.sleep(0)
+    assert all(stream.send_nowait(b"%d" % number) for number in range(4))
+    await asyncio.wait([receiving])
+    outcome = receiving.exception() if how == "exception" else receiving.result()
+    assert (str(outcome), taken) == ("stop", [(b"0", None), (b"1", None)])
+    assert await stream.receive_each(take) == "end"
+    assert [message for message, _ in taken[2:]] == [b"2", b"3"]
+    await stream.done_sending()
+    assert await stream.receive_each(take) is None
+    assert not stream.send_nowait(b"too late")
+
+
+async def test_sending_without_waiting_is_refused_when_the_other_end_does_not_read(node):
+    stream = node.channel.stream(STUCK)
+    await stream.opened()
+    assert not all(stream.send_nowait(bytes(100_000)) for _ in range(1_000))
+
+
+@pytest.mark.parametrize("size", [10, 100_000])
+async def test_writing_to_a_connection_that_was_just_reset_only_fails_the_call(node, size):
+    """The loop reports the loss later. An exception of another kind would stop a Raft group."""
+    stream = node.channel.stream(STUCK)
+    connection = await stream.opened()
+    await node.entered.wait()
+    raw = connection._transport.get_extra_info("socket")
+    with socket.fromfd(raw.fileno(), raw.family, raw.type) as same:
+        same.shutdown(socket.SHUT_WR)  # Writes now fail as they do after a reset.
+    for _ in range(3):
+        stream.send_nowait(bytes(size))
+        with suppress(CallFailed):
+            await stream.send(bytes(size))
+    await stream.done_sending()
+    assert (await failure_of(stream.receive())).code is StatusCode.UNAVAILABLE

@@ -1,0 +1,104 @@
+"""Sends and receives the messages of a stream between nodes with as few task switches as possible.
+
+A record passes four such messages before it is committed, and waking a task costs about as much as
+handling one of them. On a `DirectStream`, messages are therefore sent and received in callbacks. The
+tasks take over only when somebody has to wait, or when the stream is of another kind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import TypeVar
+
+from replication.ports import ClientStream, DirectStream, ServerStream
+from replication.wakeup import Wakeup
+
+T = TypeVar("T")
+
+
+async def receive_each(
+    stream: ClientStream | ServerStream, take: Callable[[bytes], T | None]
+) -> T | None:
+    """Pass each message to `take` until it returns a result, and return that result.
+
+    Return None at the end of the stream. Raises CallFailed, and whatever `take` raises.
+    """
+    if isinstance(stream, DirectStream):
+        return await stream.receive_each(take)
+    return await receive_each_in_task(stream, take)
+
+
+async def receive_each_in_task(
+    stream: ClientStream | ServerStream, take: Callable[[bytes], T | None]
+) -> T | None:
+    """Implement `receive_each` with nothing but the stream's `receive`."""
+    while (message := await stream.receive()) is not None:
+        if (result := take(message)) is not None:
+            return result
+    return None
+
+
+class Outbox(ABC):
+    """The base class of the queues that hold a stream's unsent messages.
+
+    Everything that is queued during one iteration of the event loop is sent in the next, unless
+    `flush` sends it sooner.
+
+    Invariant: messages leave in the order in which `take` returns them. `_idle_stream` is set only
+    while nobody is sending and `_refused` is None.
+    """
+
+    def __init__(self) -> None:
+        self._filled = Wakeup()
+        self._idle_stream: DirectStream | None = None
+        self._refused: bytes | None = None
+        """A message that the stream could not accept without waiting."""
+        self._flush_is_due = False
+        self._loop: asyncio.AbstractEventLoop
+
+    @abstractmethod
+    def take(self) -> bytes | None:
+        """Remove and return the next serialized message, or None if the outbox is empty."""
+
+    async def drain(self, stream: ClientStream | ServerStream) -> None:
+        """Send the messages on this stream until the task is cancelled. Raises CallFailed."""
+        self._loop = asyncio.get_running_loop()
+        direct = stream if isinstance(stream, DirectStream) else None
+        try:
+            while True:
+                message, self._refused, self._idle_stream = self._refused, None, None
+                if message is not None or (message := self.take()) is not None:
+                    await stream.send(message)
+                else:
+                    self._idle_stream = direct
+                    await self._filled.wait()
+        finally:
+            self._refused = self._idle_stream = None
+
+    def flush(self) -> None:
+        """Send the queued messages now, as far as that is possible without waiting."""
+        stream, self._idle_stream = self._idle_stream, None
+        if stream is None:
+            return
+        while (message := self.take()) is not None:
+            if not stream.send_nowait(message):
+                self._refused = message
+                self._filled.notify()
+                return
+        self._idle_stream = stream
+
+    def _queued(self, *, at_once: bool = False) -> None:
+        """Have the new contents sent. `at_once` applies only to the first call in an iteration."""
+        if self._idle_stream is None:
+            self._filled.notify()
+        elif not self._flush_is_due:
+            self._flush_is_due = True
+            if at_once:
+                self.flush()
+            self._loop.call_soon(self._flush_when_due)
+
+    def _flush_when_due(self) -> None:
+        self._flush_is_due = False
+        self.flush()

@@ -52,7 +52,7 @@ class EntrySender:
     `_parked` holds the effects that wait for the next iteration or for room.
     """
 
-    __slots__ = ("_answering", "_awaited", "_group", "_parked", "_recent")
+    __slots__ = ("_answering", "_awaited", "_group", "_has_appended", "_parked", "_recent")
 
     def __init__(self, group: DrivenReplica) -> None:
         self._group = group
@@ -60,11 +60,18 @@ class EntrySender:
         self._answering: dict[ReplicaId, None] = {}
         self._parked: dict[ReplicaId, SendEntries] = {}
         self._recent: list[tuple[Offset, Offset, int]] = []
+        self._has_appended = False
 
     def appended(self, entry: EntryMeta) -> None:
         """Record an entry, or all entries of a proposal as one, at the end of the log."""
         self._recent.append((entry.base, entry.end, entry.size_bytes))
         del self._recent[:-_RECENT_ENTRIES]
+        self._has_appended = True
+
+    def has_appended(self) -> bool:
+        """Return whether this replica has appended entries as leader since the previous call."""
+        has_appended, self._has_appended = self._has_appended, False
+        return has_appended
 
     def reset(self) -> None:
         """Clear all state when leadership begins or ends."""

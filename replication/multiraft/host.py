@@ -177,7 +177,7 @@ class MultiRaft:
             liveness=self._liveness,
             elections=ElectionSchedule(clock, settings.elections_per_second, self._elect),
             commit_rounds=Rounds(settings.commit_flush_ms, self._flush_commit),
-            data_commit_rounds=Rounds(settings.data_commit_flush_ms, self._flush_commit),
+            data_commit_rounds=Rounds(settings.data_commit_flush_ms / 2, self._flush_if_quiet),
             retry_rounds=Rounds(settings.retry_interval_ms / 2, self._retry),
             budget=NodeBudget(
                 settings.node_uncommitted_bytes_max, settings.node_unsynced_bytes_max
@@ -392,6 +392,11 @@ class MultiRaft:
         if (group := self._groups.get(group_id)) is not None:
             group.flush_commit()
         return False
+
+    def _flush_if_quiet(self, group_id: GroupId) -> bool:
+        """Let a busy group stay for the next round, because its entries carry the commit offset."""
+        group = self._groups.get(group_id)
+        return group is not None and (group.sender.has_appended() or self._flush_commit(group_id))
 
     def _retry(self, group_id: GroupId) -> bool:
         group = self._groups.get(group_id)

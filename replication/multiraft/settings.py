@@ -53,7 +53,7 @@ class ReplicationSettings:
     commit_flush_ms: float = 4.0
     """How long the metadata leader waits before it sends a new commit offset without entries."""
     data_commit_flush_ms: float = 50.0
-    """The same delay for all other groups.
+    """The longest such delay for all other groups. The shortest is half of it.
 
     The next entries usually carry the commit offset sooner, and only clients that read from
     followers wait for it.

@@ -70,6 +70,73 @@ def test_the_entries_of_one_iteration_share_a_message(three: Cluster) -> None:
     assert sent == [1, 1, 9, 9]
 
 
+def test_a_lone_proposal_takes_one_step_and_leaves_before_it_is_stored(three):
+    leader = three.await_leader(7)
+    three.write(leader, 7, b"before")
+    three.sleep(1.0)
+    group, counters, seen = three.nodes[leader].group(7), three.fabric.counters, []
+    three.fabric.conditions.send_yield_probability = 0
+    step, append = group.core.step, group.log.append
+
+    def stepped(_, event):
+        seen.append(type(event))
+        return step(event)
+
+    async def propose():
+        before = counters.messages
+
+        def stored(*arguments):
+            seen.append(counters.messages - before)
+            append(*arguments)
+
+        with (
+            patch.object(type(group.core), "step", stepped),
+            patch.object(group.log, "append", stored),
+        ):
+            proposal = group.propose(three.draft(leader, 7, b"x"))
+        await proposal.committed
+
+    three.run(leader, propose())
+    assert seen == [Propose, 2]
+
+
+def test_a_busy_group_sends_its_commit_offset_only_with_entries(three):
+    """Once the group is quiet, the followers still learn it within `data_commit_flush_ms`."""
+    leader = three.await_leader(7)
+    three.fabric.conditions.delay_ms = 0.1, 0.1
+    three.write(leader, 7, b"before")
+    three.sleep(1.0)
+    sender = type(three.nodes[leader].group(7).sender)
+    with patch.object(sender, "send_empty", autospec=True, side_effect=sender.send_empty) as empty:
+        for _ in range(30):
+            three.sleep(0.005)
+            end = three.write(leader, 7, b"x")
+        assert not empty.called
+    three.sleep(0.051)
+    assert [node.group(7).commit_end for node in three.nodes.values()] == [end] * 3
+
+
+@pytest.mark.parametrize("refusals", [3, 500])
+def test_entries_wait_while_a_followers_disk_is_behind(three, refusals):
+    """A short delay loses no message. After a long one the leader has to send them again."""
+    leader = three.await_leader(7)
+    follower = next(n for n in three.nodes if n != leader)
+    values = [b"%d" % number for number in range(200)]
+    behind = chain(repeat(Overloaded("the journal", 2, 1), refusals), repeat(None))
+    three.write(leader, 7, b"before")
+    three.sleep(1.0)
+    flow = type(three.nodes[leader].group(7).core._leadership.flow)
+    with (
+        patch.object(three.nodes[follower].group(7).log, "check_room", side_effect=behind),
+        patch.object(flow, "refused", autospec=True, side_effect=flow.refused) as refused,
+    ):
+        for value in values:
+            three.write(leader, 7, value)
+        three.until(lambda: three.values(follower, 7) == [b"before", *values], 20.0)
+        three.sleep(0.1)
+    assert refused.called == (refusals > 200)
+
+
 def test_a_killed_leader_is_replaced_and_rejoins(three: Cluster) -> None:
     """After a SIGKILL another node leads within two seconds with all that was committed; the dead
     one comes back on its disk and catches up."""

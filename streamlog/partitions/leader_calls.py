@@ -10,6 +10,7 @@ Two kinds of call concern many partitions at once, and keep the methods that old
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final, TypeVar
@@ -18,6 +19,7 @@ from google.protobuf.message import Message
 
 from replication.group import GroupHost
 from replication.ports import CallFailed, Channel, ClientStream, Network, ServerStream, Service
+from replication.streams import Outbox, receive_each
 from replication.tasks import TaskOwner
 from replication.types import NodeId
 from streamlog.cluster.calls import PeerChannels
@@ -176,7 +178,7 @@ class LeaderCalls:
         return f"{topic.name if topic else partition[0]}/{partition[1]}"
 
     async def _serve(self, stream: ServerStream) -> None:
-        tasks, answers = TaskOwner(self._on_defect), asyncio.Queue[CallResponse]()
+        tasks, answers = TaskOwner(self._on_defect), _Messages()
         running: dict[int, asyncio.Task[None] | None] = {}
 
         async def answer(call: CallRequest) -> None:
@@ -190,26 +192,38 @@ class LeaderCalls:
             except Exception as error:
                 response.error.CopyFrom(to_proto(to_streamlog_error(error)))
             running.pop(call.id, None)
-            answers.put_nowait(response)
+            answers.put(response)
 
-        async def read() -> None:
-            while (data := await _receive_unless_silent(stream)) is not None:
-                call = parse(CallRequest, data)
-                if call.method:
-                    running[call.id] = tasks.start(answer(call), call.method)
-                elif not call.id:
-                    answers.put_nowait(CallResponse())
-                elif task := running.pop(call.id, None):
-                    task.cancel()
-
-        async def write() -> None:
-            while True:
-                await stream.send((await answers.get()).SerializeToString(deterministic=True))
+        def take(data: bytes) -> None:
+            call = parse(CallRequest, data)
+            if call.method:
+                running[call.id] = tasks.start(answer(call), call.method)
+            elif not call.id:
+                answers.put(CallResponse())
+            elif task := running.pop(call.id, None):
+                task.cancel()
 
         try:
-            await run_duplex(read(), write(), drain=False)
+            await run_duplex(
+                _receive_until_silent(stream, take), answers.drain(stream), drain=False
+            )
         finally:
             await tasks.stop()
+
+
+class _Messages(Outbox):
+    """The requests or responses that wait for their stream."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.unsent: deque[Message] = deque()
+
+    def put(self, message: Message) -> None:
+        self.unsent.append(message)
+        self._queued(at_once=True)
+
+    def take(self) -> bytes | None:
+        return self.unsent.popleft().SerializeToString(deterministic=True) if self.unsent else None
 
 
 class _Link:
@@ -217,22 +231,24 @@ class _Link:
 
     def __init__(self, node_id: NodeId, channel: Channel) -> None:
         self._node_id, self._channel = node_id, channel
-        self._unsent = asyncio.Queue[CallRequest]()
+        self._loop = asyncio.get_running_loop()
+        self._requests = _Messages()
         self._open: dict[int, asyncio.Future[CallResponse | None]] = {}
         self._last_id = 0
+        self._next_ping: asyncio.TimerHandle | None = None
         self.has_ended = False
 
     async def call(self, request: CallRequest) -> bytes:
-        if max(len(self._open), self._unsent.qsize()) >= CALLS_MAX:
+        if max(len(self._open), len(self._requests.unsent)) >= CALLS_MAX:
             why = f"{CALLS_MAX} calls to node {self._node_id} are open"
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)
         request.id = self._last_id = self._last_id + 1
-        answer = self._open[request.id] = asyncio.get_running_loop().create_future()
-        self._unsent.put_nowait(request)
+        answer = self._open[request.id] = self._loop.create_future()
+        self._requests.put(request)
         try:
             response: CallResponse | None = await answer
         except asyncio.CancelledError:
-            self._unsent.put_nowait(CallRequest(id=request.id))
+            self._requests.put(CallRequest(id=request.id))
             raise
         finally:
             del self._open[request.id]
@@ -248,32 +264,42 @@ class _Link:
         try:
             with suppress(CallFailed):
                 stream = self._channel.stream(f"/{SERVICE}/Call")
-                await run_duplex(self._read(stream), self._write(stream), drain=False)
+                self._ping()
+                reader = _receive_until_silent(stream, self._take)
+                await run_duplex(reader, self._requests.drain(stream), drain=False)
         finally:
             self.has_ended = True
+            if self._next_ping is not None:
+                self._next_ping.cancel()
             for answer in self._open.values():
                 if not answer.done():
                     answer.set_result(None)
             await self._channel.close()
 
-    async def _read(self, stream: ClientStream) -> None:
-        while (data := await _receive_unless_silent(stream)) is not None:
-            response = parse(CallResponse, data)
-            if (answer := self._open.get(response.id)) is not None and not answer.done():
-                answer.set_result(response)
+    def _take(self, data: bytes) -> None:
+        response = parse(CallResponse, data)
+        if (answer := self._open.get(response.id)) is not None and not answer.done():
+            answer.set_result(response)
 
-    async def _write(self, stream: ClientStream) -> None:
-        request = ping = CallRequest()
-        while True:
-            await stream.send(request.SerializeToString())
-            if request is ping:
-                asyncio.get_running_loop().call_later(PING_S, self._unsent.put_nowait, ping)
-            request = await self._unsent.get()
+    def _ping(self) -> None:
+        self._requests.put(CallRequest())
+        self._next_ping = self._loop.call_later(PING_S, self._ping)
 
 
-async def _receive_unless_silent(stream: ClientStream | ServerStream) -> bytes | None:
-    """Return the next message, or None if the stream ends or is silent for SILENCE_S."""
+async def _receive_until_silent(
+    stream: ClientStream | ServerStream, take: Callable[[bytes], None]
+) -> None:
+    """Pass each message to `take`, until the stream ends or is silent for about SILENCE_S."""
+    loop = asyncio.get_running_loop()
+    heard_s = loop.time()
+
+    def hear(data: bytes) -> None:
+        nonlocal heard_s
+        if (now_s := loop.time()) > heard_s + PING_S / 2 and not silence.expired():
+            heard_s = now_s
+            silence.reschedule(now_s + SILENCE_S)
+        take(data)
+
     with suppress(TimeoutError):
-        async with asyncio.timeout(SILENCE_S):
-            return await stream.receive()
-    return None
+        async with asyncio.timeout(SILENCE_S) as silence:
+            await receive_each(stream, hear)

@@ -35,7 +35,7 @@ from streamlog.v1 import record_pb2
 
 ZSTD_LEVEL: Final = 1
 WINDOW_BYTES_MAX: Final = 8 * 1024 * 1024
-COMPRESS_FROM_BYTES: Final = 128
+COMPRESS_FROM_BYTES: Final = 256
 """Smaller record sets are stored uncompressed, because zstd would save too little."""
 RECORD_TAG: Final = 0x0A
 """The Protobuf tag of the field RecordSet.records."""

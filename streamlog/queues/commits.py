@@ -57,6 +57,10 @@ class Commits:
             self._by_ms = -inf if at_once else self._clock.monotonic_ms() + LAZY_MS
         self.wake()
 
+    def is_due_by(self, time_ms: float) -> bool:
+        """Return whether a round will commit the decisions so far before this time."""
+        return self._by_ms < time_ms
+
     def call_at(self, revision: int, function: Callable[[], None]) -> None:
         """Call the function when this revision is committed, or when the queue ends."""
         self._waiting.setdefault(revision, {})[function] = None

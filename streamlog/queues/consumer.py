@@ -173,7 +173,8 @@ class Consumer(Receiver):
                 self._hurry_results()
             elif self._results_timer is None:
                 self._results_timer = self._loop.call_at(due_s, self._look_at_results, due_s)
-            self._commits.soon()
+            if self._workers.needs_round():
+                self._commits.soon()
         if request.withdraw_credit and self.credit:
             self._end_credit()
         if request.credit:

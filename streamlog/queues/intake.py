@@ -127,6 +127,11 @@ class Intake:
             self.ends.pop(partition, None)
             self._on_read()
 
+    @property
+    def waits_for_room(self) -> bool:
+        """Whether a reader may be waiting for `look_for_room`."""
+        return any(map(asyncio.Lock.locked, self._turns))
+
     def look_for_room(self) -> None:
         """Wake the readers of each level that has room again."""
         for level in range(self._queue.config.priority_levels):
@@ -283,8 +288,8 @@ class Intake:
     async def _sleep(self, partition: PartitionId, level: range) -> bool:
         """Wait for a record that concerns the queue. Return False if the wait ended without one."""
         offset, woken = self._position(partition, level), asyncio.get_running_loop().create_future()
-        skip_to = partial(self._skip, partition, offset)
-        sleeper = Sleeper(partition, offset, self._filters.get(partition[0], ()), skip_to, woken)
+        skip, read = partial(self._skip, partition), partial(self._read_now, partition, level)
+        sleeper = Sleeper(partition, offset, self._filters.get(partition[0], ()), skip, read, woken)
         if self._topic_access.cached(partition, offset) or not self._tails.join(sleeper):
             return True
         self.problems.pop(partition, None)
@@ -299,6 +304,20 @@ class Intake:
         if news is not None and partition in self._queue.cursors:
             self._follow_log(partition, *news)
         return self._position(partition, level) < self.ends.get(partition, 0)
+
+    def _read_now(
+        self, partition: PartitionId, level: range, offset: int, bounds: tuple[int, int]
+    ) -> int:
+        """Take a turn for a reader that sleeps at `offset`, and return the offset that it reaches.
+
+        Nothing is read if another partition's turn comes first, or if the cursor is elsewhere.
+        """
+        if self._turns[level[0]].locked() or self._position(partition, level) != offset:
+            return offset
+        self._follow_log(partition, *bounds)
+        self._take_turn(partition, level, self._queue.open.room(level[0]))
+        self._on_read()
+        return self._position(partition, level)
 
     def _skip(self, partition: PartitionId, start: int, end: int) -> None:
         """Move past records that passed no filter, unless the levels are at different offsets."""

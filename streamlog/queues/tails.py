@@ -1,8 +1,11 @@
 """Waits for new records once per partition, for all the queues of a node that have read to its end.
 
-A new record wakes only the queues whose filters it passes, and an index finds those. The others
-sleep on. When they wake, they learn how far the records that did not concern them reach. The cost
-of a record therefore does not depend on the number of queues that it does not match.
+A new record is offered only to the queues whose filters it passes, and an index finds those. The
+others learn later how far the records that did not concern them reach. The cost of a record
+therefore does not depend on the number of queues that it does not match.
+
+A queue that has room reads the record at once, in the tail's task, and its reader sleeps on. The
+reader is woken only if it has to wait for room or to read elsewhere.
 
 Invariant: no record between a sleeper's offset and its tail's offset passes the sleeper's filters,
 and none of those offsets is a control entry.
@@ -33,8 +36,13 @@ class Sleeper:
     offset: int
     filters: Sequence[RecordFilter]
     """The filters of which a record must pass one. If there are none, every record wakes it."""
-    skip_to: Callable[[int], None]
-    """It is called when the sleeper wakes, if the records below this offset did not concern it."""
+    skip: Callable[[int, int], None]
+    """It is called with the start and the end of a range of records that did not concern it."""
+    read: Callable[[int, tuple[int, int]], int]
+    """It is called with an offset whose batch is cached, and with the bounds of the log.
+
+    It reads as far as it can without waiting, and returns the offset that it has reached.
+    """
     woken: asyncio.Future[tuple[int, int] | StreamlogError | None]
     """The result is the start and the end of the log, or the error of reading it, if either is new."""
 
@@ -77,8 +85,7 @@ class Tails:
         """Let a sleeper skip what did not concern it, and end its wait."""
         if (tail := self.leave(sleeper)) is None or sleeper.woken.done():
             return
-        if tail.offset > sleeper.offset:
-            sleeper.skip_to(tail.offset)
+        _skip(sleeper, tail.offset)
         sleeper.woken.set_result(news)
 
     def leave(self, sleeper: Sleeper) -> _Tail | None:
@@ -109,11 +116,20 @@ class Tails:
             while batch is not None and tail.sleepers:
                 end = min(batch.header.end_offset, tail.offset + TURN_RECORDS)
                 for sleeper in _concerned(tail, batch, end):
-                    if sleeper.offset < end:
-                        self.wake(sleeper, bounds)
+                    if sleeper.offset < end and not sleeper.woken.done():
+                        _skip(sleeper, tail.offset)
+                        sleeper.offset = sleeper.read(sleeper.offset, bounds)
+                        if sleeper.offset < end:
+                            self.wake(sleeper, bounds)
                 tail.offset = end
-                if tail.sleepers and (batch := self._topic_access.cached(partition, end)):
-                    await asyncio.sleep(0)
+                await asyncio.sleep(0)  # The deliveries leave before the next read begins.
+                batch = self._topic_access.cached(partition, end)
+
+
+def _skip(sleeper: Sleeper, end: int) -> None:
+    if sleeper.offset < end:
+        start, sleeper.offset = sleeper.offset, end
+        sleeper.skip(start, end)
 
 
 def _concerned(tail: _Tail, batch: Batch, end: int) -> list[Sleeper]:

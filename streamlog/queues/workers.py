@@ -110,6 +110,8 @@ class Workers:
         self.receivers.join(receiver, waits=waits)
         if self._queue.open.has_offers() or not waits:
             self.offer()
+        if not waits:
+            self.commits.wake()
 
     def leave(self, receiver: Receiver) -> None:
         """End a receiver's wait for messages."""
@@ -231,7 +233,17 @@ class Workers:
             self._is_serving = True  # A receiver that is served may join the line again.
             self.receivers.serve_early(self.moment())
             self._is_serving = False
-        self.commits.wake()
+        if self.needs_round():
+            self.commits.wake()
+
+    def needs_round(self) -> bool:
+        """Return whether anything is left that cannot wait for the round of a planned commit."""
+        held = self._queue.open
+        return (
+            held.has_offers()
+            or self._intake.waits_for_room
+            or not self.commits.is_due_by(held.next_timer_ms())
+        )
 
     def early_lessees(self) -> dict[int, int]:
         """Return the stored lease length of each stream that a reservation should name."""

@@ -84,7 +84,7 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser = argparse.ArgumentParser("python -m benchmarks", description=__doc__)
     add = parser.add_argument
     add("workloads", nargs="*", help=f"Run only these workloads: {', '.join(suite.SUITE)}.")
-    add("--quick", action="store_true", help="Do less work. The run takes about 12 minutes.")
+    add("--quick", action="store_true", help="Do less work. The run takes about ten minutes.")
     add("--kafka", action="store_true", help="Run the workloads of Kafka's clients.")
     add("--queues", action="store_true", help="Run the workloads of queues.")
     add("--rounds", type=int, default=ROUNDS, help="Run this many rounds (default %(default)s).")

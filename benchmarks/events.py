@@ -5,7 +5,6 @@ The generators are seeded, so each run and each system sees the same bytes.
 
 from __future__ import annotations
 
-import json
 import random
 from collections.abc import Iterator
 from typing import TypeVar
@@ -25,16 +24,13 @@ def json_events() -> list[bytes]:
     rng = random.Random(166)
     events = []
     for number in range(DISTINCT_EVENTS):
-        event = {
-            "id": number,
-            "user": f"user-{rng.randrange(10_000):05d}",
-            "action": rng.choice(ACTIONS),
-            "page": f"/products/{rng.randrange(5_000)}",
-            "ts": 1_700_000_000_000 + number * 7,
-            "session": f"{rng.getrandbits(64):016x}",
-            "price": round(rng.random() * 100, 2),
-        }
-        text = json.dumps(event, separators=(",", ":"))[:-1] + ',"note":"'
+        # Every client process makes these, and json.dumps would take three times as long.
+        text = (
+            f'{{"id":{number},"user":"user-{rng.randrange(10_000):05d}",'
+            f'"action":"{rng.choice(ACTIONS)}","page":"/products/{rng.randrange(5_000)}",'
+            f'"ts":{1_700_000_000_000 + number * 7},"session":"{rng.getrandbits(64):016x}",'
+            f'"price":{round(rng.random() * 100, 2)},"note":"'
+        )
         events.append((text + "x" * (EVENT_BYTES - len(text) - 2) + '"}').encode())
     assert all(len(event) == EVENT_BYTES for event in events)
     return events

@@ -62,5 +62,11 @@ async def run_java(
     file.write_bytes(b"\n".join(values))
     given = json.dumps({**arguments, "values": str(file)})
     jars = ":".join(f"{folder}/*" for folder in (kafka.LIBS, *libs))
-    command = ["java", "-cp", jars, *kafka.Kafka.flags, HEAP_MAX, str(source), function, given]
+    classes = system.directory / source.stem
+    if not (classes / f"{source.stem}.class").exists():  # Compiling takes seconds.
+        await output_of(
+            "javac", ["javac", "-proc:none", "-cp", jars, "-d", str(classes), str(source)]
+        )
+    java = ["java", "-cp", f"{classes}:{jars}", *kafka.Kafka.flags, HEAP_MAX]
+    command = [*java, source.stem, function, given]
     return Figures(json.loads((await output_of(source.name, command)).splitlines()[-1]))

@@ -52,13 +52,18 @@ class Rounds:
         self._amounts, self._results = amounts, results
         self._running: dict[type[System], tuple[System, AsyncExitStack]] = {}
         self._unavailable: set[type[System]] = set()
+        self._last: System | None = None
+        """This running cluster had the last turn."""
 
     async def run(self, workloads: Mapping[str, Workload]) -> None:
         """Add the figures and the failures of these workloads to the results."""
         left = dict(workloads)
         try:
             for name, workload in workloads.items():
+                begin = time.perf_counter()
                 await self._measure(name, left.pop(name))
+                seconds = round(time.perf_counter() - begin)
+                print(f"{name} took {seconds} s, including any starts.", file=sys.stderr)
                 needed = {side.kind for each in left.values() for side in each.sides}
                 for kind in {side.kind for side in workload.sides} - needed:
                     await self._stop(kind)
@@ -83,10 +88,11 @@ class Rounds:
         if (system := await self._cluster(side.kind)) is None:
             return None
         system.topic_settings, begin = side.topic_settings, time.perf_counter()
+        # The leftover work of the last turn must not fall into this one.
+        system.predecessor, self._last = None if self._last is system else self._last, system
         try:
             async with asyncio.timeout(TURN_WITHIN_S):
                 figures = await workload.run(system, self._amounts)
-                await system.settle()  # Its leftover work must not fall into the next turn.
         except Exception as error:
             self._fail(f"{side.name}: {name} {failure(error)}")
             await self._stop(side.kind)
@@ -101,12 +107,15 @@ class Rounds:
         """Return a warmed-up cluster, or None if this kind has ever failed to start."""
         if kind not in self._running and kind not in self._unavailable:
             print(f"{kind.name}: starting and warming up …", file=sys.stderr)
+            begin = time.perf_counter()
             try:
                 async with AsyncExitStack() as stack:
                     system = await stack.enter_async_context(kind.running())
                     await asyncio.wait_for(warm_up(system, self._amounts), TURN_WITHIN_S)
                     self._results.systems[kind.name] = system.description()
                     self._running[kind] = system, stack.pop_all()
+                seconds = time.perf_counter() - begin
+                print(f"{kind.name}: ready after {seconds:.0f} s", file=sys.stderr)
             except Exception as error:
                 self._fail(f"{kind.name}: its start {failure(error)}")
                 self._unavailable.add(kind)
@@ -114,7 +123,9 @@ class Rounds:
 
     async def _stop(self, kind: type[System]) -> None:
         if kind in self._running:
-            await self._running.pop(kind)[1].aclose()
+            system, stack = self._running.pop(kind)
+            self._last = None if self._last is system else self._last
+            await stack.aclose()
 
     def _fail(self, text: str) -> None:
         print(text, file=sys.stderr)

@@ -253,6 +253,6 @@ SUITE = {name: workload for table in TABLES.values() for name, workload in table
 QUICK_RUN = (
     *("confluent-crowd", "confluent-single", "confluent-zstd", "confluent-uncompressed"),
     *("events", "single", "commits"),
-    *("queue-50-prefetch-100", "queue-50", "queue-latency", "queue-50-awaited"),
+    *("queue-50-prefetch-100", "queue-50", "queue-latency"),
     "memory",
 )

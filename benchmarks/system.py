@@ -43,6 +43,8 @@ class System(ABC):
         """Its clients get these environment variables."""
         self.topic_settings: Mapping[str, str] = {}
         """Kafka gives these settings to the topics that it creates."""
+        self.predecessor: System | None = None
+        """This other cluster had the previous turn, and the next `settle` waits for it too."""
         self._topic_numbers = count(1)
 
     @classmethod
@@ -91,8 +93,13 @@ class System(ABC):
         await self.delete_topic(topic)
 
     async def settle(self) -> None:
-        """Wait until the disk is idle, and for at most IDLE_WITHIN_S until the nodes are idle."""
+        """Wait until the disk and the nodes are idle. Every workload does so before it times anything."""
         await asyncio.to_thread(os.sync)
+        systems, self.predecessor = filter(None, (self, self.predecessor)), None
+        await asyncio.gather(*(each.until_idle() for each in systems))
+
+    async def until_idle(self) -> None:
+        """Wait for at most IDLE_WITHIN_S until the nodes are idle."""
         deadline = time.monotonic() + IDLE_WITHIN_S
         while sum(await self.cores_used(IDLE_FOR_S)) > IDLE_CORES and time.monotonic() < deadline:
             pass

@@ -27,10 +27,14 @@ class Amounts:
     """These amounts size the workloads. They count records, unless a name says otherwise."""
 
     events: int
+    kafka_events: int
     blobs: int
     singles: int
     crowd: int
     keyed: int
+    crowd_s_max: float
+    """Producers of confluent-kafka that send one record at a time are timed for at most this long."""
+    commits_s: float
     queue_s: float
     history_phase_s: float
     group_partitions: int
@@ -41,10 +45,13 @@ class Amounts:
 
 QUICK = Amounts(
     events=2_000_000,
+    kafka_events=750_000,
     blobs=200_000,
     singles=1_500,
     crowd=8_192,
     keyed=500_000,
+    crowd_s_max=2.5,
+    commits_s=3.0,
     queue_s=1.5,
     history_phase_s=2.0,
     group_partitions=100,
@@ -54,10 +61,13 @@ QUICK = Amounts(
 )
 FULL = Amounts(
     events=10_000_000,
+    kafka_events=5_000_000,
     blobs=1_000_000,
     singles=10_000,
     crowd=65_536,
     keyed=2_000_000,
+    crowd_s_max=120.0,
+    commits_s=5.0,
     queue_s=4.0,
     history_phase_s=10.0,
     group_partitions=1_000,
@@ -184,7 +194,7 @@ async def history(system: Platform, amounts: Amounts) -> Figures:
 
 async def commits(system: System, amounts: Amounts, *, kafka_client: bool = False) -> Figures:
     """Have 100 members of one consumer group each make one commit at a time."""
-    plan = Plan(100, amounts.group_partitions, with_commits=True)
+    plan = Plan(100, amounts.group_partitions, commits_s=amounts.commits_s)
     found = await measure_group(system, "commits", plan, COMMITTING, kafka_client=kafka_client)
     return {"per_s": found.commits_per_s}
 

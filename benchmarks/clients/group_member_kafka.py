@@ -10,11 +10,12 @@ from __future__ import annotations
 import sys
 import threading
 import time
+from collections.abc import Callable
 from typing import Any
 
 from confluent_kafka import Consumer, TopicPartition
 
-from benchmarks.groups.members import COMMITS_FOR_S, COMMITS_WARM_UP_S, line
+from benchmarks.groups.members import COMMITS_WARM_UP_S, line
 
 POLL_S = 0.5
 
@@ -26,7 +27,7 @@ class Member:
         self._name, self._topic, self._settings = name, topic, settings
         self._leaving, self._committing = threading.Event(), threading.Event()
         self._mine: dict[int, None] = {}
-        self._timed_from_s = 0.0
+        self._timed_from_s = self._timed_until_s = 0.0
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def start(self) -> None:
@@ -37,9 +38,10 @@ class Member:
         """Leave the consumer group gracefully."""
         self._leaving.set()
 
-    def commit(self) -> None:
+    def commit(self, seconds: float) -> None:
         """Start committing offsets, each after the previous commit has succeeded."""
         self._timed_from_s = time.monotonic() + COMMITS_WARM_UP_S
+        self._timed_until_s = self._timed_from_s + seconds
         self._committing.set()
 
     def _run(self) -> None:
@@ -65,7 +67,7 @@ class Member:
     def _commit(self, consumer: Consumer) -> None:
         partition = next(iter(self._mine))
         count = offset = 0
-        while (now_s := time.monotonic()) < self._timed_from_s + COMMITS_FOR_S:
+        while (now_s := time.monotonic()) < self._timed_until_s:
             offset += 1
             count += now_s >= self._timed_from_s
             consumer.commit(
@@ -110,10 +112,14 @@ def main() -> None:
         settings["session.timeout.ms"] = int(session_ms)
     members = [Member(f"{names}-{number}", topic, settings) for number in range(int(count))]
     say("ready")
-    for word in sys.stdin:
-        act = {"go": Member.start, "leave": Member.leave, "commit": Member.commit}[word.strip()]
+    acts: dict[str, Callable[..., None]] = {
+        "go": Member.start,
+        "leave": Member.leave,
+        "commit": Member.commit,
+    }
+    for word, *numbers in map(str.split, sys.stdin):
         for member in members:
-            act(member)
+            acts[word](member, *map(float, numbers))
 
 
 if __name__ == "__main__":

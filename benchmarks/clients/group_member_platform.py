@@ -11,9 +11,9 @@ import contextlib
 import gc
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
-from benchmarks.groups.members import COMMITS_FOR_S, COMMITS_WARM_UP_S, line
+from benchmarks.groups.members import COMMITS_WARM_UP_S, line
 from streamlog.client import ClientClosed, Consumer, TopicPartition
 
 
@@ -50,14 +50,14 @@ class Member:
         self._say("leaving")
         await self._consumer.close()
 
-    async def commit(self) -> None:
+    async def commit(self, seconds: float) -> None:
         """Commit offsets, each after the previous commit has succeeded."""
         assert self._consumer is not None
         _, _, topic, _ = self._settings
         partition = TopicPartition(topic, next(iter(self._mine)))
         count = offset = 0
         timed_from_s = time.monotonic() + COMMITS_WARM_UP_S
-        while (now_s := time.monotonic()) < timed_from_s + COMMITS_FOR_S:
+        while (now_s := time.monotonic()) < timed_from_s + seconds:
             offset += 1
             count += now_s >= timed_from_s
             await self._consumer.commit({partition: offset})
@@ -99,9 +99,14 @@ async def main() -> None:
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(words), sys.stdin)
     sys.stdout.write(line("ready"))
     sys.stdout.flush()
-    async for word in words:
-        act = {b"go": Member.start, b"leave": Member.leave, b"commit": Member.commit}[word.strip()]
-        await asyncio.gather(*map(act, members))
+    acts: dict[str, Callable[..., Awaitable[None]]] = {
+        "go": Member.start,
+        "leave": Member.leave,
+        "commit": Member.commit,
+    }
+    async for command in words:
+        word, *numbers = command.decode().split()
+        await asyncio.gather(*(acts[word](each, *map(float, numbers)) for each in members))
 
 
 if __name__ == "__main__":

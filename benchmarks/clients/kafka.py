@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle, islice
+from math import inf
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
@@ -25,14 +26,20 @@ Settings = Mapping[str, Any]
 
 
 def produce(
-    bootstrap: str, topic: str, records: int, settings: Settings, pids: Sequence[int] = ()
+    bootstrap: str,
+    topic: str,
+    records: int,
+    settings: Settings,
+    pids: Sequence[int] = (),
+    untimed: int = 0,
 ) -> Figures:
-    """Produce in bulk. An untimed tenth goes first, to connect and get a producer id."""
+    """Produce in bulk. First, `untimed` records (by default a tenth) connect and get a producer id."""
     failures: list[KafkaError] = []
     reports = {"delivery.report.only.error": True, "on_delivery": lambda e, _: failures.append(e)}
     producer = Producer({"bootstrap.servers": bootstrap, **reports, **settings})
     values = json_events()
-    for count in records // 10, records:
+    untimed = untimed or records // 10
+    for count in untimed, records:
         stop = stopwatch(pids)
         for value in islice(cycle(values), count):
             while True:
@@ -45,7 +52,7 @@ def produce(
             pass
     if failures:
         raise KafkaException(failures[0])
-    return {"records": records // 10 + records, **stop(records)}
+    return {"records": untimed + records, **stop(records)}
 
 
 def consume(
@@ -86,18 +93,24 @@ def crowd(
     clients: int,
     pids: Sequence[int] = (),
     settings: Settings = UNBATCHED,
+    seconds_max: float = inf,
 ) -> Figures:
-    """Do what `one_at_a_time` does, with a producer and a thread for each client."""
+    """Do what `one_at_a_time` does, with a producer and a thread for each client.
+
+    The timed part ends early after `seconds_max`. The warm-up never does.
+    """
     values = json_events()
     warm_up, each = shares(records, clients)
     producers = [Producer({"bootstrap.servers": bootstrap, **settings}) for _ in range(clients)]
     latencies: list[float] = []
+    until_s = inf
 
     def client(number: int, count: int) -> None:
         producer = producers[number]
         results: list[KafkaError | None] = []
         for index in range(number * count, (number + 1) * count):
-            begin = time.perf_counter()
+            if (begin := time.perf_counter()) > until_s:
+                break
             value = values[index % len(values)]
             producer.produce(topic, value, on_delivery=lambda error, _: results.append(error))
             while not results:
@@ -109,10 +122,10 @@ def crowd(
     with ThreadPoolExecutor(clients) as threads:
         list(threads.map(client, range(clients), [warm_up] * clients))
         latencies.clear()
-        stop = stopwatch(pids)
+        stop, until_s = stopwatch(pids), time.perf_counter() + seconds_max
         list(threads.map(client, range(clients), [each] * clients))
         return {
-            "records": (warm_up + each) * clients,
+            "records": warm_up * clients + len(latencies),
             **stop(len(latencies)),
             **percentiles_ms(latencies),
         }

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
-from benchmarks.groups.members import COMMITS_FOR_S, MemberProcess
+from benchmarks.groups.members import MemberProcess
 from benchmarks.groups.reading import Change, Reading
 
 CANARIES_PER_S = 50
@@ -72,8 +72,8 @@ class Plan:
     """One more member arrives, and leaves gracefully."""
     with_deaths: bool = False
     """One member is killed, and another is frozen."""
-    with_commits: bool = False
-    """At the end, all members commit for a while."""
+    commits_s: float = 0.0
+    """At the end, the commits of all members are timed for this long."""
     within_s: float = 60.0
     """A step that takes longer than this fails."""
 
@@ -210,10 +210,10 @@ async def measure_changes(
                 member.signal(number)
                 watch.reading.gone(f"{member.name}-0")
                 await gone(what, change)
-        if plan.with_commits:
-            await crowd.say("commit")
+        if plan.commits_s:
+            await crowd.say(f"commit {plan.commits_s}")
             await watch.all_committed(plan.members, plan.within_s)
-            figures.commits_per_s = sum(count for count, _, _ in watch.committed) / COMMITS_FOR_S
+            figures.commits_per_s = sum(count for count, _, _ in watch.committed) / plan.commits_s
     finally:
         canaries.cancel()
         await crowd.end()

@@ -9,8 +9,8 @@ A member process writes these lines to its standard output, with the time in sec
     read TIME MEMBER PARTITION PRODUCED
     leaving TIME MEMBER             The member was told "leave", and is about to do so.
     committed TIME MEMBER COUNT LAST STORED
-                                    The member was told "commit". It made COUNT commits in
-                                    COMMITS_FOR_S, committed LAST last, and read STORED back.
+                                    The member was told "commit SECONDS". It made COUNT commits in
+                                    that time, committed LAST last, and read STORED back.
 
 The process ends when its standard input does.
 """
@@ -27,7 +27,6 @@ from pathlib import Path
 
 LINE_BYTES_MAX = 1 << 20
 COMMITS_WARM_UP_S = 3.0
-COMMITS_FOR_S = 5.0
 
 OnLine = Callable[[str, float, list[str]], None]
 """This callback gets the kind, the time and the remaining words of a line."""

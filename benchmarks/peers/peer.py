@@ -67,8 +67,9 @@ class Peer(System):
 
     async def start(self) -> None:
         await self._install()
-        for number in self._addresses:
-            self._spawn(number, await self._configure(number))
+        commands = await asyncio.gather(*map(self._configure, self._addresses))
+        for number, command in zip(self._addresses, commands, strict=True):
+            self._spawn(number, command)
         deadline = time.monotonic() + READY_WITHIN_S
         while not await self._is_ready():
             for number, process in self._processes.items():

@@ -80,6 +80,24 @@ async def test_a_side_that_fails_has_no_figure_and_gets_a_new_cluster():
     }
 
 
+async def test_a_turn_first_waits_until_the_running_cluster_of_the_last_turn_is_idle(monkeypatch):
+    monkeypatch.setattr("os.sync", lambda: None)
+    events = []
+    a, b = side("a", []), side("b", [])
+
+    async def until_idle(system):
+        events.append(f"({system.name})")
+
+    async def run(system, _):
+        await System.settle(system)
+        events.append(system.name)
+        return {}
+
+    a.kind.until_idle = b.kind.until_idle = until_idle
+    await measured(first=Workload(run, [], [b, a]), last=Workload(run, [], [b]))
+    assert "".join(events) == "(b)b(a)(b)a(a)a(b)(a)b(b)b(a)(b)a" + "(b)b" * 3
+
+
 async def test_a_workload_that_kills_a_node_gets_a_new_cluster_for_each_turn():
     events = []
     await measured(only=Workload(noting(events), [], [side("a", events)], kills_a_node=True))

@@ -18,6 +18,7 @@ SOURCE = Path(__file__).with_name("clients") / "QueueWorkers.java"
 PREFETCH = 10
 WORKERS = 50
 PACED_PER_S = 200
+ORDERED_KEYS = 1_000
 WAITING = 1_000_000
 DELAYED = 10_000
 DAY_S = 86_400
@@ -54,6 +55,12 @@ async def rate(
         )
 
 
+async def ordered(system: Platform, amounts: Amounts) -> Figures:
+    """Have workers empty a full queue that keeps the order per key."""
+    async with _queue(system, "queue-ordered", order="key") as name:
+        return await _run(system, amounts, "rate", name, keys=ORDERED_KEYS)
+
+
 async def latency(system: System, amounts: Amounts) -> Figures:
     """Measure the time from publishing a message until a waiting worker has it."""
     async with _queue(system, "queue-latency") as name:
@@ -83,14 +90,14 @@ async def backlog(system: Platform, amounts: Amounts) -> Figures:
 
 
 @asynccontextmanager
-async def _queue(system: System, prefix: str) -> AsyncIterator[str]:
-    """Yield the name of a new topic, which has a queue of the same name."""
+async def _queue(system: System, prefix: str, **settings: str) -> AsyncIterator[str]:
+    """Yield the name of a new topic, which has a queue of the same name and with these settings."""
     async with system.topic(prefix, PARTITIONS) as name:
         if isinstance(system, KafkaWithShareGroups):
             await system.create_share_group(name)
         if isinstance(system, Platform):
             async with system.admin() as admin:
-                await admin.create_queue(name, topic=name, settings={"lease.ms": "60s"})
+                await admin.create_queue(name, topic=name, settings={"lease.ms": "60s", **settings})
                 yield name
                 await admin.delete_queue(name)
         else:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from benchmarks import kafka_clients, queues, workloads
+from benchmarks import kafka_clients, queue_features, queues, workloads
 from benchmarks.groups.kafka import CLASSIC, NEW, NEW_FASTEST, Variant
 from benchmarks.kafka_drivers import CONFLUENT, JAVA
 from benchmarks.peers.kafka import KafkaWithShareGroups
@@ -144,6 +144,25 @@ def _backlog(case: str, title: str) -> list[Line]:
     ]
 
 
+def _filtered(count: int) -> list[Line]:
+    return [
+        Line(f"{count:,} filtered queues: a publish, p50 [ms]", f"{count}_p50_ms"),
+        Line("  p99 [ms]", f"{count}_p99_ms"),
+        Line("  nodes' CPU for each [µs]", f"{count}_nodes_cpu_us"),
+        Line("  creating a topic [ms]", f"{count}_topic_ms"),
+        Line("  nodes' CPU for each topic [ms]", f"{count}_topic_cpu_ms"),
+        Line("  idle nodes [% of a core]", f"{count}_rest_percent"),
+    ]
+
+
+def _sqs(what: str, prefix: str = "") -> list[Line]:
+    return [
+        Line(f"SQS, batches of ten: {what} [messages/s]", f"{prefix}records_per_s"),
+        *_cpu(prefix),
+        Line("  gateway's CPU for each [µs]", f"{prefix}gateway_cpu_us"),
+    ]
+
+
 QUEUES = {
     "queue-50-prefetch-100": _queue(50, 100, goal=2),
     "queue-50": _queue(50, 10, goal=1.5),
@@ -164,6 +183,19 @@ QUEUES = {
         partial(queues.rate, java=True),
         [Line("50 Java share consumers [messages/s]", "records_per_s"), *_cpu()],
         (STREAMLOG, KAFKA),
+    ),
+    "queue-ordered": Workload(
+        queues.ordered,
+        [Line("50 workers, order per key [messages/s]", "records_per_s"), *_cpu()],
+        (STREAMLOG,),
+    ),
+    "queue-sqs": Workload(
+        queue_features.sqs, [*_sqs("send", "send_"), *_sqs("receive and delete")], (STREAMLOG,)
+    ),
+    "queue-filtered": Workload(
+        queue_features.filtered,
+        [line for count in queue_features.FILTERED_QUEUES for line in _filtered(count)],
+        (STREAMLOG,),
     ),
     "queue-backlog": Workload(
         queues.backlog,

@@ -32,6 +32,7 @@ class Amounts:
     singles: int
     crowd: int
     keyed: int
+    sqs_messages: int
     crowd_s_max: float
     """Producers of confluent-kafka that send one record at a time are timed for at most this long."""
     commits_s: float
@@ -50,6 +51,7 @@ QUICK = Amounts(
     singles=1_500,
     crowd=8_192,
     keyed=500_000,
+    sqs_messages=16_000,
     crowd_s_max=2.5,
     commits_s=3.0,
     queue_s=1.5,
@@ -66,6 +68,7 @@ FULL = Amounts(
     singles=10_000,
     crowd=65_536,
     keyed=2_000_000,
+    sqs_messages=48_000,
     crowd_s_max=120.0,
     commits_s=5.0,
     queue_s=4.0,

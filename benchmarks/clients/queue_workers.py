@@ -31,7 +31,8 @@ class Workers:
     """Each worker has its own connections, and iterates over the queue.
 
     Like RabbitMQ's workers, it acknowledges `ack_every` messages in one call, and does not wait for
-    the outcome. With `awaited`, it waits.
+    the outcome. With `awaited`, it waits. With `keys`, the messages have this many keys in turn, and
+    their order per key is checked.
     """
 
     def __init__(
@@ -43,12 +44,15 @@ class Workers:
         ack_every: int,
         *,
         awaited: bool = False,
+        keys: int = 0,
     ) -> None:
         self._topic, self._events = topic, json_events()
         self._ack_every, self._awaited = ack_every, awaited
         self._producer, self._admin = Producer(bootstrap, linger_ms=0), Admin(bootstrap)
         self._stamp_ns = self._held = self._acknowledged = self.published = 0
         self._open = asyncio.Event()
+        self._keys = keys
+        self._last_stamps: dict[bytes, int] = {}
         self.latencies_ns: dict[int, int] = {}
         """This holds the latency of each message that has arrived, by its stamp."""
         self._tasks = [
@@ -63,6 +67,12 @@ class Workers:
             if not self._open.is_set():
                 self._held += 1
                 await self._open.wait()
+            if message.key:
+                if stamp < self._last_stamps.get(message.key, 0):
+                    raise RuntimeError(
+                        f"the messages with the key {message.key!r} are out of order"
+                    )
+                self._last_stamps[message.key] = stamp
             self.latencies_ns.setdefault(stamp, now_ns - stamp)
             handled.append(message)
             if len(handled) == self._ack_every:
@@ -77,7 +87,8 @@ class Workers:
         self._stamp_ns = max(self._stamp_ns + 1, time.monotonic_ns())
         event = self._events[self.published % len(self._events)]
         value = b"%0*d" % (STAMP_BYTES, self._stamp_ns) + event[STAMP_BYTES:]
-        self._producer.send_nowait(self._topic, value)
+        key = b"%d" % (self.published % self._keys) if self._keys else None
+        self._producer.send_nowait(self._topic, value, key=key)
         self.published += 1
 
     async def fill(self, messages: int, pids: Sequence[int], waiting: int = 0) -> Figures:
@@ -123,10 +134,12 @@ async def rate(
     pids: Sequence[int],
     waiting: int = 0,
     awaited: bool = False,
+    keys: int = 0,
 ) -> Figures:
     """Measure the rate and the CPU time in a fill that takes about `seconds` to work off."""
-    ack_every = 1 if awaited else max(1, prefetch // 2)
-    crew = Workers(bootstrap, topic, workers, prefetch, ack_every, awaited=awaited)
+    # A message that is not acknowledged holds up the later ones with its key.
+    ack_every = 1 if awaited or keys else max(1, prefetch // 2)
+    crew = Workers(bootstrap, topic, workers, prefetch, ack_every, awaited=awaited, keys=keys)
     per_s = (await crew.fill(warm_up, pids))["records_per_s"]
     per_s = (await crew.fill(max(warm_up, int(per_s * seconds * TRIAL_SHARE)), pids))[
         "records_per_s"

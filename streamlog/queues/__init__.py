@@ -9,6 +9,7 @@ covers (ADR 54).
 - `queues` connects the parts on a node.
 - `service` accepts calls on any node and forwards them to the queue's coordinator.
 - `coordinator` runs the queues of one partition of `__queues`.
+- `metadata_watch` finds the queues that a change of the cluster's metadata concerns.
 - `queue` runs the rounds of one queue, `commits` commits them, and `workers` answers its workers.
 - `consumer` serves a Consume stream, and `receivers` keeps the line of waiting streams and calls.
 - `deliveries` adds the records to leases, and `receipts` encodes the names of leases.

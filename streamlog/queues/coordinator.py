@@ -37,6 +37,7 @@ from streamlog.queues.core.state import (
     change_of,
     key_of,
 )
+from streamlog.queues.metadata_watch import MetadataWatch
 from streamlog.queues.queue import Queue
 from streamlog.queues.tails import Tails
 from streamlog.queues.topic_access import TopicAccess
@@ -71,11 +72,11 @@ class Leading:
     def __init__(
         self,
         state: Callable[[], State],
-        make: Callable[[QueueState], Queue],
+        make: Callable[[QueueState, MetadataWatch], Queue],
         topic_access: TopicAccess,
     ) -> None:
         self._state, self._make, self._view = state, make, topic_access.view
-        self._tasks = TaskOwner(log_failure)
+        self._tasks, self._metadata = TaskOwner(log_failure), MetadataWatch(topic_access)
         self._known: dict[int, None] = {}
         """Ids of the queues that have a task."""
         self.running: dict[int, Queue] = {}
@@ -102,15 +103,14 @@ class Leading:
             self.start_new()
             while True:
                 await self._view.changed()
-                for queue in self.running.values():
-                    queue.follow_metadata()
+                self._metadata.notify()
         finally:
             await self._tasks.stop()
 
     async def _run(self, name: str, queue_id: int) -> None:
         while (stored := self._state().get(name)) and stored.head.queue_id == queue_id:
             try:
-                self.running[queue_id] = self._make(stored)
+                self.running[queue_id] = self._make(stored, self._metadata)
                 await self.running[queue_id].run()
             except Exception as error:
                 if is_defect(error):
@@ -150,7 +150,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         """The event is set once the node has the metadata that it missed while it was down."""
 
     def begin(self) -> Leading:
-        def make(stored: QueueState) -> Queue:
+        def make(stored: QueueState, metadata: MetadataWatch) -> Queue:
             if not self._time.was_confirmed:
                 raise unavailable("most nodes must first agree on the time")
             if stored.owner.user and not self._caught_up.is_set():
@@ -163,6 +163,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
                 self.execute,
                 self._topic_access,
                 self._tails,
+                metadata,
                 self._clock,
                 self._random,
                 self._limits,

@@ -30,6 +30,7 @@ from streamlog.queues.core.dispatcher import Dispatcher, Now, allows_runs
 from streamlog.queues.core.state import QueueState
 from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import CATCH_UP_S, Intake
+from streamlog.queues.metadata_watch import MetadataWatch, Watched
 from streamlog.queues.peek import oldest_messages
 from streamlog.queues.redrive import Redrive
 from streamlog.queues.rows import describe_some
@@ -54,11 +55,12 @@ class Queue:
         execute: Callable[[QueueChange], Awaitable[object]],
         topic_access: TopicAccess,
         tails: Tails,
+        metadata: MetadataWatch,
         clock: Clock,
         random: Random,
         node_limits: NodeLimits,
     ) -> None:
-        self._topic_access, self._clock = topic_access, clock
+        self._topic_access, self._metadata, self._clock = topic_access, metadata, clock
         queue = self._queue = Dispatcher(stored, self._now(), random.random)
         tasks = self._tasks = TaskOwner(self._task_failed)
         commits = self._commits = Commits(queue, execute, clock)
@@ -71,9 +73,6 @@ class Queue:
         self._allowance = Allowance(queue, topic_access.view, node_limits)
         self._status = Status(queue, intake, self._dead_letters, topic_access.view)
         self._has_read = asyncio.Event()
-        self._topic_ids: list[int] = []
-        self._followed: object = None
-        """The part of the cluster's metadata that concerns the queue, as it was last followed."""
         self._defect: BaseException | None = None
         self._is_deleted = False
         self._told_trip_ms = -inf
@@ -113,15 +112,11 @@ class Queue:
         finally:
             del self._topic_access.on_recovery[self._intake.follow_recovery]
             del self._topic_access.on_recovery[self._redrive.follow_recovery]
+            self._metadata.forget(self.follow_topics)
             self._commits.end()
             self.workers.end()
             self._allowance.release()
             await self._tasks.stop()
-
-    def follow_metadata(self) -> None:
-        """Follow a change of the cluster's metadata, if it concerns this queue."""
-        if self._queue.held or self._followed != self._relevant_metadata():
-            self.follow_topics()
 
     def follow_topics(self) -> None:
         """Follow a change of the definition, or of the cluster's topics or permissions."""
@@ -130,15 +125,10 @@ class Queue:
         self._allowance.review()
         self._intake.follow_topics()
         self._redrive.follow_topics()
-        self._topic_ids = list(
-            {at[0]: None for at in (*self._queue.cursors, *self._queue.resolved)}
-        )
-        self._followed = self._relevant_metadata()
+        topic_ids = (at[0] for at in (*self._queue.cursors, *self._queue.resolved))
+        other = Watched.EVERYTHING if self._queue.held else Watched.POLICY
+        self._metadata.watch(self.follow_topics, [*self.topics, *topic_ids, other])
         self._commits.wake()
-
-    def _relevant_metadata(self) -> object:
-        view, is_deleted = self._topic_access.view, self._topic_access.is_deleted
-        return view.policy, *map(view.topic, self.topics), *map(is_deleted, self._topic_ids)
 
     # Calls of operators.
 

@@ -2,9 +2,12 @@
 
 import sys
 from collections import Counter
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
+from streamlog.queues.metadata_watch import MetadataWatch
 from tests.support.simulated.queue_world import values
 
 FILTERS = {
@@ -61,6 +64,38 @@ def test_queues_that_do_not_match_cost_nothing(world, kind):
     assert many["_round"] < 27  # That is less than one for each of the new queues.
     assert len(world.receive(queue="q1")) == 10
     assert world.ask("DescribeQueue", "q7").queue.status.totals.filtered == 12
+
+
+def test_a_new_topic_makes_no_call_for_each_queue(world):
+    def calls_for_a_topic(name):
+        files = []
+        sys.setprofile(lambda frame, *_: files.append(frame.f_code.co_filename))
+        try:
+            world.call("CreateTopic", world.admin, name=name, partition_count=1)
+        finally:
+            sys.setprofile(None)
+        return sum("/streamlog/queues/" in each for each in files)
+
+    counts = []
+    for numbers in range(2), range(2, 30):
+        for n in numbers:
+            world.create(f"q{n}")
+        world.run(0.5)
+        counts.append(min(calls_for_a_topic(f"new-{n}-{numbers.stop}") for n in range(3)))
+    assert counts[1] == counts[0]
+
+
+def test_a_topic_that_came_and_went_between_two_notifications_concerns_a_queue_that_saw_it():
+    topics, followed = {}, []
+    access: Any = SimpleNamespace(view=SimpleNamespace(topic=topics.get))
+    watch = MetadataWatch(access)
+    watch.watch(lambda: None, ["t"])
+    topics["t"] = "described"
+    watch.watch(lambda: followed.append("t"), ["t"])
+    del topics["t"]
+    watch.notify()
+    watch.notify()
+    assert followed == ["t"]
 
 
 def test_filtered_queues_get_their_records_of_a_large_batch(world):

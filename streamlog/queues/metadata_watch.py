@@ -1,0 +1,78 @@
+"""Finds the queues that a change of the cluster's metadata concerns, without asking each queue.
+
+Queues that read the same topic share one comparison of its old and new description.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Final
+
+from streamlog.queues.topic_access import TopicAccess
+
+
+class Watched(Enum):
+    """The subjects that are not topics."""
+
+    POLICY = auto()
+    EVERYTHING = auto()
+
+
+Subject = str | int | Watched
+"""A name stands for that topic's description, and a topic id for whether that topic was deleted."""
+Follower = Callable[[], None]
+
+_STALE: Final = object()
+
+
+@dataclass(slots=True)
+class _Entry:
+    seen: object
+    """The value that all followers have seen, or _STALE if they may have seen different ones."""
+    followers: dict[Follower, None] = field(default_factory=dict)
+
+
+class MetadataWatch:
+    """The parts of the metadata on which the queues of one coordinator depend."""
+
+    def __init__(self, topic_access: TopicAccess) -> None:
+        self._topic_access, self._view = topic_access, topic_access.view
+        self._entries: dict[Subject, _Entry] = {}
+        self._subjects: dict[Follower, dict[Subject, None]] = {}
+
+    def watch(self, follower: Follower, subjects: Iterable[Subject]) -> None:
+        """Replace the subjects of a follower, which has just seen their current values."""
+        self.forget(follower)
+        self._subjects[follower] = dict.fromkeys(subjects)
+        for subject in self._subjects[follower]:
+            value = self._value_of(subject)
+            entry = self._entries.setdefault(subject, _Entry(value))
+            entry.followers[follower] = None
+            if entry.seen is not value:
+                entry.seen = _STALE
+
+    def forget(self, follower: Follower) -> None:
+        """Stop calling a follower."""
+        for subject in self._subjects.pop(follower, ()):
+            del (followers := self._entries[subject].followers)[follower]
+            if not followers:
+                del self._entries[subject]
+
+    def notify(self) -> None:
+        """Call each follower of which a subject has changed."""
+        concerned: dict[Follower, None] = {}
+        for subject, entry in self._entries.items():
+            seen, entry.seen = entry.seen, self._value_of(subject)
+            if seen is not entry.seen and seen != entry.seen:
+                concerned |= entry.followers
+        for follower in concerned:
+            follower()
+
+    def _value_of(self, subject: Subject) -> object:
+        if isinstance(subject, str):
+            return self._view.topic(subject)
+        if isinstance(subject, int):
+            return self._topic_access.is_deleted(subject)
+        return self._view.policy if subject is Watched.POLICY else object()

@@ -129,7 +129,7 @@ class GroupFiles:
     def appended(self) -> None:
         """Note an append, and start writing if enough bytes are pending."""
         assert self.segments is not None
-        pending = self.segments.pending_bytes
+        pending = self.segments.tail.pending_bytes
         self._host.segments_written(self._group_id, pending)
         if pending >= self._write_bytes:
             self.kick()

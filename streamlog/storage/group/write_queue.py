@@ -18,8 +18,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
-from replication.errors import StorageFailed, invariant
+from replication.errors import StorageFailed, violate
 from replication.types import (
     EntryMeta,
     GroupId,
@@ -100,16 +101,17 @@ def append_frames(
 ) -> list[PendingFrame]:
     """Pack the entries into one journal frame, or into several if one would be too large."""
     pending: list[PendingFrame] = []
-    first, size, before, configures = 0, APPEND_PREFIX_BYTES, begin, False
+    first, size, configures = 0, APPEND_PREFIX_BYTES, False
+    base, term_before = begin.end, begin.term
     for stop, entry in enumerate(entries, start=1):
         size += len(frames[stop - 1])
         configures |= entry.membership is not None or entry.log_start is not None
         if stop == len(frames) or size + len(frames[stop]) > frame_bytes_max:
-            head = AppendHead(before.end, entry.end, before.term, entry.term, configures)
+            head = AppendHead(base, entry.end, term_before, entry.term, configures)
             content = [encode_append_head(head), *frames[first:stop]]
             pending.append(PendingFrame(FrameKind.APPEND, group_id, content))
             first, size, configures = stop, APPEND_PREFIX_BYTES, False
-            before = LogPosition(entry.term, entry.end)
+            base, term_before = entry.end, entry.term
     return pending
 
 
@@ -234,14 +236,15 @@ class WriteQueue:
                 self._skipped.append((self._last_enqueued, write))
 
     def _enqueue(self, write: Write) -> None:
-        invariant(write.frames, "a write has frames", index=write.index)
+        if not write.frames:
+            violate("a write has frames", index=write.index)
         self._last_enqueued = write
-        write.frames[-1].on_durable = lambda frame: self._durable(write, frame.lsn)
+        write.frames[-1].on_durable = partial(self._durable, write)
         for frame in write.frames:
             self._journal.enqueue(frame)
 
-    def _durable(self, write: Write, lsn: int) -> None:
-        write.lsn = lsn
+    def _durable(self, write: Write, last_frame: PendingFrame) -> None:
+        write.lsn = last_frame.lsn
         write.frames = ()  # The log keeps its last write, so release the bytes.
         self.durable_index = write.index
         for before, skipped in self._skipped:

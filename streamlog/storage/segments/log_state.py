@@ -47,6 +47,9 @@ SEQUENCE_COUNT: Final = 1 << 31
 
 STATE_MAGIC: Final = b"SLLOGSTA"
 
+_new: Final = tuple.__new__
+"""Creates a named tuple from all its fields. Calling the class would run a Python function first."""
+
 
 class ProducerBatch(NamedTuple):
     """One of a producer's last batches; all four bounds are inclusive."""
@@ -191,17 +194,18 @@ class LogState:
             self._data_end = header.base_offset + header.last_offset_delta + 1
             if flags & HAS_PRODUCER:
                 producer = self._apply_producer(header)
-        return StateUndo(data_end, producer)
+        return _new(StateUndo, (data_end, producer))
 
     def _apply_producer(self, header: BatchHeader) -> ProducerUndo:
         producer_id = header.producer_id
-        batch = ProducerBatch(
+        fields = (
             header.base_sequence,
             (header.base_sequence + header.last_offset_delta) % SEQUENCE_COUNT,
             header.base_offset,
             header.base_offset + header.last_offset_delta,
             header.max_timestamp_ms,
         )
+        batch = _new(ProducerBatch, fields)
         before = self._producers.pop(producer_id, None)
         evicted = None
         if before is None:
@@ -212,8 +216,8 @@ class LogState:
             batches = (batch,)
         else:
             batches = (*before.batches[1 - PRODUCER_BATCHES_MAX :], batch)
-        self._producers[producer_id] = ProducerState(header.producer_epoch, batches)
-        return ProducerUndo(producer_id, before, evicted)
+        self._producers[producer_id] = _new(ProducerState, (header.producer_epoch, batches, None))
+        return _new(ProducerUndo, (producer_id, before, evicted))
 
     def undo(self, undo: StateUndo | None) -> None:
         """Revert the newest `apply`, or call `forget` if there is no undo record.

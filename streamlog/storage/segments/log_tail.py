@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from replication.errors import invariant
+from replication.errors import invariant, violate
 from streamlog.storage.segments.log_state import StateUndo
 
 TAIL_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -148,7 +148,8 @@ class LogTail:
         `max_bytes`.
         """
         index = bisect_right(self._bases, start, self._head) - 1
-        invariant(index >= self._head, "the tail holds the offset", start=start)
+        if index < self._head:
+            violate("the tail holds the offset", start=start)
         stop = bisect_left(self._bases, end, index)
         found: list[bytes] = []
         size = 0

@@ -69,6 +69,8 @@ class SegmentLog:
         self.states = SavedStates(directory)
         self.tail = LogTail(directory.resources.tail_memory)
         self._bases: list[int] = []
+        self._appended_end: LogPosition | None = None
+        """The end that the last append left, or None if there was none since a truncation."""
         self._lowest_cut: SegmentCheckpoint | None = None
         """The lowest truncation since the latest `checkpoint` call began."""
         self._write_limit = 0
@@ -136,6 +138,8 @@ class SegmentLog:
     @property
     def end(self) -> LogPosition:
         """Exclusive end and the last entry's term."""
+        if self._appended_end is not None:
+            return self._appended_end
         end = self.segments[-1].end
         if end <= self.start.end:
             return self.start
@@ -206,6 +210,7 @@ class SegmentLog:
             if not (
                 base == active.end == entry.base
                 and end == entry.end
+                and header.term == entry.term
                 and header.frame_bytes == len(frame)
             ):
                 violate(
@@ -227,6 +232,8 @@ class SegmentLog:
                 )
             )
             active.append(header, frame)
+        if entries:
+            self._appended_end = LogPosition(entries[-1].term, entries[-1].end)
         return SegmentPlace(Offset(active.base), begin, total)
 
     def roll(self) -> None:
@@ -275,6 +282,7 @@ class SegmentLog:
         if end == self.active.end:
             return
         self.directory.truncations += 1
+        self._appended_end = None
         self._write_limit = min(self._write_limit, end)
         removed = self.tail.pop_from(end)
         for frame in removed:

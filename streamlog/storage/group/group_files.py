@@ -184,7 +184,7 @@ class GroupFiles:
     def _has_work(self) -> bool:
         if self._truncations:
             return False
-        if self._jobs or self._queue.direct_appends():
+        if self._jobs or self._queue.has_direct_appends:
             return True
         if self.segments is None:
             return False

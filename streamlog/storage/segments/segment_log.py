@@ -75,6 +75,8 @@ class SegmentLog:
         """The lowest truncation since the latest `checkpoint` call began."""
         self._write_limit = 0
         """The write in progress skips frames at or above this offset. Truncations lower it."""
+        self._may_have_cuts = True
+        """False once all segments were seen to need no cut, so that writes need not visit them."""
         self._before_first_cut = True
         """True until the first `cut_files`. Until then only leftovers from before the log was
         opened need cutting, so no truncation has to become durable first.
@@ -255,6 +257,7 @@ class SegmentLog:
             invariant(self.active.end == segment.base, "segments are contiguous")
         self.segments.append(segment)
         self._bases.append(segment.base)
+        self._may_have_cuts = True
 
     def _must_roll(self, size: int, moves_start: bool) -> bool:
         active = self.segments[-1]
@@ -282,7 +285,7 @@ class SegmentLog:
         if end == self.active.end:
             return
         self.directory.truncations += 1
-        self._appended_end = None
+        self._appended_end, self._may_have_cuts = None, True
         self._write_limit = min(self._write_limit, end)
         removed = self.tail.pop_from(end)
         for frame in removed:
@@ -308,11 +311,9 @@ class SegmentLog:
     @property
     def needs_cut(self) -> bool:
         """Whether `cut_files` must be called before anything is written."""
-        return (
-            bool(self.directory.obsolete)
-            or not self.state.exact
-            or any(s.cut_to is not None or not s.exact for s in self.segments)
-        )
+        if self._may_have_cuts:
+            self._may_have_cuts = any(s.cut_to is not None or not s.exact for s in self.segments)
+        return self._may_have_cuts or bool(self.directory.obsolete) or not self.state.exact
 
     async def cut_files(self) -> None:
         """Apply truncations to the files, and rebuild the indexes and state that they invalidated.

@@ -22,6 +22,7 @@ from replication.types import (
 )
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.segments.segment import Segment
 from tests.support.simulated.store_harness import (
     LATENCY,
     SMALL,
@@ -472,5 +473,50 @@ def test_whoever_waits_for_a_deletion_may_be_cancelled(after_ms: float) -> None:
         assert GroupId(1) not in again.logs
         assert not [path for path in disk.files() if path.startswith("groups/")]
         await again.stop()
+
+    run(work())
+
+
+def test_a_large_append_does_not_visit_every_segment() -> None:
+    """Its cost must not grow with the size of the log."""
+
+    class Unlisted(list[Segment]):
+        def __iter__(self):
+            pytest.fail("all segments were visited")
+
+    async def work() -> None:
+        store = new_store(SimDisk(latency=LATENCY))
+        await store.start(Recorder())
+        log = await store.create(creation_of(1))
+        assert isinstance(log, GroupLog)
+        append_values(log, 1, 1, [[b"first"]])
+        await log.settled()
+        segment_log = log.segment_log
+        assert not segment_log.needs_cut
+        segments = segment_log.segments
+        segment_log.segments = Unlisted(segments)
+        append_values(log, 2, 1, [[random.Random(1).randbytes(SMALL.direct_bytes)]])
+        await log.settled()
+        segment_log.segments = segments
+        assert store.counters.direct_bytes
+        await store.stop()
+
+    run(work())
+
+
+def test_a_truncation_cuts_a_file_that_needed_no_cut_before() -> None:
+    """The log remembers that no segment needs a cut, and a truncation must end that."""
+
+    async def work() -> None:
+        store = new_store(SimDisk(latency=LATENCY))
+        await store.start(Recorder())
+        log = await store.create(creation_of(1))
+        assert isinstance(log, GroupLog)
+        append_values(log, 1, 1, [[b"kept"], [random.Random(1).randbytes(SMALL.direct_bytes)]])
+        await log.settled()
+        needed_cut = log.segment_log.needs_cut
+        log.truncate(WriteSequence(2), Offset(1))
+        assert (needed_cut, log.segment_log.needs_cut) == (False, True)
+        await store.stop()
 
     run(work())

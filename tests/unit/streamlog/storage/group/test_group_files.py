@@ -34,6 +34,8 @@ class DamagedSegments:
 
 
 class NoDirectAppends:
+    has_direct_appends = False
+
     def direct_appends(self) -> list[object]:
         return []
 

@@ -24,7 +24,7 @@ class Catalogs:
 
     def __init__(self, view: ClusterView) -> None:
         self._view = view
-        self._topics: Mapping[int, Topic] | None = None
+        self._topics: Mapping[int, Topic] = {}
         self._catalog = TopicCatalog.of(0, ())
 
     def current(self) -> TopicCatalog:
@@ -35,22 +35,26 @@ class Catalogs:
             return self._catalog
         next_serial = PartitionSerial(state.next_group_id)
         if state.topics is not self._topics:
+            made = self._updated(state.topics)
             self._topics = state.topics
-            topics = [topic for topic in state.topics.values() if not is_internal(topic.name)]
-            made = TopicCatalog.of(
-                version,
-                (
-                    TopicView(TopicId(topic.topic_id), topic.name, len(topic.partitions))
-                    for topic in topics
-                ),
-                {TopicId(topic.topic_id): self._serials(topic) for topic in topics},
-                next_serial,
-            )
             if made.by_name != self._catalog.by_name:
                 self._catalog = made
-        if self._catalog.version != version:
+        if (self._catalog.version, self._catalog.next_serial) != (version, next_serial):
             self._catalog = replace(self._catalog, version=version, next_serial=next_serial)
         return self._catalog
+
+    def _updated(self, topics: Mapping[int, Topic]) -> TopicCatalog:
+        """Return a catalog of these topics, which reuses the entries of those that are unchanged."""
+        before = self._topics
+        views, serials = dict(self._catalog.by_id), dict(self._catalog.serials)
+        for topic_id in views.keys() - topics.keys():
+            del views[topic_id], serials[topic_id]
+        for topic in [each for id_, each in topics.items() if before.get(id_) is not each]:
+            if not is_internal(topic.name):
+                topic_id = TopicId(topic.topic_id)
+                views[topic_id] = TopicView(topic_id, topic.name, len(topic.partitions))
+                serials[topic_id] = self._serials(topic)
+        return TopicCatalog.of(0, views.values(), serials)
 
     def _serials(self, topic: Topic) -> Sequence[PartitionSerial]:
         """Return the partitions' Raft group ids, which increase, are unique and survive moves."""

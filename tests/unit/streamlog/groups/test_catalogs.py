@@ -102,3 +102,16 @@ async def test_who_waits_hears_of_topics_only() -> None:
     assert not waiting.done()
     view.update(blank(), Offset(3))
     assert (await waiting).by_name == {}
+
+
+def test_a_change_of_one_topic_reuses_the_entries_of_the_others() -> None:
+    view = ClusterView(NodeConfig())
+    catalogs = Catalogs(view)
+    view.update(state := with_topic(with_topic(blank(), 1, "orders", 1), 2, "old", 2), Offset(5))
+    first = catalogs.current()
+    state = with_topic(replace(state, topics={1: state.topics[1]}), 3, "new", 3)
+    view.update(state, Offset(6))
+    later = catalogs.current()
+    assert later.by_name["orders"] is first.by_name["orders"]
+    assert (list(later.by_name), later.serials) == (["new", "orders"], {1: (1,), 3: (3,)})
+    assert list(first.by_name) == ["old", "orders"]

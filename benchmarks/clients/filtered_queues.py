@@ -42,11 +42,16 @@ async def _for_each(numbers: range, work: Callable[[int], Awaitable[object]]) ->
 
 
 async def create(bootstrap: str, topic: str, first: int, end: int) -> Figures:
-    """Create the queues with these numbers. They start at the end of the topic."""
+    """Create the queues with these numbers. They start at the end of the topic, and add no topics."""
     admin = Admin(bootstrap)
     await _for_each(
         range(first, end),
-        lambda n: admin.create_queue(f"{topic}-{n}", bindings=[_binding(topic, n)], from_end=True),
+        lambda n: admin.create_queue(
+            f"{topic}-{n}",
+            bindings=[_binding(topic, n)],
+            from_end=True,
+            settings={"dead.letter.topic": ""},
+        ),
     )
     return {}
 

@@ -74,7 +74,12 @@ async def test_connections_above_the_limit_are_turned_away(
         assert LIMIT // 2 < len(connected) <= LIMIT
         await asyncio.to_thread(node.until_told, "connections_high", "problem_found")
         assert metric(operations, "streamlog_connections_limit") == LIMIT
-        assert metric(operations, "streamlog_connections_open") == LIMIT
+        # A sample may be old, or include a connection that gRPC has accepted in order to close it.
+        await asyncio.to_thread(
+            until,
+            lambda: metric(operations, "streamlog_connections_open") == LIMIT,
+            "the node counts the connections that it serves",
+        )
         assert metric(operations, 'streamlog_node_problems{problem="connections_full"}') == 1
         for admin in connected:
             await admin.list_topics()

@@ -217,7 +217,7 @@ class Intake:
 
         Only the readers that wait at the end of a log learn of new records by themselves.
         """
-        for turn in count(1):
+        for turn in count(self._queue.head.queue_id):  # The queues do not all skip at once.
             await asyncio.sleep(ENDS_S)
             for sleeper in () if turn % SKIPS_EVERY else list(self._sleepers):
                 if self._tails.has_skipped(sleeper):

@@ -2,8 +2,8 @@
 
 The reader applies settlements and credit as they arrive. The queue's rounds lease messages as far as
 the credit goes. The writer sends each delivery as soon as it may leave, together with the results
-that are committed by then. Results get a response of their own only if the worker waits for them, or
-after RESULTS_WAIT_S.
+that are committed by then. Results get a response of their own only if they have waited for as long as
+the worker allows.
 
 Invariant: the result of a settlement is sent only after its commit. So is a lease, unless the
 queue's reservation covers it.
@@ -32,7 +32,6 @@ from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse
 from streamlog.v1 import queue_service_pb2 as pb
 
-RESULTS_WAIT_S: Final = 0.1
 RESULTS_MAX: Final = 10_000
 """The stream is not read while this many results wait to be sent."""
 DELIVERIES_MAX: Final = 2
@@ -83,6 +82,7 @@ class Consumer(Receiver):
         self._results: deque[_Results] = deque()
         self._unsent_results = self._requests = self._awaited_revision = 0
         self._results_timer: asyncio.TimerHandle | None = None
+        self._results_due_s = 0.0
         self._to_write, self._to_read = Wakeup(), Wakeup()
         self._credit_epoch = 0
         """It counts how often the credit has ended."""
@@ -163,28 +163,39 @@ class Consumer(Receiver):
         kept = 0 if request.withdraw_credit else self.credit
         check_range("the stream's credit", kept + request.credit, 0, limits.CREDIT_MAX)
         check_range("wait_ms", request.wait_ms, 0, limits.RECEIVE_WAIT_MS_MAX)
+        check_range("results_wait_ms", request.results_wait_ms, 0, limits.RESULTS_WAIT_MS_MAX)
         self._check_permissions()
         if settlements := request.settlements:
             results = await self._workers.decide_settlements(settlements)
             self._unsent_results += len(results)
-            due_s = self._loop.time() + RESULTS_WAIT_S
+            due_s = self._loop.time() + request.results_wait_ms / 1_000
             self._results.append(_Results(self._commits.next_revision, results, due_s))
-            if not request.results_may_wait or self._unsent_results >= RESULTS_MAX:
+            if not request.results_wait_ms or self._unsent_results >= RESULTS_MAX:
                 self._hurry_results()
-            elif self._results_timer is None:
-                self._results_timer = self._loop.call_at(due_s, self._look_at_results, due_s)
+            elif self._results_timer is None or due_s < self._results_due_s:
+                self._look_at_results_at(due_s)
             if self._workers.needs_round():
                 self._commits.soon()
+        elif request.HasField("results_wait_ms") and not request.results_wait_ms:
+            self._hurry_results()
         if request.withdraw_credit and self.credit:
             self._end_credit()
         if request.credit:
             self._add_credit(request.credit, request.wait_ms)
 
-    def _look_at_results(self, now_s: float) -> None:
+    def _look_at_results_at(self, due_s: float) -> None:
+        if self._results_timer is not None:
+            self._results_timer.cancel()
+        self._results_due_s = due_s
+        self._results_timer = self._loop.call_at(due_s, self._look_at_results)
+
+    def _look_at_results(self) -> None:
         self._results_timer = None
-        if self._results and (due_s := self._results[0].due_s) > now_s:
-            self._results_timer = self._loop.call_at(due_s, self._look_at_results, due_s)
-        elif self._results:
+        if not self._results:
+            return
+        if (due_s := min(each.due_s for each in self._results)) > self._results_due_s:
+            self._look_at_results_at(due_s)
+        else:
             self._hurry_results()
 
     def _hurry_results(self) -> None:

@@ -356,20 +356,20 @@ class ConsumeStart(_message.Message):
     def __init__(self, queue: _Optional[str] = ..., lease_ms: _Optional[int] = ..., several_per_key: bool = ..., session_leases: bool = ..., previous_consumer_id: _Optional[int] = ..., held_receipts: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class ConsumeRequest(_message.Message):
-    __slots__ = ("start", "settlements", "credit", "wait_ms", "withdraw_credit", "results_may_wait")
+    __slots__ = ("start", "settlements", "credit", "wait_ms", "withdraw_credit", "results_wait_ms")
     START_FIELD_NUMBER: _ClassVar[int]
     SETTLEMENTS_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     WITHDRAW_CREDIT_FIELD_NUMBER: _ClassVar[int]
-    RESULTS_MAY_WAIT_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     start: ConsumeStart
     settlements: _containers.RepeatedCompositeFieldContainer[Settlement]
     credit: int
     wait_ms: int
     withdraw_credit: bool
-    results_may_wait: bool
-    def __init__(self, start: _Optional[_Union[ConsumeStart, _Mapping]] = ..., settlements: _Optional[_Iterable[_Union[Settlement, _Mapping]]] = ..., credit: _Optional[int] = ..., wait_ms: _Optional[int] = ..., withdraw_credit: bool = ..., results_may_wait: bool = ...) -> None: ...
+    results_wait_ms: int
+    def __init__(self, start: _Optional[_Union[ConsumeStart, _Mapping]] = ..., settlements: _Optional[_Iterable[_Union[Settlement, _Mapping]]] = ..., credit: _Optional[int] = ..., wait_ms: _Optional[int] = ..., withdraw_credit: bool = ..., results_wait_ms: _Optional[int] = ...) -> None: ...
 
 class DeliveredMessages(_message.Message):
     __slots__ = ("topic", "partition", "offset", "records", "timestamps_ms", "receipts", "deliveries", "first_delivered_at_ms", "last_delivery", "redelivered")

@@ -92,6 +92,7 @@ CONSTANTS = {
     "Duration of a lease": queue.DURATION_MS_MAX,
     "Messages per `Receive` call": queue.RECEIVE_MESSAGES_MAX,
     "Credit of a `Consume` stream": queue.CREDIT_MAX,
+    "Time for which a `Consume` stream": queue.RESULTS_WAIT_MS_MAX,
     "Waiting time of a `Receive` call": queue.RECEIVE_WAIT_MS_MAX,
     "`Receive` calls that wait": RECEIVERS_MAX,
     "Receipts per `Settle` call": queue.SETTLE_RECEIPTS_MAX,

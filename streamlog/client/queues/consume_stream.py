@@ -68,7 +68,9 @@ class ConsumeStream:
         self._uncommitted: list[bytes] = []
         self._to_send: asyncio.Future[None] | None = None
         self._quiet_s = 0
-        self._is_idle = self._may_wait = False
+        self._is_idle = False
+        self._results_wait_ms: int | None = None
+        """The shortest wait for results that was asked for since the last request."""
 
     def open_soon(self) -> None:
         """Connect in the background, unless that is under way."""
@@ -92,12 +94,19 @@ class ConsumeStream:
             self._request.withdraw_credit = True
             self._wake_writer()
 
-    def settle(self, pending: Pending, *, may_wait: bool) -> None:
-        """Send a settlement on an open stream. With `may_wait`, its result is not urgent."""
-        self._may_wait = may_wait and (self._may_wait or not self._unsent)
+    def settle(self, pending: Pending, results_wait_ms: int) -> None:
+        """Send a settlement on an open stream. The node may hold back its result for this long."""
+        if self._results_wait_ms is None or results_wait_ms < self._results_wait_ms:
+            self._results_wait_ms = results_wait_ms
         self._unsent.append(pending)
         self.unconfirmed.append(pending)
         self._wake_writer()
+
+    def hurry_results(self) -> None:
+        """Have the results of all settlements so far sent as soon as they are committed."""
+        if self.unconfirmed:
+            self._results_wait_ms = 0
+            self._wake_writer()
 
     def drop(self) -> None:
         """Break the stream. The coordinator releases the messages that it has not sent."""
@@ -106,6 +115,7 @@ class ConsumeStream:
             stream.cancel()
         pending, self._request = list(self.unconfirmed), pb.ConsumeRequest()
         self._unsent.clear()
+        self._results_wait_ms = None
         self.unconfirmed.clear()
         self._hand_back(pending)
         self._answer_poll(None)
@@ -221,7 +231,11 @@ class ConsumeStream:
         with suppress(TransportError):  # The reader learns why the stream has ended.
             while True:
                 await stream.send(request.SerializeToString())
-                while not (self._unsent or self._request.credit or self._request.withdraw_credit):
+                while not (
+                    self._results_wait_ms is not None
+                    or self._request.credit
+                    or self._request.withdraw_credit
+                ):
                     self._to_send = loop.create_future()
                     await self._to_send
                 request = self._next_request()
@@ -229,7 +243,8 @@ class ConsumeStream:
     def _next_request(self) -> pb.ConsumeRequest:
         """Join what waits to be sent. The coordinator handles a run of acknowledgements at once."""
         request, self._request = self._request, pb.ConsumeRequest()
-        request.results_may_wait = self._may_wait
+        if self._results_wait_ms is not None:
+            request.results_wait_ms = self._results_wait_ms
         room, acknowledgements = SETTLE_RECEIPTS_MAX, None
         while self._unsent and (room := room - len(self._unsent[0][0].receipts)) >= 0:
             settlement, _ = self._unsent.popleft()
@@ -239,4 +254,6 @@ class ConsumeStream:
                 request.settlements.append(settlement)
                 is_ack = settlement.disposition == pb.DISPOSITION_ACK
                 acknowledgements = request.settlements[-1].receipts if is_ack else None
+        if not self._unsent:
+            self._results_wait_ms = None
         return request

@@ -41,7 +41,7 @@ from streamlog.client.queues.message import (
     duration_ms,
 )
 from streamlog.client.queues.prefetcher import Prefetcher
-from streamlog.client.queues.settlements import CLOSE_S, Settlements
+from streamlog.client.queues.settlements import CLOSE_S, HANDLED_RESULTS_WAIT_MS, Settlements
 from streamlog.client.security import Security
 from streamlog.client.signals import stop_on_signals
 from streamlog.client.transport import Environment
@@ -324,7 +324,9 @@ class Queue:
         self._check_open()
         if self._handlers is not None:
             raise WrongUse("the queue runs a handler already; make another one for a second")
-        acknowledge = partial(self._settle, how=pb.DISPOSITION_ACK, may_wait=True)
+        acknowledge = partial(
+            self._settle, how=pb.DISPOSITION_ACK, results_wait_ms=HANDLED_RESULTS_WAIT_MS
+        )
         handlers = Handlers(self, handler, acknowledge, options, times_itself=times_itself)
         self._handlers = handlers
         if self._is_stopped_early:
@@ -444,11 +446,13 @@ class Queue:
         for_ms: int | None = None,
         error: object = "",
         *,
-        may_wait: bool = False,
+        results_wait_ms: int = 0,
     ) -> bool:
         self._check_open()
         messages = self._own_messages(given)
-        return await self._settlements.settle(messages, how, for_ms, error, may_wait=may_wait)
+        return await self._settlements.settle(
+            messages, how, for_ms, error, results_wait_ms=results_wait_ms
+        )
 
     def _own_messages(self, given: Messages) -> list[Received]:
         messages = [given] if isinstance(given, Message) else several("messages", given)

@@ -29,6 +29,10 @@ from streamlog.v1 import queue_service_pb2 as pb
 CLOSE_S: Final = 3.0
 """How long `close` waits for settlements. Unsettled messages come again after their leases."""
 _SUCCESSES: Final = (pb.SETTLE_RESULT_OK, GONE_WHEN_REPEATED)
+HANDLED_RESULTS_WAIT_MS: Final = 100
+"""How long the result of a handled message may take. A run that is stopping waits for it."""
+UNAWAITED_RESULTS_WAIT_MS: Final = 1_000
+"""How long the results of `ack_nowait` may wait for a delivery that takes them along."""
 
 _LOG = logging.getLogger("streamlog.client")
 
@@ -68,7 +72,7 @@ class Settlements:
         for_ms: int | None,
         error: object,
         *,
-        may_wait: bool,
+        results_wait_ms: int,
     ) -> bool:
         """Settle messages, and return whether all of them were still this worker's. Raises ClientError."""
         sent_s = asyncio.get_running_loop().time()
@@ -90,7 +94,7 @@ class Settlements:
             each.is_lease_watched = False
         try:
             results = await _results(
-                self._send(messages, how, for_ms, error_text(error), may_wait=may_wait)
+                self._send(messages, how, for_ms, error_text(error), results_wait_ms)
             )
         finally:
             for each, was_watched in zip(messages, watched, strict=True):
@@ -121,6 +125,7 @@ class Settlements:
     async def close(self) -> None:
         """Wait up to CLOSE_S for the outstanding settlements, and end the stream."""
         self._send_unawaited()
+        self.stream.hurry_results()
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + CLOSE_S
         if outcomes := [outcome for _, outcome in self.stream.unconfirmed if not outcome.done()]:
@@ -136,15 +141,16 @@ class Settlements:
     def _send_unawaited(self) -> None:
         messages, self._unawaited = self._unawaited, []
         sent_s, step = asyncio.get_running_loop().time(), SETTLE_RECEIPTS_MAX
-        outcomes = self._send(messages, pb.DISPOSITION_ACK, None, "", may_wait=True)
+        outcomes = self._send(messages, pb.DISPOSITION_ACK, None, "", UNAWAITED_RESULTS_WAIT_MS)
         for number, outcome in enumerate(outcomes):
             part = messages[number * step : (number + 1) * step]
             outcome.add_done_callback(partial(self._report_unawaited, part, sent_s))
 
     def _report_unawaited(self, messages: list[Received], sent_s: float, outcome: Outcome) -> None:
         if isinstance(results := outcome.result(), ClientError):
-            fields = {**log_fields(messages[0]), "error": str(results)}
-            _LOG.warning("queue_call_failed", extra=fields)
+            _LOG.warning(
+                "queue_call_failed", extra={**log_fields(messages[0]), "error": str(results)}
+            )
         else:
             _log_late(messages, results, sent_s)
         if not isinstance(
@@ -158,8 +164,7 @@ class Settlements:
         how: pb.Disposition,
         for_ms: int | None,
         error: str,
-        *,
-        may_wait: bool = False,
+        results_wait_ms: int = 0,
     ) -> list[Outcome]:
         receipts, step = [each.receipt for each in messages], SETTLE_RECEIPTS_MAX
         create_future = asyncio.get_running_loop().create_future
@@ -174,7 +179,7 @@ class Settlements:
             self._rejecter.add(pending)
         elif self.stream.is_open and self._settler.sending is None:  # None overtakes another.
             for each in pending:
-                self.stream.settle(each, may_wait=may_wait)
+                self.stream.settle(each, results_wait_ms)
         else:
             self._settler.add(pending)
         return [outcome for _, outcome in pending]

@@ -31,6 +31,7 @@ CREDIT_MAX: Final = 50_000
 """The most credit that a Consume stream may have, and the most receipts that it may take over."""
 RECEIVE_MESSAGES_MAX: Final = 1_000
 RECEIVE_WAIT_MS_MAX: Final = 60 * SECOND_MS
+RESULTS_WAIT_MS_MAX: Final = 5_000
 RESOLVE_LETTERS_MAX: Final = 500
 SETTLE_RECEIPTS_MAX: Final = 2_000
 

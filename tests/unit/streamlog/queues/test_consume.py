@@ -50,10 +50,32 @@ def test_results_that_may_wait_share_commits_and_responses(world):
     stream, (queue,) = world.consume(), world.parts(1).queues.coordinators.running()
     got, before = stream.ask(credit=4), queue.workers.commits.committed
     for _ in range(4):
-        got = stream.ask(credit=4, settlements=settlement("ACK", got), results_may_wait=True)
+        got = stream.ask(credit=4, settlements=settlement("ACK", got), results_wait_ms=100)
     world.run(0.2)
     assert (len(stream.responses), queue.workers.commits.committed <= before + 2) == (7, True)
     assert list(stream.responses[-1].results) == [OK] * 16
+
+
+@pytest.mark.parametrize("later", ["nothing", "a shorter wait", "a request to hurry"])
+def test_results_wait_only_as_long_as_the_worker_allows(world, later):
+    world.send(b"a", b"b")
+    stream = world.consume()
+    first, second = stream.ask(credit=1), stream.ask(credit=1)
+    stream.send(settlements=settlement("ACK", first), results_wait_ms=2_000)
+    world.run(0.5)
+    (queue,), count = world.parts(1).queues.coordinators.running(), len(stream.responses)
+    assert not stream.responses[-1].results
+    assert not queue._queue.open.has_changes, "the settlement itself must be committed by now"
+    if later == "a shorter wait":
+        stream.send(settlements=settlement("ACK", second), results_wait_ms=100)
+    elif later == "a request to hurry":
+        stream.send(results_wait_ms=0)
+    world.run(0.2)
+    assert len(stream.responses) == count + (later != "nothing")
+    world.run(1.4)
+    assert [list(each.results) for each in stream.responses[count:]] == [
+        [OK] * (1 + (later == "a shorter wait"))
+    ]
 
 
 def test_streams_and_calls_take_turns_and_share_receipts(world):
@@ -113,6 +135,7 @@ def test_a_new_stream_takes_over_the_session_of_one_that_looks_alive(world, sess
     [
         {"credit": 50_001},
         {"credit": 1, "wait_ms": 60_001},
+        {"results_wait_ms": 5_001},
         {"start": {"queue": "q"}},
         {"settlements": [{"disposition": "DISPOSITION_ACK", "receipts": [b"short"]}]},
         {"settlements": [{"receipts": [bytes(24)]}]},

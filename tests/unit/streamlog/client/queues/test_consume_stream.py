@@ -29,6 +29,21 @@ async def handle(world, queue, *values):
         assert (message.value, message.deliveries, await message.ack()) == (value, 1, True)
 
 
+@simulated
+async def test_closing_does_not_wait_for_results_that_the_node_holds_back(world):
+    async with world.client(None, as_node=True) as client:
+        queue = await working(world, client)
+        receiving = asyncio.ensure_future(queue.receive())
+        await world.store("orders", b"a")
+        queue.ack_nowait(await receiving)
+        await asyncio.sleep(0.3)
+        assert queue._settlements.stream.unconfirmed
+        began = asyncio.get_running_loop().time()
+        await queue.close()
+        assert asyncio.get_running_loop().time() - began < 0.3
+        assert not world.calls
+
+
 @pytest.mark.parametrize("world", [3], indirect=True)
 @simulated
 async def test_a_worker_finds_the_coordinator_and_makes_no_more_calls(world):

@@ -11,13 +11,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import Any, cast
 
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from streamlog.client import ClientError, ConsumerRecord, OffsetAndMetadata, TopicPartition
+from streamlog.client import (
+    CallPolicy,
+    ClientError,
+    ConsumerRecord,
+    OffsetAndMetadata,
+    TopicPartition,
+)
 from streamlog.client.consume.record_source import RecordSource
 from streamlog.client.groups.commits import Commit, Commits
 from streamlog.client.groups.committing import Committing
@@ -128,9 +135,17 @@ class CommittedPositions(RuleBasedStateMachine):
         self.commits = Noted()
         self.commits.note = self.why
         self.member = Member(lambda: "m")
-        nothing = cast("Any", None)
+        nothing, metadata = cast("Any", None), cast("Any", SimpleNamespace(policy=CallPolicy()))
         self.committing = Committing(
-            "g", self.commits, self.progress, *[nothing] * 5, automatic=True
+            "g",
+            self.commits,
+            self.progress,
+            nothing,
+            nothing,
+            metadata,
+            nothing,
+            nothing,
+            automatic=True,
         )
         self.committing.member = self.member
         self.known: dict[TopicPartition, Known] = {}

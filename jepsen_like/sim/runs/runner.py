@@ -24,7 +24,7 @@ from typing import Final
 
 from jepsen_like.checkers.history import to_json_lines
 from jepsen_like.long_runs import RESULTS_DIRECTORY, current_commit, record_run
-from jepsen_like.sim.options import FAULTS, SimOptions, draw_options
+from jepsen_like.sim.options import FAULTS, GROUP_FAULTS, QUEUES_FROM, SimOptions, draw_options
 from jepsen_like.sim.runs.apart import ChildDied, call_apart
 from jepsen_like.sim.runs.failure import Failure, shrink_failure, violations_shown
 from jepsen_like.sim.runs.narrowing import Narrowing
@@ -122,9 +122,13 @@ class Totals:
     cpu_s: float = 0.0
     elapsed_s: float = 0.0
     slowest: tuple[float, int] = (0.0, 0)
+    has_only_queues: bool = False
+    """Whether all seeds so far had a queue. Such seeds have no consumer groups."""
 
     def add(self, summary: Summary) -> None:
         """Add the result of one seed."""
+        is_first = not self.seeds
+        self.has_only_queues = summary.seed >= QUEUES_FROM and (is_first or self.has_only_queues)
         self.seeds += 1
         self.strikes.update(summary.strikes)
         self.counts.update(summary.counts)
@@ -139,7 +143,8 @@ class Totals:
         """The faults that never took effect, if enough seeds ran to expect all of them."""
         if self.seeds < COVERAGE_SEEDS:
             return []
-        return never_struck(self.strikes)
+        impossible = GROUP_FAULTS if self.has_only_queues else ()
+        return [name for name in never_struck(self.strikes) if name not in impossible]
 
     @property
     def green(self) -> bool:

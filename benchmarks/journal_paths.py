@@ -31,7 +31,7 @@ from replication.types import (
     GroupId,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
@@ -80,7 +80,7 @@ class Load:
         self.failure: Exception | None = None
         self._started: list[dict[int, tuple[float, int]]] = [{} for _ in range(PARTITIONS)]
         self._writes = [0] * PARTITIONS
-        self._starts = [Offset(0)] * PARTITIONS
+        self._starts = [Position(0)] * PARTITIONS
         self._room = [asyncio.Semaphore(IN_FLIGHT) for _ in range(PARTITIONS)]
         codec, rng = BatchEntryCodec(), random.Random(size_bytes)
         self._drafts = [
@@ -112,12 +112,12 @@ class Load:
         draft = self._drafts[number][write % DRAFTS]
         base = log.end.end
         frame = draft.frame(base, Term(1))
-        meta = EntryMeta(base, Offset(base + 1), Term(1), len(frame))
+        meta = EntryMeta(base, Position(base + 1), Term(1), len(frame))
         self._started[number][write] = (time.perf_counter(), len(frame))
         log.append(WriteSequence(write), (frame,), (meta,))
         retained = RETAINED_BYTES // len(frame)
         if base - self._starts[number] > 2 * retained:
-            self._starts[number] = Offset(base - retained)
+            self._starts[number] = Position(base - retained)
             log.log_start_committed(self._starts[number])
         return len(frame)
 

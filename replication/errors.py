@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import ClassVar, NoReturn
 
-from replication.types import GroupId, LogPosition, NodeId, Offset, Term
+from replication.types import GroupId, LogPosition, NodeId, Position, Term
 
 
 class ReplicationError(Exception):
@@ -103,9 +103,9 @@ class RecoveryRefused(ReplicationError):
 
 
 class OffsetOutOfRange(ReplicationError):
-    """The offset lies outside the log."""
+    """A place lies outside the log. The values are positions, or offsets if `Partition` raised it."""
 
-    def __init__(self, offset: Offset, start: Offset, end: Offset) -> None:
+    def __init__(self, offset: int, start: int, end: int) -> None:
         self.offset, self.start, self.end = offset, start, end
         super().__init__(f"offset {offset} is out of range: the log holds {start} to {end}")
 
@@ -192,7 +192,7 @@ class StateMachineFailed(ReplicationError):
 
     retriable = True
 
-    def __init__(self, group_id: GroupId, offset: Offset, cause: Exception) -> None:
+    def __init__(self, group_id: GroupId, offset: Position, cause: Exception) -> None:
         self.group_id, self.offset, self.cause = group_id, offset, cause
         super().__init__(
             f"the state machine of group {group_id} stopped at offset {offset}:"

@@ -20,7 +20,7 @@ from replication.types import (
     HeardJournal,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
@@ -36,8 +36,8 @@ class Proposal:
     StorageFailed. The group owns this future: wait through `asyncio.shield`, and never cancel it.
     """
 
-    base: Offset
-    end: Offset
+    base: Position
+    end: Position
     term: Term
     committed: Future[None]
 
@@ -53,8 +53,8 @@ class GroupObserver(Protocol):
         """Handle the first commit of this leader's own term. The leader may now serve reads."""
         ...
 
-    def committed(self, end: Offset) -> None:
-        """Handle the advance of the commit offset to `end`."""
+    def committed(self, end: Position) -> None:
+        """Handle the advance of the commit position to `end`."""
         ...
 
     def log_replaced(self) -> None:
@@ -69,8 +69,8 @@ class GroupObserver(Protocol):
 class SnapshotSource(Protocol):
     """The state machine that runs on a group."""
 
-    def save_snapshot_soon(self, through: Offset) -> bool:
-        """Schedule a snapshot of the current state, even if one was already saved at this offset.
+    def save_snapshot_soon(self, through: Position) -> bool:
+        """Schedule a snapshot of the current state, even if one was already saved at this position.
 
         Return False if the state does not include every entry below `through`, or if the state
         machine has stopped.
@@ -104,8 +104,8 @@ class ReplicatedGroup(Protocol):
         ...
 
     @property
-    def start(self) -> Offset:
-        """The first offset of the group. A committed control entry deleted everything below it.
+    def start(self) -> Position:
+        """The first position of the group. A committed control entry deleted everything below it.
 
         The start of the stored log follows once that entry is durable here and covered by a
         checkpoint.
@@ -113,7 +113,7 @@ class ReplicatedGroup(Protocol):
         ...
 
     @property
-    def commit_end(self) -> Offset:
+    def commit_end(self) -> Position:
         """The exclusive end of the entries that are known to be committed."""
         ...
 
@@ -137,8 +137,8 @@ class ReplicatedGroup(Protocol):
         """
         ...
 
-    async def read_barrier(self) -> Offset:
-        """Return a commit offset that was the group's at some moment after the call began.
+    async def read_barrier(self) -> Position:
+        """Return a commit position that was the group's at some moment after the call began.
 
         This is Raft's ReadIndex. Raises NotLeader. The caller must apply its own timeout.
         """
@@ -170,7 +170,7 @@ class ReplicatedGroup(Protocol):
         """Register the state machine that runs on this group from now on."""
         ...
 
-    def ask_for_snapshot(self, through: Offset) -> bool:
+    def ask_for_snapshot(self, through: Position) -> bool:
         """Ask the state machine to save a snapshot soon.
 
         Use this when the existing snapshot, or part of the log below `through`, is damaged. Return
@@ -178,7 +178,7 @@ class ReplicatedGroup(Protocol):
         """
         ...
 
-    async def move_log_start(self, start: Offset) -> None:
+    async def move_log_start(self, start: Position) -> None:
         """Propose and await a control entry that moves the log's start."""
         ...
 
@@ -186,12 +186,12 @@ class ReplicatedGroup(Protocol):
         """Register an observer, which is notified of all later changes."""
         ...
 
-    def replica_progress(self) -> Mapping[ReplicaId, Offset]:
-        """Return the fsynced match offset of each member. It is empty except on the leader."""
+    def replica_progress(self) -> Mapping[ReplicaId, Position]:
+        """Return the fsynced match position of each member. It is empty except on the leader."""
         ...
 
     @property
-    def copied(self) -> Mapping[ReplicaId, Offset]:
+    def copied(self) -> Mapping[ReplicaId, Position]:
         """How much of the log this leader has sent to each replica that is receiving an install.
 
         The value is for display only, because an install does not count until it is complete.
@@ -210,16 +210,16 @@ class ForcedRecovery:
     group_id: GroupId
     term: Term
     """The highest term that this replica saw before the recovery."""
-    start: Offset
-    end: Offset
+    start: Position
+    end: Position
     """The exclusive end of the entries that are kept."""
     end_term: Term
     """Term of the last entry kept."""
-    commit_end: Offset
-    """The commit offset known to this replica. Kept entries above it may never have been committed.
+    commit_end: Position
+    """The commit position known to this replica. Kept entries above it may never have been committed.
     """
-    heard_commit_end: Offset
-    """The commit offset that the last leader reported, or 0 if none did since the node started.
+    heard_commit_end: Position
+    """The commit position that the last leader reported, or 0 if none did since the node started.
 
     If it is above `end`, committed entries are certainly lost.
     """

@@ -28,18 +28,18 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Term,
     WriteSequence,
 )
 
 
 class EntryDraft(Protocol):
-    """An entry that is complete except for its offset and term."""
+    """An entry that is complete except for its position and term."""
 
     @property
     def span(self) -> int:
-        """The number of offsets that the entry occupies, from 1 to 16,384."""
+        """The number of offsets that the entry takes, from 1 to 16,384."""
         ...
 
     @property
@@ -47,8 +47,11 @@ class EntryDraft(Protocol):
         """The size of the entry's frame."""
         ...
 
-    def frame(self, base: Offset, term: Term) -> bytes:
-        """Return the bytes to store for this entry at the given offset and term."""
+    def frame(self, base: Position, term: Term, *, slot_bits: int) -> bytes:
+        """Return the bytes to store for this entry at the given position and term.
+
+        `slot_bits` is that of the group's `GroupCreation`.
+        """
         ...
 
 
@@ -56,7 +59,7 @@ class EntryCodec(Protocol):
     """Encodes entries as frames, and decodes them."""
 
     def control(self, group: GroupCreation, body: ControlBody, wall_ms: int) -> EntryDraft:
-        """Build a control entry, which occupies one offset."""
+        """Build a control entry, which occupies one position."""
         ...
 
     def records(self, group: GroupCreation, values: Sequence[bytes], wall_ms: int) -> EntryDraft:
@@ -72,8 +75,8 @@ class EntryCodec(Protocol):
         """
         ...
 
-    def values(self, frames: bytes) -> Sequence[tuple[Offset, bytes]]:
-        """Return the offset and value of each record, skipping control entries."""
+    def values(self, frames: bytes) -> Sequence[tuple[Position, bytes]]:
+        """Return the position and value of each record, skipping control entries."""
         ...
 
 
@@ -92,7 +95,7 @@ class ReplicaLog(Protocol):
 
     @property
     def start(self) -> LogPosition:
-        """The first stored offset, and the term of the entry before it (0 if there is none)."""
+        """The first stored position, and the term of the entry before it (0 if there is none)."""
         ...
 
     @property
@@ -101,19 +104,19 @@ class ReplicaLog(Protocol):
         ...
 
     @property
-    def terms(self) -> Sequence[tuple[Term, Offset]]:
-        """Each term's first offset, ascending, from the term of `start` on."""
+    def terms(self) -> Sequence[tuple[Term, Position]]:
+        """Each term's first position, ascending, from the term of `start` on."""
         ...
 
     @property
-    def memberships(self) -> Sequence[tuple[Offset, Membership]]:
-        """The configuration in effect at `start`, then each later one with its entry's offset."""
+    def memberships(self) -> Sequence[tuple[Position, Membership]]:
+        """The configuration in effect at `start`, then each later one with its entry's position."""
         ...
 
     @property
-    def log_starts(self) -> Sequence[tuple[Offset, Offset]]:
-        """(entry offset, new start) for each entry that advances the log's start, ordered by
-        offset.
+    def log_starts(self) -> Sequence[tuple[Position, Position]]:
+        """(entry position, new start) for each entry that advances the log's start, ordered by
+        position.
 
         Entries that were already reported through `log_start_committed` are left out.
         """
@@ -144,8 +147,8 @@ class ReplicaLog(Protocol):
         """
         ...
 
-    def term_at(self, end: Offset) -> Term | None:
-        """Return the term of the entry that contains offset `end - 1`.
+    def term_at(self, end: Position) -> Term | None:
+        """Return the term of the entry that contains position `end - 1`.
 
         Return `start.term` at the log's start, and None below the start or above the end.
         """
@@ -154,7 +157,7 @@ class ReplicaLog(Protocol):
     def check_room(self, size_bytes: int) -> None:
         """Raise DiskFull or Overloaded if appending `size_bytes` of data entries would.
 
-        Call this before the core assigns offsets to an entry, because the entry cannot be refused
+        Call this before the core assigns positions to an entry, because the entry cannot be refused
         afterwards.
         """
         ...
@@ -165,7 +168,7 @@ class ReplicaLog(Protocol):
         """Append frames that begin at `end`. Raises DiskFull before anything is appended."""
         ...
 
-    def truncate(self, write: WriteSequence, end: Offset) -> None:
+    def truncate(self, write: WriteSequence, end: Position) -> None:
         """Remove [end, ...). `end` must be an entry boundary."""
         ...
 
@@ -173,7 +176,7 @@ class ReplicaLog(Protocol):
         """Make term and vote durable."""
         ...
 
-    def read_nowait(self, start: Offset, end: Offset, max_bytes: int) -> bytes | None:
+    def read_nowait(self, start: Position, end: Position, max_bytes: int) -> bytes | None:
         """Return whole frames, beginning with the one that contains `start`, without blocking.
 
         No frame at or above `end` is included. The result has at most `max_bytes`, but at least one
@@ -185,11 +188,11 @@ class ReplicaLog(Protocol):
         """
         ...
 
-    async def read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    async def read(self, start: Position, end: Position, max_bytes: int) -> bytes:
         """Read like `read_nowait`, but wait for the disk if necessary."""
         ...
 
-    def log_start_committed(self, start: Offset) -> None:
+    def log_start_committed(self, start: Position) -> None:
         """Apply a committed control entry that moved the log's start.
 
         Later reads below `start` fail, and whole segments below it are deleted.
@@ -220,7 +223,7 @@ class ReplicaLog(Protocol):
         """Begin a snapshot install. The copy is built next to the current log."""
         ...
 
-    def log_state(self, end: Offset) -> bytes:
+    def log_state(self, end: Position) -> bytes:
         """Return the serialized term table and producer state of the prefix [0, end).
 
         A snapshot install sends this state. `end` must be `start.end`.

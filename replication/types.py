@@ -1,7 +1,8 @@
 """The basic types of replication: identifiers, log positions and configurations.
 
-An offset is a position in one group's log. A batch is one Raft entry and occupies one offset per
-record. Ends are exclusive everywhere, so an empty log that starts at 0 also ends at 0.
+Raft counts *positions*, and users count *offsets*. A batch is one Raft entry, and takes one offset per
+record. A control entry takes one position. `GroupCreation` converts between the two. Ends are
+exclusive everywhere, so an empty log that starts at 0 also ends at 0.
 """
 
 from __future__ import annotations
@@ -22,8 +23,11 @@ GroupId = NewType("GroupId", int)
 Term = NewType("Term", int)
 """A Raft term, from 1; 0 stands for "before the first"."""
 
+Position = NewType("Position", int)
+"""A place in a group's log, from 0, as Raft and the storage engine count."""
+
 Offset = NewType("Offset", int)
-"""A position in a group's log, from 0."""
+"""The number of a record in its partition, from 0, as clients count."""
 
 WriteSequence = NewType("WriteSequence", int)
 """The number of a write to one group's log. It counts from 1 after each start of the process.
@@ -62,8 +66,8 @@ class LogPosition:
 
     term: Term
     """The term of the last entry below `end`, or 0 for an empty log."""
-    end: Offset
-    """The exclusive end offset."""
+    end: Position
+    """The exclusive end."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,8 +177,38 @@ class GroupCreation:
     """Whether each replica compacts its own log behind the snapshots of its state machine.
 
     Such a log may begin anywhere up to the end of the newest snapshot, and is incomplete without
-    that snapshot. In contrast, a log of records begins at an offset that the group has agreed on.
+    that snapshot. In contrast, a log of records begins at a position that the group has agreed on.
     """
+    slot_bits: int = 0
+    """The number of a position's low bits that count control entries. The rest is the offset.
+
+    A batch ends at the first position of the next offset, so control entries take no offset, unless
+    they use up all slots between two batches. With 0, positions and offsets are equal.
+    """
+
+    def offset_at(self, position: Position) -> Offset:
+        """Return the number of offsets that the entries below this position take."""
+        return Offset(position >> self.slot_bits)
+
+    def slot_of(self, position: Position) -> int:
+        """Return how many control entries that take no offset come right before this position."""
+        return position & (1 << self.slot_bits) - 1
+
+    def first_position(self, offset: Offset) -> Position:
+        """Return the position at which the entries that take all lower offsets end."""
+        return Position(offset << self.slot_bits)
+
+    def last_position(self, offset: Offset) -> Position:
+        """Return a position within the entry that takes this offset, whatever precedes that entry."""
+        return Position((offset + 1 << self.slot_bits) - 1)
+
+    def batch_end(self, base: Position, span: int) -> Position:
+        """Return the end of batches that begin at `base`, and take `span` offsets."""
+        return Position((base >> self.slot_bits) + span << self.slot_bits)
+
+    def offsets_between(self, start: Position, end: Position) -> int:
+        """Return how many offsets the entries from `start` to `end` take, or 0 if `end` is lower."""
+        return max(0, (end >> self.slot_bits) - (start >> self.slot_bits))
 
 
 @value_object
@@ -184,13 +218,13 @@ class EntryMeta:
     `membership` and `log_start` are set only for control entries of the respective kind.
     """
 
-    base: Offset
-    end: Offset
+    base: Position
+    end: Position
     term: Term
     size_bytes: int
     control: bool = False
     membership: Membership | None = None
-    log_start: Offset | None = None
+    log_start: Position | None = None
     parsed: object = field(default=None, compare=False, repr=False)
     """The header that the codec read from the frame, so that the log need not read it again."""
 

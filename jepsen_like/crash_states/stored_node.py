@@ -33,7 +33,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
@@ -260,11 +260,11 @@ class StoredNode:
             draft = self._draft(creation, size, producer, records, membership, moves_start_to)
             frame = draft.frame(base, term)
             end = base + draft.span
-            start = Offset(moves_start_to) if moves_start_to is not None else None
+            start = Position(moves_start_to) if moves_start_to is not None else None
             metas.append(
                 EntryMeta(
-                    Offset(base),
-                    Offset(end),
+                    Position(base),
+                    Position(end),
                     Term(term),
                     len(frame),
                     bool(draft.format_and_flags & (1 << 13)),
@@ -299,7 +299,7 @@ class StoredNode:
         kept = before.entries[: len(before.entries) - entries]
         end = kept[-1].end if kept else 0
         sequence = self._next(number, Held(kept, before.hard_state))
-        self.log(number).truncate(sequence, Offset(end))
+        self.log(number).truncate(sequence, Position(end))
         for key in [key for key in self._sequences if key[0] == number]:
             del self._sequences[key]
         last = before.entries[-1].term if before.entries else 0
@@ -308,12 +308,12 @@ class StoredNode:
     def move_start(self, number: int, offset: int) -> None:
         """Move the log's start, as a committed control entry does."""
         self._promise(GroupId(number), start_ceiling=offset)
-        self.log(number).log_start_committed(Offset(offset))
+        self.log(number).log_start_committed(Position(offset))
 
     async def snapshot(self, number: int, through: int, data: bytes) -> None:
         """Save a state machine's snapshot of the entries below an offset, which trims the log."""
         group_id = GroupId(number)
-        position = LogPosition(Term(self.now(number).term_before(through)), Offset(through))
+        position = LogPosition(Term(self.now(number).term_before(through)), Position(through))
         history = self._histories[group_id]
         history.snapshots.append((position, data))
         index = len(history.snapshots) - 1
@@ -424,7 +424,7 @@ class StoredNode:
             return self._codec.control(creation, membership, TIMESTAMP_MS)
         if moves_start_to is not None:
             return self._codec.control(
-                creation, LogStartMoved(Offset(moves_start_to)), TIMESTAMP_MS
+                creation, LogStartMoved(Position(moves_start_to)), TIMESTAMP_MS
             )
         if size == 0:
             return self._codec.control(creation, LeaderNoOp(), TIMESTAMP_MS)

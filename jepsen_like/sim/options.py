@@ -205,6 +205,8 @@ class SimOptions:
     """The consumer group that uses Kafka's classic protocol. Other Kafka members use KIP-848."""
     reader_rack: str = ""
     """The rack that the consumers of both protocols name."""
+    slot_bits: int = 0
+    """The `slot_bits` of the clients' topic. With 2, control entries often run out of slots."""
     queues: bool = False
     """Whether the run has a queue. See `queue_clients`."""
     without: tuple[str, ...] = ()
@@ -309,6 +311,7 @@ def draw_options(seed: int) -> SimOptions:
         kafka=kafka,
         classic_group=draw.one("classic group", ["group0", "group1"]) if kafka else "",
         reader_rack=draw.one("rack", ["", "rack1", f"rack{nodes}"]) if kafka else "",
+        slot_bits=draw.one("slot bits", [0, 2, 12, 12]),
     )
     if seed < QUEUES_FROM:
         return options

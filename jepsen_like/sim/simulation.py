@@ -46,6 +46,7 @@ from jepsen_like.sim.clients.workload import ADMIN_PATIENCE_MS, TOPIC, Workload
 from jepsen_like.sim.cluster import BuildNode, SimCluster, SimNode
 from jepsen_like.sim.faults.group_faults import GroupFaults
 from jepsen_like.sim.faults.nemesis import Nemesis
+from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.options import ROT, SimOptions, draw_options
 from jepsen_like.sim.ports.fabric import Fabric
 from jepsen_like.sim.ports.scheduler import Livelock, Scheduler, silence
@@ -183,7 +184,8 @@ class Simulation:
         if self.access is not None:
             self._complete("close", self.access.prepare(), ADMIN_PATIENCE_MS / 1000)
             self.access.start()
-        self._complete("found", self.workload.create_topic(), 2 * ADMIN_PATIENCE_MS / 1000)
+        with new_topics_with(options.slot_bits):
+            self._complete("found", self.workload.create_topic(), 2 * ADMIN_PATIENCE_MS / 1000)
         self.topic_id = self.cluster.topic_id(TOPIC)
         if self.queues is not None:
             self._complete("found", self.queues.create(), 2 * ADMIN_PATIENCE_MS / 1000)

@@ -24,7 +24,7 @@ from replication.tasks import TaskOwner
 from replication.transport.identity import NodeIdentity
 from replication.transport.messages import Announcement
 from replication.transport.peers import Peers
-from replication.types import GroupCreation, GroupId, Membership, NodeId, Offset, ReplicaId, Term
+from replication.types import GroupCreation, GroupId, Membership, NodeId, Position, ReplicaId, Term
 
 
 @dataclass(slots=True)
@@ -80,8 +80,8 @@ class DrivenReplica(Protocol):
     term: Term
     leader_replica: ReplicaId | None
     established: bool
-    commit_end: Offset
-    copied: dict[ReplicaId, Offset]
+    commit_end: Position
+    copied: dict[ReplicaId, Position]
 
     @property
     def leader(self) -> NodeId | None:

@@ -25,7 +25,7 @@ from replication.multiraft.context import DrivenReplica
 from replication.raft.effects import AppendProposal, Role, SendEntries
 from replication.raft.events import EntriesSent, LogReleased, PeerDisconnected
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
-from replication.types import EntryMeta, LogPosition, NodeId, Offset, ReplicaId, Term
+from replication.types import EntryMeta, LogPosition, NodeId, Position, ReplicaId, Term
 
 _RECENT_ENTRIES = 32
 """The number of entries at the end of the log whose sizes are remembered.
@@ -38,7 +38,7 @@ The sizes show, without parsing the frames, whether a read reached the end of th
 class _Awaited:
     """The messages to one peer that have no response yet."""
 
-    end: Offset
+    end: Position
     since_ms: float
     lost: bool = False
     """Whether a message could not be sent at all, for example because the stream was down."""
@@ -59,7 +59,7 @@ class EntrySender:
         self._awaited: dict[ReplicaId, _Awaited] = {}
         self._answering: dict[ReplicaId, None] = {}
         self._parked: dict[ReplicaId, SendEntries] = {}
-        self._recent: list[tuple[Offset, Offset, int]] = []
+        self._recent: list[tuple[Position, Position, int]] = []
         self._has_appended = False
 
     def appended(self, entry: EntryMeta) -> None:
@@ -129,7 +129,7 @@ class EntrySender:
             self._read_and_send(effect, node_id)
 
     def send_empty(self, message: AppendEntries, node_id: NodeId) -> None:
-        """Send an AppendEntries without entries, as a probe or to report the commit offset."""
+        """Send an AppendEntries without entries, as a probe or to report the commit position."""
         awaited = self._await(message.to, message.previous.end)
         if not self._group.node.peers.appends_up(node_id):
             awaited.lost = True
@@ -179,7 +179,7 @@ class EntrySender:
         return not self._group.membership.is_voter(effect.to)
 
     async def _read_later(
-        self, effect: SendEntries, node_id: NodeId, term: Term, end: Offset
+        self, effect: SendEntries, node_id: NodeId, term: Term, end: Position
     ) -> None:
         group = self._group
         try:
@@ -239,7 +239,7 @@ class EntrySender:
 
     # -- responses and retries -----------------------------------------------------------------
 
-    def _await(self, peer: ReplicaId, end: Offset) -> _Awaited:
+    def _await(self, peer: ReplicaId, end: Position) -> _Awaited:
         group = self._group
         awaited = self._awaited.get(peer)
         if awaited is None:
@@ -278,7 +278,7 @@ class EntrySender:
         """Probe the replicas on a node that has restarted.
 
         This includes peers that had responded to everything. The new process does not know the
-        commit offset, and an idle group would never send it.
+        commit position, and an idle group would never send it.
         """
         group = self._group
         for replica in group.membership.replicas():

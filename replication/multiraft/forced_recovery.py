@@ -16,7 +16,7 @@ from replication.errors import RecoveryRefused
 from replication.group import ForcedRecovery
 from replication.multiraft.group import Group
 from replication.raft.quorum import has_quorum
-from replication.types import NodeId, Offset, ReplicaId
+from replication.types import NodeId, Position, ReplicaId
 
 
 def plan_recovery(
@@ -43,7 +43,7 @@ def plan_recovery(
     reason = _liveness_refusal(group, lost, live_nodes, quiet_ms)
     if reason is not None:
         raise RecoveryRefused(group.group_id, reason, end)
-    heard_term, heard_end = group.heard_commit or (group.term, Offset(0))
+    heard_term, heard_end = group.heard_commit or (group.term, Position(0))
     members = group.membership.replicas()
     return ForcedRecovery(
         group_id=group.group_id,

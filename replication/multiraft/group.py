@@ -58,7 +58,7 @@ from replication.raft.messages import (
 )
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.transport.messages import Announcement, LedGroup
-from replication.types import Membership, NodeId, Offset, ReplicaId, Term
+from replication.types import Membership, NodeId, Position, ReplicaId, Term
 
 
 class Group(ReplicaDriver):
@@ -74,8 +74,8 @@ class Group(ReplicaDriver):
         self._tokens = 0
         self._appended: Proposal | None = None
         self._snapshots: SnapshotSource | None = None
-        self.heard_commit: tuple[Term, Offset] | None = None
-        """The term and commit offset of the last non-stale AppendEntries, even if it was rejected.
+        self.heard_commit: tuple[Term, Position] | None = None
+        """The term and commit position of the last non-stale AppendEntries, even if it was rejected.
         """
         self.installing = False
         """Whether a snapshot install is being received. No entries are accepted meanwhile."""
@@ -96,7 +96,7 @@ class Group(ReplicaDriver):
         """Return whether this replica still leads in `term`."""
         return self.role is Role.LEADER and self.term == term and self.failed is None
 
-    def replica_progress(self) -> Mapping[ReplicaId, Offset]:
+    def replica_progress(self) -> Mapping[ReplicaId, Position]:
         return self.core.match_ends()
 
     # -- proposals -----------------------------------------------------------------------------
@@ -118,7 +118,9 @@ class Group(ReplicaDriver):
         invariant(not self._stepping, "a proposal within a step", group_id=self.group_id)
         self._tokens += 1
         self._drafts = drafts
-        self.step(Propose(self._tokens, span, size_bytes, self.sender.idle_peers()))
+        base = self.log.end.end
+        positions = self.creation.batch_end(base, span) - base
+        self.step(Propose(self._tokens, positions, size_bytes, self.sender.idle_peers()))
         appended, self._appended = self._appended, None
         if appended is None:
             raise self._failure() or self._not_leader()
@@ -148,12 +150,12 @@ class Group(ReplicaDriver):
         self.node.budget.uncommitted_bytes += size_bytes
         self._appended = Proposal(effect.base, effect.end, effect.term, future)
 
-    def _commit_advanced(self, end: Offset) -> None:
+    def _commit_advanced(self, end: Position) -> None:
         self.node.budget.uncommitted_bytes -= self._proposals.commit(end)
 
     # -- reads ---------------------------------------------------------------------------------
 
-    async def read_barrier(self) -> Offset:
+    async def read_barrier(self) -> Position:
         failure = self._failure()
         if failure is not None:
             raise failure
@@ -165,7 +167,7 @@ class Group(ReplicaDriver):
         self.node.retry_rounds.add(self.group_id)
         self.step(ReadRequested(context))
 
-    def _read_ready(self, context: int, commit_end: Offset) -> None:
+    def _read_ready(self, context: int, commit_end: Position) -> None:
         self._reads.ready(context, commit_end)
 
     def _read_refused(self, context: int) -> None:
@@ -203,7 +205,7 @@ class Group(ReplicaDriver):
     def use_snapshots_of(self, source: SnapshotSource) -> None:
         self._snapshots = source
 
-    def ask_for_snapshot(self, through: Offset) -> bool:
+    def ask_for_snapshot(self, through: Position) -> bool:
         return self._snapshots is not None and self._snapshots.save_snapshot_soon(through)
 
     async def change_membership(self, target: Membership) -> None:
@@ -250,14 +252,14 @@ class Group(ReplicaDriver):
         self._requests.established()
 
     @property
-    def start(self) -> Offset:
+    def start(self) -> Position:
         return self.core.start.end
 
-    async def move_log_start(self, start: Offset) -> None:
+    async def move_log_start(self, start: Position) -> None:
         """Propose a control entry that moves the log's start, and wait for its commit.
 
         `start` is rounded down to the base of the entry that contains it, because a log must begin
-        at an entry boundary. Raises OffsetOutOfRange if `start` is above the commit offset.
+        at an entry boundary. Raises OffsetOutOfRange if `start` is above the commit position.
         """
         self._check_leading()
         if start <= self.start:
@@ -288,7 +290,7 @@ class Group(ReplicaDriver):
     def _membership_change_rejected(self, reason: str) -> None:
         self._requests.change_refused(MembershipChangeRefused(self.group_id, reason))
 
-    def _log_start_committed(self, start: Offset) -> None:
+    def _log_start_committed(self, start: Position) -> None:
         self._requests.log_start_committed(start)
 
     # -- roles ---------------------------------------------------------------------------------

@@ -394,7 +394,7 @@ class MultiRaft:
         return False
 
     def _flush_if_quiet(self, group_id: GroupId) -> bool:
-        """Let a busy group stay for the next round, because its entries carry the commit offset."""
+        """Let a busy group stay for the next round, because its entries carry the commit position."""
         group = self._groups.get(group_id)
         return group is not None and (group.sender.has_appended() or self._flush_commit(group_id))
 

@@ -5,7 +5,7 @@ The replica accepts no entries during the install, because anything that it ackn
 disappear with the old log. For the same reason, it refuses a copy in these cases:
 
 - The log has entries of the sender's term beyond the end of the copy.
-- The copy ends below the replica's commit offset.
+- The copy ends below the replica's commit position.
 - An earlier leader may have committed more than the copy contains (`unconfirmed`), and this replica
   may have acknowledged those entries.
 
@@ -37,7 +37,7 @@ from replication.transport.messages import (
     InstallChunk,
     InstallProgress,
 )
-from replication.types import GroupId, NodeId, Offset
+from replication.types import GroupId, NodeId, Position
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -297,7 +297,7 @@ def _progress(
         group.term,
         received,
         done=done,
-        end=begin.end if done else Offset(0),
+        end=begin.end if done else Position(0),
     )
 
 

@@ -6,7 +6,7 @@ snapshot, the copy includes it, and the copied log begins where the snapshot end
 most `installs_max` installs at a time, and only one per peer. At most `install_window_bytes` of an
 install are unacknowledged.
 
-Until a leader has committed an entry of its own term, its commit offset may be below what earlier
+Until a leader has committed an entry of its own term, its commit position may be below what earlier
 leaders committed. It marks its copies as `unconfirmed` during that time, and a replica that could
 lose acknowledged entries refuses them. The leader sends them nevertheless, because a replica that
 has nothing to lose may be the one that it needs for that first commit.
@@ -33,7 +33,7 @@ from replication.transport.messages import (
 )
 from replication.transport.peers import Peers
 from replication.transport.wire import ProtocolError
-from replication.types import LogPosition, Membership, NodeId, Offset, ReplicaId, Term
+from replication.types import LogPosition, Membership, NodeId, Position, ReplicaId, Term
 
 _ANSWER_TIMEOUT_S = 30.0
 """How long the sender waits for each response, including the one that follows the final fsync."""
@@ -117,7 +117,7 @@ class InstallSender:
             log_state = log.log_state(start.end)
         else:
             start = snapshot[0]
-        # A snapshot covers only committed entries, even if this leader's commit offset is lower.
+        # A snapshot covers only committed entries, even if this leader's commit position is lower.
         end = max(group.commit_end, start.end)
         end_term = log.term_at(end)
         if end_term is None:
@@ -220,7 +220,7 @@ class _Copy:
         return progress
 
 
-def membership_at(group: DrivenReplica, offset: Offset) -> Membership:
+def membership_at(group: DrivenReplica, offset: Position) -> Membership:
     """Return the configuration in effect at `offset`, which is the last one appended below it."""
     memberships = group.log.memberships
     found = memberships[0][1]

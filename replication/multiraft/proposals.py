@@ -6,7 +6,7 @@ import asyncio
 from bisect import bisect_left
 from collections.abc import Callable
 
-from replication.types import Offset
+from replication.types import Position
 
 
 class PendingProposals:
@@ -18,20 +18,20 @@ class PendingProposals:
     __slots__ = ("_pending", "uncommitted_bytes")
 
     def __init__(self) -> None:
-        self._pending: list[tuple[Offset, int, asyncio.Future[None]]] = []
+        self._pending: list[tuple[Position, int, asyncio.Future[None]]] = []
         self.uncommitted_bytes = 0
 
     def __len__(self) -> int:
         return len(self._pending)
 
-    def add(self, end: Offset, size_bytes: int) -> asyncio.Future[None]:
+    def add(self, end: Position, size_bytes: int) -> asyncio.Future[None]:
         """Add a proposal, and return a future that completes when it is committed up to `end`."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._pending.append((end, size_bytes, future))
         self.uncommitted_bytes += size_bytes
         return future
 
-    def commit(self, end: Offset) -> int:
+    def commit(self, end: Position) -> int:
         """Complete the proposals that end at or below `end`, and return their size in bytes."""
         freed = 0
         pending = self._pending
@@ -53,7 +53,7 @@ class PendingProposals:
         return freed
 
 
-def fail(future: asyncio.Future[None] | asyncio.Future[Offset], error: Exception) -> None:
+def fail(future: asyncio.Future[None] | asyncio.Future[Position], error: Exception) -> None:
     """Fail a future, and suppress asyncio's warning if nobody retrieves the exception."""
     if not future.done():
         future.set_exception(error)

@@ -1,6 +1,6 @@
 """Batches linearizable reads into rounds, so that one confirmation of leadership serves many reads.
 
-A read must not join a round that began before it, because that round's commit offset may be older
+A read must not join a round that began before it, because that round's commit position may be older
 than what the reader already knows to be committed. Each group therefore runs one round at a time,
 apart from retries, and the reads that arrive meanwhile share the next round.
 """
@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable
 
 from replication.multiraft.proposals import fail
-from replication.types import Offset
+from replication.types import Position
 
 
 class ReadRounds:
@@ -26,14 +26,14 @@ class ReadRounds:
     def __init__(self, begin: Callable[[int], None]) -> None:
         self._begin = begin
         self._context = 0
-        self._running: dict[int, asyncio.Future[Offset]] = {}
-        self._next: asyncio.Future[Offset] | None = None
+        self._running: dict[int, asyncio.Future[Position]] = {}
+        self._next: asyncio.Future[Position] | None = None
         self._scheduled = False
 
     def __bool__(self) -> bool:
         return bool(self._running) or self._next is not None
 
-    def join(self) -> asyncio.Future[Offset]:
+    def join(self) -> asyncio.Future[Position]:
         """Return the future of the next round. It is shared, so wait through `asyncio.shield`."""
         if self._next is None:
             loop = asyncio.get_running_loop()
@@ -48,7 +48,7 @@ class ReadRounds:
         if self._running and not self._scheduled:
             self._start(self._next or asyncio.get_running_loop().create_future())
 
-    def ready(self, context: int, commit_end: Offset) -> None:
+    def ready(self, context: int, commit_end: Position) -> None:
         """Complete a round whose leadership was confirmed."""
         future = self._running.pop(context, None)
         if future is not None and not future.done():
@@ -79,7 +79,7 @@ class ReadRounds:
         if self._next is not None:
             self._start(self._next)
 
-    def _start(self, future: asyncio.Future[Offset]) -> None:
+    def _start(self, future: asyncio.Future[Position]) -> None:
         self._next = None
         self._context += 1
         self._running[self._context] = future

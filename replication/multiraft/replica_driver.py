@@ -5,7 +5,7 @@ are notified only after all effects of an event, so an observer that proposes, f
 the log and the core consistent.
 
 The driver carries out effects in order, and sends a message only when the write that it names is
-durable. The disk is checked for space before the core assigns offsets to an entry. An exception
+durable. The disk is checked for space before the core assigns positions to an entry. An exception
 during the effects (a bug or a damaged log) stops the group, because the log and the core may then
 disagree.
 
@@ -60,7 +60,7 @@ from replication.types import (
     GroupId,
     Membership,
     NodeId,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     WriteSequence,
@@ -90,9 +90,9 @@ class ReplicaDriver(ABC):
         self.term: Term = log.hard_state.term
         self.leader_replica: ReplicaId | None = None
         self.established = False
-        self.commit_end: Offset = log.start.end
+        self.commit_end: Position = log.start.end
         self.failed: Exception | None = None
-        self.copied: dict[ReplicaId, Offset] = {}
+        self.copied: dict[ReplicaId, Position] = {}
         """For each running snapshot install, the end of the entries sent so far."""
         self.core = RaftReplica(
             self.replica_id,
@@ -225,8 +225,8 @@ class ReplicaDriver(ABC):
         entries: list[EntryMeta] = []
         end, term = effect.base, effect.term
         for draft in drafts:
-            base, end = end, Offset(end + draft.span)
-            frame = draft.frame(base, term)
+            base, end = end, self.creation.batch_end(end, draft.span)
+            frame = draft.frame(base, term, slot_bits=self.creation.slot_bits)
             frames.append(frame)
             entries.append(EntryMeta(base, end, term, len(frame)))
         if not drafts or end != effect.end:
@@ -242,10 +242,10 @@ class ReplicaDriver(ABC):
     def _append_control(self, effect: AppendControl) -> None:
         body = effect.body
         draft = self.node.codec.control(self.creation, body, self.node.clock.wall_ms())
-        frame = draft.frame(effect.base, effect.term)
+        frame = draft.frame(effect.base, effect.term, slot_bits=self.creation.slot_bits)
         entry = EntryMeta(
             effect.base,
-            Offset(effect.base + 1),
+            Position(effect.base + 1),
             effect.term,
             len(frame),
             control=True,
@@ -354,7 +354,7 @@ class ReplicaDriver(ABC):
 
     @abstractmethod
     def flush_commit(self) -> None:
-        """Send the commit offset to the followers."""
+        """Send the commit position to the followers."""
 
     @abstractmethod
     def retry(self, now_ms: float) -> bool:
@@ -375,7 +375,7 @@ class ReplicaDriver(ABC):
     def _leadership_established(self) -> None: ...
 
     @abstractmethod
-    def _commit_advanced(self, end: Offset) -> None: ...
+    def _commit_advanced(self, end: Position) -> None: ...
 
     @abstractmethod
     def _proposal_appended(self, effect: AppendProposal, size_bytes: int) -> None: ...
@@ -384,13 +384,13 @@ class ReplicaDriver(ABC):
     def _membership_changed(self, effect: MembershipChanged) -> None: ...
 
     @abstractmethod
-    def _log_start_committed(self, start: Offset) -> None: ...
+    def _log_start_committed(self, start: Position) -> None: ...
 
     @abstractmethod
     def _membership_change_rejected(self, reason: str) -> None: ...
 
     @abstractmethod
-    def _read_ready(self, context: int, commit_end: Offset) -> None: ...
+    def _read_ready(self, context: int, commit_end: Position) -> None: ...
 
     @abstractmethod
     def _read_refused(self, context: int) -> None: ...

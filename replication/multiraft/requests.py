@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 
 from replication.multiraft.proposals import fail
-from replication.types import Membership, Offset
+from replication.types import Membership, Position
 
 
 class Requests:
@@ -25,7 +25,7 @@ class Requests:
         self._transfer: asyncio.Future[None] | None = None
         self._membership: asyncio.Future[None] | None = None
         self._membership_target: Membership | None = None
-        self._log_starts: list[tuple[Offset, asyncio.Future[None]]] = []
+        self._log_starts: list[tuple[Position, asyncio.Future[None]]] = []
         self._establishing: list[asyncio.Future[None]] = []
 
     # -- transfer ------------------------------------------------------------------------------
@@ -98,13 +98,13 @@ class Requests:
 
     # -- log start -----------------------------------------------------------------------------
 
-    def begin_log_start(self, start: Offset) -> asyncio.Future[None]:
+    def begin_log_start(self, start: Position) -> asyncio.Future[None]:
         """Return a future that completes when a log start at or above `start` is committed."""
         future = _future()
         self._log_starts.append((start, future))
         return future
 
-    def log_start_committed(self, start: Offset) -> None:
+    def log_start_committed(self, start: Position) -> None:
         """Complete the requests for a log start at or below `start`."""
         waiting, self._log_starts = self._log_starts, []
         for wanted, future in waiting:

@@ -51,11 +51,11 @@ class ReplicationSettings:
     heartbeat_interval_ms: float = 100.0
     """The time between two heartbeats to a node. It is at most a third of the election timeout."""
     commit_flush_ms: float = 4.0
-    """How long the metadata leader waits before it sends a new commit offset without entries."""
+    """How long the metadata leader waits before it sends a new commit position without entries."""
     data_commit_flush_ms: float = 50.0
     """The longest such delay for all other groups. The shortest is half of it.
 
-    The next entries usually carry the commit offset sooner, and only clients that read from
+    The next entries usually carry the commit position sooner, and only clients that read from
     followers wait for it.
     """
     retry_interval_ms: float = 400.0

@@ -9,13 +9,13 @@ the Raft thesis.
 |---|---|
 | `replica` | dispatching events, and changes of role |
 | `readable` | the state that may be read between steps |
-| `replica_state` | the state that all roles share: term, vote, log and commit offset |
+| `replica_state` | the state that all roles share: term, vote, log and commit position |
 | `elections` | granting and counting votes |
 | `recovery_epochs` | forced recovery after the permanent loss of a majority |
 | `following` | the follower's handling of AppendEntries |
 | `leadership` | the leader's commits, reads, transfers and membership changes |
 | `replication_flow`, `progress` | what the leader sends to each peer |
-| `term_table` | the term at each offset, and where two logs diverge |
+| `term_table` | the term at each position, and where two logs diverge |
 | `pending_writes` | how far the log is durable, allowing for truncations |
 | `quorum`, `membership_change`, `reads`, `limits` | majorities, configurations, ReadIndex and limits |
 
@@ -74,12 +74,12 @@ The driver's duties
 
 Departures from the thesis
 --------------------------
-- An entry can occupy several offsets, and is identified by its exclusive end. An empty log ends at
+- An entry can occupy several positions, and is identified by its exclusive end. An empty log ends at
   0.
 - There are no ticks and no heartbeats per group. Nodes monitor each other, so an idle group costs
-  nothing. A new commit offset is therefore sent once (NotifyCommit, CommitFlush), and not with each
+  nothing. A new commit position is therefore sent once (NotifyCommit, CommitFlush), and not with each
   heartbeat.
-- Followers respond with their fsynced match offset, so responses wait for the disk. The leader's
+- Followers respond with their fsynced match position, so responses wait for the disk. The leader's
   own copy counts by the same rule. The leader sends AppendEntries before its own fsync (section
   10.2.1).
 - A follower that rejects an append returns a hint from its term table, so the leader does not back
@@ -89,7 +89,7 @@ Departures from the thesis
   vote elected the later leader, that leader has the entries too, because the vote came after the
   write. Otherwise the quorum that elected that leader and the quorum that committed the entries
   share another replica, to which the same argument applies. In contrast, it is *not* safe to match
-  a write completion to the log by offset (see `pending_writes`).
+  a write completion to the log by position (see `pending_writes`).
 - A term contains a recovery epoch, so a group can abandon a majority that is permanently lost
   (`recovery_epochs`).
 - A replica whose log was damaged (`needs_install`) does not vote, acknowledge or echo. A replica
@@ -120,5 +120,5 @@ The scripts in tests/scenarios/raft show, step by step, what each section of the
 | 9.6 PreVote | `pre_vote.txt` |
 | 10.2.1 pipelining, writing in parallel | `pipelining.txt` |
 | forced recovery (`recovery_epochs`) | `forced_recovery.txt` |
-| sending the commit offset without heartbeats | `commit_news.txt` |
+| sending the commit position without heartbeats | `commit_news.txt` |
 """

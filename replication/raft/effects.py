@@ -14,7 +14,7 @@ from replication.types import (
     HardState,
     LogPosition,
     Membership,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     WriteSequence,
@@ -40,11 +40,11 @@ class LeaderNoOp:
 class LogStartMoved:
     """A control entry that moves the log's start to `start` when it commits."""
 
-    start: Offset
+    start: Position
 
 
 ControlBody = LeaderNoOp | Membership | LogStartMoved
-"""The body of a control entry. Each control entry occupies one offset."""
+"""The body of a control entry. Each control entry occupies one position."""
 
 
 @value_object
@@ -61,8 +61,8 @@ class AppendProposal:
 
     write: WriteSequence
     token: int
-    base: Offset
-    end: Offset
+    base: Position
+    end: Position
     term: Term
     send_to: tuple[ReplicaId, ...] = ()
     """The peers that get exactly these entries in one AppendEntries, without a SendEntries.
@@ -76,7 +76,7 @@ class AppendControl:
     """Frame and append a control entry at [base, base + 1) in `term`."""
 
     write: WriteSequence
-    base: Offset
+    base: Position
     term: Term
     body: ControlBody
 
@@ -94,7 +94,7 @@ class TruncateLog:
     """Remove all entries at and above `end`. Committed entries are never affected."""
 
     write: WriteSequence
-    end: Offset
+    end: Position
 
 
 @value_object
@@ -132,19 +132,19 @@ class BeginInstall:
 class CommitAdvanced:
     """Everything below `end` is committed."""
 
-    end: Offset
+    end: Position
 
 
 @value_object
 class LogStartCommitted:
     """A control entry that moves the log's start has committed. Files below it may be deleted."""
 
-    start: Offset
+    start: Position
 
 
 @value_object
 class NotifyCommit:
-    """Some followers lack the commit offset. Step CommitFlush within a few milliseconds."""
+    """Some followers lack the commit position. Step CommitFlush within a few milliseconds."""
 
 
 @value_object
@@ -158,7 +158,7 @@ class RoleChanged:
 
 @value_object
 class LeadershipEstablished:
-    """The leader committed an entry of its own term, so its commit offset is now up to date."""
+    """The leader committed an entry of its own term, so its commit position is now up to date."""
 
     term: Term
 
@@ -186,7 +186,7 @@ class ReadReady:
     """Reads of `context` may be served once `commit_end` is applied."""
 
     context: int
-    commit_end: Offset
+    commit_end: Position
 
 
 @value_object

@@ -10,7 +10,7 @@ from replication.raft.messages import Message
 from replication.types import (
     LogPosition,
     Membership,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     WriteSequence,
@@ -70,7 +70,7 @@ class WriteCompleted:
 
 @value_object
 class Propose:
-    """A client wants to append entries of `span` offsets. The driver steps this only on a leader.
+    """A client wants to append entries of `span` positions. The driver steps this only on a leader.
 
     The same step returns `token` in an AppendProposal.
     """
@@ -84,9 +84,9 @@ class Propose:
 
 @value_object
 class ProposeLogStart:
-    """Propose a control entry that moves the log's start to `start`, at most the commit offset."""
+    """Propose a control entry that moves the log's start to `start`, at most the commit position."""
 
-    start: Offset
+    start: Position
 
 
 @value_object
@@ -112,7 +112,7 @@ class PeerDisconnected:
 
 @value_object
 class CommitFlush:
-    """It is time to send the commit offset to followers, a few milliseconds after NotifyCommit."""
+    """It is time to send the commit position to followers, a few milliseconds after NotifyCommit."""
 
 
 @value_object
@@ -190,10 +190,10 @@ class LogInstalled:
 
     start: LogPosition
     end: LogPosition
-    terms: tuple[tuple[Term, Offset], ...]
-    memberships: tuple[tuple[Offset, Membership], ...]
-    log_starts: tuple[tuple[Offset, Offset], ...] = ()
-    """(entry offset, new start) for each entry that moves the log's start. All are committed."""
+    terms: tuple[tuple[Term, Position], ...]
+    memberships: tuple[tuple[Position, Membership], ...]
+    log_starts: tuple[tuple[Position, Position], ...] = ()
+    """(entry position, new start) for each entry that moves the log's start. All are committed."""
 
 
 @value_object

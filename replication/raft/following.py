@@ -1,14 +1,14 @@
 """The follower's side of log replication: handling AppendEntries (thesis sections 3.5 and 3.6).
 
-Every entry below the commit offset is in the log of every later leader (leader completeness), so it
-is assumed to match without a comparison. Above the commit offset, a position matches if this log
+Every entry below the commit position is in the log of every later leader (leader completeness), so it
+is assumed to match without a comparison. Above the commit position, a position matches if this log
 has an entry of that term that ends there (log matching). An entry is already present if this log
-has the same term at the entry's first offset, because the only leader of a term assigns each offset
+has the same term at the entry's first position, because the only leader of a term assigns each position
 once.
 
 Leader completeness does not hold across a forced recovery (`recovery_epochs`, rule 4). Until the
 log has an entry of the leader's recovery epoch, all entries are compared. If the logs diverge below
-the commit offset, or cannot be compared there, the follower asks for a snapshot install.
+the commit position, or cannot be compared there, the follower asks for a snapshot install.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from replication.raft.effects import AppendReceived
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.raft.replica_state import ReplicaState
-from replication.types import EntryMeta, LogPosition, Offset
+from replication.types import EntryMeta, LogPosition, Position
 
 
 def receive_entries(state: ReplicaState, message: AppendEntries) -> None:
@@ -92,7 +92,7 @@ def _joins_recovery_epoch(state: ReplicaState, message: AppendEntries) -> bool:
     for entry in message.entries:
         if entry.base >= commit_end:
             break
-        if terms.term_at(Offset(entry.base + 1)) != entry.term:
+        if terms.term_at(Position(entry.base + 1)) != entry.term:
             return False
     return True
 
@@ -105,7 +105,7 @@ def _skip_known(state: ReplicaState, entries: tuple[EntryMeta, ...]) -> int:
             continue
         if entry.base >= terms.end.end:
             return index
-        if terms.term_at(Offset(entry.base + 1)) != entry.term:
+        if terms.term_at(Position(entry.base + 1)) != entry.term:
             state.truncate(entry.base)
             return index
     return len(entries)

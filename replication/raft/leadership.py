@@ -30,7 +30,7 @@ from replication.raft.quorum import has_quorum, joint_end
 from replication.raft.reads import PendingReads
 from replication.raft.replica_state import ReplicaState
 from replication.raft.replication_flow import ReplicationFlow
-from replication.types import LogPosition, Membership, Offset, ReplicaId
+from replication.types import LogPosition, Membership, Position, ReplicaId
 
 
 class Leadership:
@@ -56,8 +56,8 @@ class Leadership:
 
     def __init__(self, state: ReplicaState) -> None:
         self._state = state
-        self.first: Offset = state.terms.end.end
-        """Offset of the term's first entry."""
+        self.first: Position = state.terms.end.end
+        """Position of the term's first entry."""
         self.established = False
         self.retired = False
         """Whether a configuration without this voter has committed, so that it must step down."""
@@ -93,21 +93,21 @@ class Leadership:
         """Append a client's entries and replicate them."""
         state = self._state
         base = state.terms.end.end
-        end = Offset(base + event.span)
+        end = Position(base + event.span)
         state.terms.append(state.term, end)
         send_to = self.flow.send_proposal(base, event)
         write = state.writes.append(end)
         state.effects.append(AppendProposal(write, event.token, base, end, state.term, send_to))
         self.flow.send_new()
 
-    def propose_log_start(self, start: Offset) -> None:
+    def propose_log_start(self, start: Position) -> None:
         """Append an entry that moves the log's start, if `start` is ahead of it and committed."""
         if self._state.terms.start.end < start <= self._state.commit_end:
             self._state.append_control(LogStartMoved(start))
             self.flow.send_new()
 
     def own_writes_durable(self) -> None:
-        """Update the leader's own match offset after an fsync, and try to commit."""
+        """Update the leader's own match position after an fsync, and try to commit."""
         self.own.match = self._state.writes.durable_end
         self.commit()
 
@@ -156,7 +156,7 @@ class Leadership:
             self.read(context)
 
     def _retire(self) -> None:
-        """Send the final commit offset, and ask the most up-to-date voter to take over (4.2.2)."""
+        """Send the final commit position, and ask the most up-to-date voter to take over (4.2.2)."""
         self.retired = True
         self.flow.flush_commit(stepping_down=True)
         ready = [p for p in self._voters if p is not self.own and p.state is REPLICATE]

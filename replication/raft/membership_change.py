@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 
 from replication.errors import invariant
-from replication.types import Membership, Offset, ReplicaId
+from replication.types import Membership, Position, ReplicaId
 
 
 def refusal(current: Membership, target: Membership, following: Container[ReplicaId]) -> str | None:
@@ -61,15 +61,15 @@ def leave_joint(joint: Membership) -> Membership:
 
 
 class MembershipHistory:
-    """The committed configuration and those appended since, with the offsets of their entries.
+    """The committed configuration and those appended since, with the positions of their entries.
 
-    Invariant: the history is never empty, and its offsets ascend. A truncation may revert every
+    Invariant: the history is never empty, and its positions ascend. A truncation may revert every
     configuration but the first.
     """
 
     __slots__ = ("_history", "current")
 
-    def __init__(self, memberships: Iterable[tuple[Offset, Membership]]) -> None:
+    def __init__(self, memberships: Iterable[tuple[Position, Membership]]) -> None:
         self._history = list(memberships)
         invariant(self._history, "a log has no membership")
         self.current = self._history[-1][1]
@@ -85,12 +85,12 @@ class MembershipHistory:
         """The previous configuration while the current one is uncommitted, else the current one."""
         return self._history[-2][1] if len(self._history) > 1 else self.current
 
-    def append(self, offset: Offset, membership: Membership) -> None:
+    def append(self, offset: Position, membership: Membership) -> None:
         """Record that the entry at `offset` puts `membership` into effect."""
         self._history.append((offset, membership))
         self.current = membership
 
-    def truncate(self, cut: Offset) -> bool:
+    def truncate(self, cut: Position) -> bool:
         """Drop the entries at and above `cut`. Return whether that reverted a configuration."""
         before = len(self._history)
         while len(self._history) > 1 and self._history[-1][0] >= cut:
@@ -98,7 +98,7 @@ class MembershipHistory:
         self.current = self._history[-1][1]
         return len(self._history) < before
 
-    def commit(self, end: Offset) -> bool:
+    def commit(self, end: Position) -> bool:
         """Commit the entries below `end`. Return whether that committed a configuration."""
         history = self._history
         before = len(history)

@@ -6,7 +6,7 @@ converts between the two.
 
 from __future__ import annotations
 
-from replication.types import EntryMeta, LogPosition, Offset, ReplicaId, Term, value_object
+from replication.types import EntryMeta, LogPosition, Position, ReplicaId, Term, value_object
 
 
 @value_object
@@ -34,14 +34,14 @@ class VoteResponse:
 
 @value_object
 class AppendEntries:
-    """Entries that follow `previous`. An empty one is a probe or reports the commit offset."""
+    """Entries that follow `previous`. An empty one is a probe or reports the commit position."""
 
     sender: ReplicaId
     to: ReplicaId
     term: Term
     previous: LogPosition
-    commit_end: Offset
-    log_start: Offset
+    commit_end: Position
+    log_start: Position
     entries: tuple[EntryMeta, ...] = ()
 
 
@@ -62,9 +62,9 @@ class AppendEntriesResponse:
     to: ReplicaId
     term: Term
     accepted: bool
-    match_end: Offset = Offset(0)
-    hint: LogPosition = LogPosition(Term(0), Offset(0))
-    refused_end: Offset = Offset(0)
+    match_end: Position = Position(0)
+    hint: LogPosition = LogPosition(Term(0), Position(0))
+    refused_end: Position = Position(0)
     needs_install: bool = False
     wants_copy: bool = False
 

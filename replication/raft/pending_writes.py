@@ -4,7 +4,7 @@ Writes are numbered and become durable in that order. When an append completes, 
 up to the append's end, unless a later truncation has removed those entries. Therefore, as soon as a
 truncation is *queued*, the end of every pending write above the cut is lowered to the cut. A later
 completion of such a write then cannot acknowledge entries that have been overwritten in the
-meantime. (Matching completions by offset alone acknowledged lost data in CockroachDB, issue
+meantime. (Matching completions by position alone acknowledged lost data in CockroachDB, issue
 124440.)
 """
 
@@ -13,7 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left
 
 from replication.errors import invariant
-from replication.types import Offset, WriteSequence
+from replication.types import Position, WriteSequence
 
 SENT_AT_ONCE = WriteSequence(0)
 """The value of `Send.after` for a message that waits for no write."""
@@ -28,25 +28,25 @@ class PendingWrites:
 
     __slots__ = ("_issued", "_pending", "durable_end", "durable_write")
 
-    def __init__(self, durable_end: Offset) -> None:
+    def __init__(self, durable_end: Position) -> None:
         self.durable_end = durable_end
         self.durable_write = SENT_AT_ONCE
         self._issued = 0
-        self._pending: list[tuple[WriteSequence, Offset]] = []
+        self._pending: list[tuple[WriteSequence, Position]] = []
 
     def issue(self) -> WriteSequence:
         """Return the number for a write that does not change the entries."""
         self._issued += 1
         return WriteSequence(self._issued)
 
-    def append(self, end: Offset) -> WriteSequence:
+    def append(self, end: Position) -> WriteSequence:
         """Return the number for a write that extends the log to `end`."""
         self._issued += 1
         write = WriteSequence(self._issued)
         self._pending.append((write, end))
         return write
 
-    def truncate(self, cut: Offset) -> WriteSequence:
+    def truncate(self, cut: Position) -> WriteSequence:
         """Number a write that removes [cut, ...), and cap earlier writes at `cut`."""
         pending = self._pending
         lowered: WriteSequence | None = None
@@ -77,7 +77,7 @@ class PendingWrites:
             del pending[:done]
         return done > 0
 
-    def covering(self, end: Offset) -> WriteSequence:
+    def covering(self, end: Position) -> WriteSequence:
         """Return the write that makes [.., end) durable, or 0 if that range is already durable."""
         if end <= self.durable_end:
             return SENT_AT_ONCE
@@ -93,7 +93,7 @@ class PendingWrites:
         """Return `write` if it is not durable yet, and 0 otherwise."""
         return write if write > self.durable_write else SENT_AT_ONCE
 
-    def replace(self, durable_end: Offset) -> None:
+    def replace(self, durable_end: Position) -> None:
         """Forget all pending appends, because a durable copy has replaced the log."""
         self._pending.clear()
         self.durable_end = durable_end

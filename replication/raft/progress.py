@@ -14,7 +14,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from enum import Enum
 
-from replication.types import LogPosition, Offset, ReplicaId
+from replication.types import LogPosition, Position, ReplicaId
 
 
 class ProgressState(Enum):
@@ -52,19 +52,19 @@ class PeerProgress:
     def __init__(self, replica_id: ReplicaId, next_position: LogPosition) -> None:
         self.replica_id = replica_id
         self.state = PROBE
-        self.match = Offset(0)
+        self.match = Position(0)
         self.next = next_position
         self.pending_send: LogPosition | None = None
         """The `previous` of the SendEntries that the driver has not carried out yet."""
         self.probe_in_flight = False
         """In state PROBE, whether a probe has been sent and is not answered yet."""
-        self.sent_commit = Offset(0)
-        """The commit offset that the peer will know once it has accepted everything sent to it."""
-        self.install_floor: Offset | None = None
-        """In state INSTALL, the commit offset at which the install may begin. None once it has
+        self.sent_commit = Position(0)
+        """The commit position that the peer will know once it has accepted everything sent to it."""
+        self.install_floor: Position | None = None
+        """In state INSTALL, the commit position at which the install may begin. None once it has
         begun.
         """
-        self._inflight: list[tuple[Offset, int]] = []
+        self._inflight: list[tuple[Position, int]] = []
         self.inflight_bytes = 0
 
     def sent(self, last: LogPosition, size_bytes: int) -> None:
@@ -73,7 +73,7 @@ class PeerProgress:
         self._inflight.append((last.end, size_bytes))
         self.inflight_bytes += size_bytes
 
-    def acknowledge(self, match: Offset) -> bool:
+    def acknowledge(self, match: Position) -> bool:
         """Record that the peer's fsynced log matches up to `match`. Return whether `match`
         advanced.
         """
@@ -95,15 +95,15 @@ class PeerProgress:
         """Enter state REPLICATE at `position`, up to which the logs agree."""
         self._restart(REPLICATE, position)
 
-    def install(self, floor: Offset | None) -> None:
-        """Enter state INSTALL. The install may begin once the commit offset has reached `floor`."""
+    def install(self, floor: Position | None) -> None:
+        """Enter state INSTALL. The install may begin once the commit position has reached `floor`."""
         self._restart(INSTALL, self.next)
         self.install_floor = floor
 
     def _restart(self, state: ProgressState, position: LogPosition) -> None:
         self.state, self.next = state, position
         self.probe_in_flight = False
-        self.sent_commit = Offset(0)
+        self.sent_commit = Position(0)
         self.install_floor = None
         self._inflight.clear()
         self.inflight_bytes = 0

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Container
 
 from replication.errors import invariant
-from replication.types import Membership, Offset, Replica
+from replication.types import Membership, Position, Replica
 
 
-def majority_end(ends: list[Offset]) -> Offset:
+def majority_end(ends: list[Position]) -> Position:
     """Return the greatest end that a majority has reached.
 
     `ends` has one value per voter, and is sorted in place.
@@ -19,7 +19,7 @@ def majority_end(ends: list[Offset]) -> Offset:
     return ends[(len(ends) - 1) // 2]
 
 
-def joint_end(ends: list[Offset], old_ends: list[Offset]) -> Offset:
+def joint_end(ends: list[Position], old_ends: list[Position]) -> Position:
     """Return the greatest end that a majority of each configuration has reached.
 
     `old_ends` is empty if the configuration is not joint.

@@ -8,7 +8,7 @@ from replication.raft.effects import Role
 from replication.raft.leadership import Leadership
 from replication.raft.recovery_epochs import force_refusal, is_ignored, is_left_behind
 from replication.raft.replica_state import ReplicaState
-from replication.types import LogPosition, Membership, Offset, ReplicaId, Term
+from replication.types import LogPosition, Membership, Position, ReplicaId, Term
 
 
 class ReadableReplica:
@@ -43,7 +43,7 @@ class ReadableReplica:
 
     @property
     def start(self) -> LogPosition:
-        """The first offset of the log, and the term of the entry before it."""
+        """The first position of the log, and the term of the entry before it."""
         return self._state.terms.start
 
     @property
@@ -52,18 +52,18 @@ class ReadableReplica:
         return self._state.terms.end
 
     @property
-    def durable_end(self) -> Offset:
+    def durable_end(self) -> Position:
         """The exclusive end of the fsynced part of the log."""
         return self._state.writes.durable_end
 
     @property
-    def commit_end(self) -> Offset:
+    def commit_end(self) -> Position:
         """The exclusive end of the entries that are known to be committed."""
         return self._state.commit_end
 
     @property
-    def terms(self) -> tuple[tuple[Term, Offset], ...]:
-        """(term, first offset) of each term in the log, ascending."""
+    def terms(self) -> tuple[tuple[Term, Position], ...]:
+        """(term, first position) of each term in the log, ascending."""
         return self._state.terms.runs
 
     @property
@@ -123,8 +123,8 @@ class ReadableReplica:
         """The target of the leadership transfer that is in progress, if any."""
         return self._leadership.transfer_target if self._leadership is not None else None
 
-    def match_ends(self) -> Mapping[ReplicaId, Offset]:
-        """Return the fsynced match offset of each member. It is empty except on the leader."""
+    def match_ends(self) -> Mapping[ReplicaId, Position]:
+        """Return the fsynced match position of each member. It is empty except on the leader."""
         leadership = self._leadership
         if leadership is None:
             return {}

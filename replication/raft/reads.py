@@ -1,6 +1,6 @@
 """ReadIndex: linearizable reads that do not write to the log (Raft thesis section 6.4).
 
-A read may be served at the commit offset that was known when it arrived, once the leader knows that
+A read may be served at the commit position that was known when it arrived, once the leader knows that
 it still led at some later moment. The leader knows this when a quorum has echoed its term in
 response to a probe sent for that read. The confirmation of a read also confirms all earlier reads.
 """
@@ -11,12 +11,12 @@ from dataclasses import dataclass, field
 
 from replication.errors import invariant
 from replication.raft.quorum import has_quorum
-from replication.types import Membership, Offset, ReplicaId
+from replication.types import Membership, Position, ReplicaId
 
 
 @dataclass(slots=True)
 class _Read:
-    commit_end: Offset
+    commit_end: Position
     echoed: dict[ReplicaId, None] = field(default_factory=dict)
 
 
@@ -33,7 +33,7 @@ class PendingReads:
         self._limit = limit
         self._parked: dict[int, None] = {}
         """Reads that arrived before an entry of the term committed. Until then, the leader's commit
-        offset may be stale.
+        position may be stale.
         """
         self._probed: dict[int, _Read] = {}
 
@@ -53,7 +53,7 @@ class PendingReads:
         parked, self._parked = tuple(self._parked), {}
         return parked
 
-    def begin(self, context: int, commit_end: Offset) -> int | None:
+    def begin(self, context: int, commit_end: Position) -> int | None:
         """Hold a read until leadership is confirmed. Return the context it evicted, if any.
 
         When there is no room, the oldest read is evicted, because its probe is the most likely to
@@ -65,8 +65,8 @@ class PendingReads:
 
     def echo(
         self, sender: ReplicaId, context: int, own: ReplicaId, membership: Membership
-    ) -> list[tuple[int, Offset]]:
-        """Record a voter's echo. Return the confirmed reads and commit offsets, oldest first."""
+    ) -> list[tuple[int, Position]]:
+        """Record a voter's echo. Return the confirmed reads and commit positions, oldest first."""
         read = self._probed.get(context)
         if read is None:
             return []
@@ -74,7 +74,7 @@ class PendingReads:
         read.echoed[own] = None
         if not has_quorum(membership, read.echoed):
             return []
-        ready: list[tuple[int, Offset]] = []
+        ready: list[tuple[int, Position]] = []
         for earlier in tuple(self._probed):
             ready.append((earlier, self._probed.pop(earlier).commit_end))
             if earlier == context:

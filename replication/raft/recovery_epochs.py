@@ -24,7 +24,7 @@ Four rules preserve all other invariants. The recovery epoch of a log is that of
    the announcement.
 4. A follower whose log is in an earlier recovery epoch than its leader's term does not assume that
    its committed entries match. It compares them, and asks for a snapshot install if the logs
-   diverge below its commit offset or below its start. A replica that rejoins therefore ends up with
+   diverge below its commit position or below its start. A replica that rejoins therefore ends up with
    the survivor's log.
 """
 

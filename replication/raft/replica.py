@@ -94,7 +94,7 @@ from replication.types import (
     HardState,
     LogPosition,
     Membership,
-    Offset,
+    Position,
     ReplicaId,
     Term,
 )
@@ -114,27 +114,27 @@ class RaftReplica(ReadableReplica):
         hard_state: HardState,
         start: LogPosition,
         end: LogPosition,
-        terms: Iterable[tuple[Term, Offset]],
-        memberships: Iterable[tuple[Offset, Membership]],
+        terms: Iterable[tuple[Term, Position]],
+        memberships: Iterable[tuple[Position, Membership]],
         needs_install: bool = False,
         limits: RaftLimits | None = None,
-        log_starts: Iterable[tuple[Offset, Offset]] = (),
+        log_starts: Iterable[tuple[Position, Position]] = (),
         lost: bool = False,
     ) -> None:
-        """Start as a follower from recovered, durable state. The commit offset begins at `start`.
+        """Start as a follower from recovered, durable state. The commit position begins at `start`.
 
         Args:
             replica_id: This replica's id within the group.
             hard_state: The term and vote that were last made durable.
-            start: The first offset of the log, with the term of the entry before it.
+            start: The first position of the log, with the term of the entry before it.
             end: The exclusive end of the durable log, with its last entry's term.
-            terms: (term, first offset) of each term in the log, ascending.
-            memberships: The configuration in effect at `start`, then each later one with the offset
+            terms: (term, first position) of each term in the log, ascending.
+            memberships: The configuration in effect at `start`, then each later one with the position
                 of its entry.
             needs_install: The log was damaged, so the replica must not vote or acknowledge before a
                 snapshot install.
             limits: The limits, or None for the defaults of RaftLimits.
-            log_starts: (entry offset, new start) of each LogStartMoved entry in the log.
+            log_starts: (entry position, new start) of each LogStartMoved entry in the log.
             lost: Votes may have been forgotten, so the replica must not participate again except
                 through a forced recovery.
         """

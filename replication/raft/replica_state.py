@@ -1,4 +1,4 @@
-"""The state that all roles share: the term, the vote, the shape of the log and the commit offset.
+"""The state that all roles share: the term, the vote, the shape of the log and the commit position.
 
 `elections`, `following` and `leadership` all work on this one object, and append their output to
 its `effects`. `replica` owns it and dispatches each event to one of them.
@@ -31,7 +31,7 @@ from replication.raft.term_table import TermTable
 from replication.types import (
     HardState,
     Membership,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     WriteSequence,
@@ -50,7 +50,7 @@ TRANSITIONS: dict[Role, tuple[Role, ...]] = {
 class ReplicaState:
     """The state of one replica, which all roles share.
 
-    Invariant: the term and the commit offset never decrease, except that a log which needs an
+    Invariant: the term and the commit position never decrease, except that a log which needs an
     install has lost what it had. `commit_end` lies within the log. At most one leader is known per
     term.
     """
@@ -82,8 +82,8 @@ class ReplicaState:
         replica_id: ReplicaId,
         hard_state: HardState,
         terms: TermTable,
-        memberships: Iterable[tuple[Offset, Membership]],
-        log_starts: Iterable[tuple[Offset, Offset]],
+        memberships: Iterable[tuple[Position, Membership]],
+        log_starts: Iterable[tuple[Position, Position]],
         needs_install: bool,
         lost: bool,
         limits: RaftLimits,
@@ -103,13 +103,13 @@ class ReplicaState:
         again.
         """
         self.terms = terms
-        """The terms of the log by offset. `terms.end` is the end of the log."""
+        """The terms of the log by position. `terms.end` is the end of the log."""
         self.memberships = MembershipHistory(memberships)
         self.writes = PendingWrites(terms.end.end)
-        self.commit_end: Offset = terms.start.end
+        self.commit_end: Position = terms.start.end
         self.memberships.commit(self.commit_end)
-        self._log_starts: list[tuple[Offset, Offset]] = list(log_starts)
-        """(entry offset, new start) for each uncommitted control entry that moves the log's start.
+        self._log_starts: list[tuple[Position, Position]] = list(log_starts)
+        """(entry position, new start) for each uncommitted control entry that moves the log's start.
         """
         self._hard_state_write = SENT_AT_ONCE
         self.heard_term: Term = hard_state.term
@@ -159,10 +159,10 @@ class ReplicaState:
 
     # The log ----------------------------------------------------------------------------------
 
-    def append_control(self, body: ControlBody) -> Offset:
-        """Append a control entry in the current term, and return its offset."""
+    def append_control(self, body: ControlBody) -> Position:
+        """Append a control entry in the current term, and return its position."""
         base = self.terms.end.end
-        end = Offset(base + 1)
+        end = Position(base + 1)
         self.terms.append(self.term, end)
         self.effects.append(AppendControl(self.writes.append(end), base, self.term, body))
         if isinstance(body, Membership):
@@ -171,16 +171,16 @@ class ReplicaState:
             self.take_log_start(base, body.start)
         return base
 
-    def take_membership(self, offset: Offset, membership: Membership) -> None:
+    def take_membership(self, offset: Position, membership: Membership) -> None:
         """Put into effect the configuration of the entry that was just appended at `offset`."""
         self.memberships.append(offset, membership)
         self.effects.append(MembershipChanged(membership, committed=False))
 
-    def take_log_start(self, offset: Offset, start: Offset) -> None:
+    def take_log_start(self, offset: Position, start: Position) -> None:
         """Record that the entry just appended at `offset` moves the log's start when it commits."""
         self._log_starts.append((offset, start))
 
-    def truncate(self, cut: Offset) -> None:
+    def truncate(self, cut: Position) -> None:
         """Remove [cut, ...), and revert the configurations in that range."""
         invariant(
             cut >= self.commit_end,
@@ -199,8 +199,8 @@ class ReplicaState:
                 MembershipChanged(self.memberships.current, committed=self.memberships.settled)
             )
 
-    def advance_commit(self, end: Offset) -> bool:
-        """Advance the commit offset to `end`. Return whether that committed a configuration."""
+    def advance_commit(self, end: Position) -> bool:
+        """Advance the commit position to `end`. Return whether that committed a configuration."""
         invariant(
             self.commit_end < end <= self.terms.end.end,
             "the commit goes back, or beyond the log",
@@ -217,13 +217,13 @@ class ReplicaState:
         self.effects.append(MembershipChanged(self.memberships.committed, committed=True))
         return True
 
-    def _move_start(self, start: Offset) -> None:
+    def _move_start(self, start: Position) -> None:
         if start > self.terms.start.end:
             self.release(start)
             self.effects.append(LogStartCommitted(start))
 
-    def release(self, start: Offset) -> None:
-        """Move the log's start forward to a committed offset. An earlier offset is ignored."""
+    def release(self, start: Position) -> None:
+        """Move the log's start forward to a committed position. An earlier position is ignored."""
         if start > self.terms.start.end:
             invariant(
                 start <= self.commit_end,
@@ -236,8 +236,8 @@ class ReplicaState:
     def replace_log(
         self,
         terms: TermTable,
-        memberships: Iterable[tuple[Offset, Membership]],
-        log_starts: Iterable[tuple[Offset, Offset]],
+        memberships: Iterable[tuple[Position, Membership]],
+        log_starts: Iterable[tuple[Position, Position]],
     ) -> None:
         """Replace the log with an installed copy, which is durable and entirely committed."""
         end = terms.end.end

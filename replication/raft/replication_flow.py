@@ -13,7 +13,7 @@ from replication.raft.events import EntriesSent, Propose
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
 from replication.raft.progress import INSTALL, PROBE, REPLICATE, PeerProgress
 from replication.raft.replica_state import ReplicaState
-from replication.types import LogPosition, Membership, Offset, ReplicaId
+from replication.types import LogPosition, Membership, Position, ReplicaId
 
 
 class ReplicationFlow:
@@ -28,7 +28,7 @@ class ReplicationFlow:
     def __init__(self, state: ReplicaState) -> None:
         self._state = state
         self._first = state.terms.end.end
-        """Offset of the leader's first entry."""
+        """Position of the leader's first entry."""
         self._by_id: dict[ReplicaId, PeerProgress] = {}
         self.peers: tuple[PeerProgress, ...] = ()
         """All members but the leader, by replica id."""
@@ -56,7 +56,7 @@ class ReplicationFlow:
         for peer in self.peers:
             self._pump(peer)
 
-    def send_proposal(self, base: Offset, event: Propose) -> tuple[ReplicaId, ...]:
+    def send_proposal(self, base: Position, event: Propose) -> tuple[ReplicaId, ...]:
         """Count a new proposal as sent to the ready peers that lack nothing else, and return them.
 
         This is the steady state. For those peers, it has the same result as a SendEntries that the
@@ -143,8 +143,8 @@ class ReplicationFlow:
 
     # Responses --------------------------------------------------------------------------------
 
-    def accepted(self, peer: PeerProgress, match_end: Offset) -> bool:
-        """Handle a successful append response. Return whether the peer's match offset advanced."""
+    def accepted(self, peer: PeerProgress, match_end: Position) -> bool:
+        """Handle a successful append response. Return whether the peer's match position advanced."""
         if peer.state is INSTALL:
             # The peer sent this response before it reported that it needs an install.
             return False
@@ -189,7 +189,7 @@ class ReplicationFlow:
         self._pump(peer)
 
     def lost(self, peer: PeerProgress, *, driver_forgot: bool) -> None:
-        """Probe the peer from its match offset, because messages or responses may have been lost.
+        """Probe the peer from its match position, because messages or responses may have been lost.
 
         `driver_forgot` means that the driver has also dropped the outstanding SendEntries.
         """
@@ -208,7 +208,7 @@ class ReplicationFlow:
             peer.probe(peer.next)
         self._pump(peer)
 
-    def _position(self, end: Offset) -> LogPosition | None:
+    def _position(self, end: Position) -> LogPosition | None:
         """Return the position that ends at `end`, or None if it is below the log's start."""
         term = self._state.terms.term_at(end)
         return None if term is None else LogPosition(term, end)
@@ -223,30 +223,30 @@ class ReplicationFlow:
         """Schedule an install for a peer that lost entries which it had acknowledged.
 
         The copy must contain all of those entries. Those from earlier terms are committed once an
-        entry of this term is. Those from this term lie below the peer's match offset.
+        entry of this term is. Those from this term lie below the peer's match position.
         """
         if peer.state is INSTALL:
             return
         floor = self._floor(peer)
-        peer.match = Offset(0)
+        peer.match = Position(0)
         peer.install(floor)
         self.begin_installs()
 
     def _install_wanted(self, peer: PeerProgress) -> None:
         """Start the install that a working peer requested, if all it acknowledged is committed.
 
-        The copy must contain every entry that the peer acknowledged. If the commit offset is not
-        there yet, the peer keeps replicating and asks again later, because the commit offset might
+        The copy must contain every entry that the peer acknowledged. If the commit position is not
+        there yet, the peer keeps replicating and asks again later, because the commit position might
         never get there without this peer.
         """
         if peer.state is not INSTALL and self._floor(peer) <= self._state.commit_end:
             self._install(peer)
 
-    def _floor(self, peer: PeerProgress) -> Offset:
-        return max(peer.match, Offset(self._first + 1))
+    def _floor(self, peer: PeerProgress) -> Position:
+        return max(peer.match, Position(self._first + 1))
 
     def begin_installs(self) -> None:
-        """Begin the installs that were waiting for the commit offset to advance."""
+        """Begin the installs that were waiting for the commit position to advance."""
         for peer in self.peers:
             if peer.install_floor is not None and peer.install_floor <= self._state.commit_end:
                 self._install(peer)
@@ -272,10 +272,10 @@ class ReplicationFlow:
             if peer.state is not INSTALL and peer.next.end < start:
                 self._install(peer)
 
-    # Sending the commit offset ----------------------------------------------------------------
+    # Sending the commit position ----------------------------------------------------------------
 
     def ask_flush(self) -> None:
-        """Request a CommitFlush if no pending message would give some peer the commit offset."""
+        """Request a CommitFlush if no pending message would give some peer the commit position."""
         if self._flush_requested:
             return
         commit_end = self._state.commit_end
@@ -286,10 +286,10 @@ class ReplicationFlow:
                 return
 
     def flush_commit(self, *, stepping_down: bool = False) -> None:
-        """Send the commit offset to the peers that have not been sent it.
+        """Send the commit position to the peers that have not been sent it.
 
         If the leader is `stepping_down`, the driver will not carry out the outstanding SendEntries,
-        so those peers get the commit offset here too.
+        so those peers get the commit position here too.
         """
         self._flush_requested = False
         commit_end = self._state.commit_end
@@ -298,7 +298,7 @@ class ReplicationFlow:
                 self._send_empty(peer)
 
 
-def _behind(peer: PeerProgress, commit_end: Offset) -> bool:
+def _behind(peer: PeerProgress, commit_end: Position) -> bool:
     return (
         peer.state is REPLICATE
         and peer.sent_commit < commit_end

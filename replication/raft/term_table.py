@@ -1,12 +1,12 @@
-"""Maps the offsets of a log to terms, and finds the point at which two logs diverge.
+"""Maps the positions of a log to terms, and finds the point at which two logs diverge.
 
-A log consists of a few runs of entries, one per term. The first offset of each run is enough to
-look up the term at any offset. It is also enough to find, from one rejected AppendEntries, where a
+A log consists of a few runs of entries, one per term. The first position of each run is enough to
+look up the term at any position. It is also enough to find, from one rejected AppendEntries, where a
 follower's log diverges from the leader's. The Raft thesis (end of section 5.3) backs up by one
 entry or one term per round trip. Here a divergence within one conflicting run costs one round trip
 (see `greatest_common`).
 
-An entry can occupy several offsets, and a position inside an entry must never be sent as
+An entry can occupy several positions, and a position inside an entry must never be sent as
 `previous`. The table does not know all entry boundaries, but it knows enough of them: both ends of
 every run, the log's end, and any position that another replica reports with the same term as this
 log has there. The last holds because a term has one leader, so the entry is the same in both logs.
@@ -19,11 +19,11 @@ from collections.abc import Iterable
 from itertools import pairwise
 
 from replication.errors import invariant, violate
-from replication.types import LogPosition, Offset, Term
+from replication.types import LogPosition, Position, Term
 
 
 class TermTable:
-    """The terms of the offsets in [start.end, end.end), stored as runs.
+    """The terms of the positions in [start.end, end.end), stored as runs.
 
     Invariant: `_terms` and `_firsts` are strictly ascending and have the same length. `_firsts[0]`
     is `start.end`. Both lists are empty exactly when the log is. `end.term` is the last run's term,
@@ -33,12 +33,12 @@ class TermTable:
     __slots__ = ("_firsts", "_terms", "end", "start")
 
     def __init__(
-        self, start: LogPosition, end: LogPosition, runs: Iterable[tuple[Term, Offset]]
+        self, start: LogPosition, end: LogPosition, runs: Iterable[tuple[Term, Position]]
     ) -> None:
-        """Build the table from ascending (term, first offset) pairs, clipped at `start`."""
+        """Build the table from ascending (term, first position) pairs, clipped at `start`."""
         self.start, self.end = start, end
         self._terms: list[Term] = []
-        self._firsts: list[Offset] = []
+        self._firsts: list[Position] = []
         for term, first in runs:
             if first >= end.end:
                 break
@@ -74,11 +74,11 @@ class TermTable:
         )
 
     @property
-    def runs(self) -> tuple[tuple[Term, Offset], ...]:
-        """(term, first offset) of each run, ascending; the first begins at `start.end`."""
+    def runs(self) -> tuple[tuple[Term, Position], ...]:
+        """(term, first position) of each run, ascending; the first begins at `start.end`."""
         return tuple(zip(self._terms, self._firsts, strict=True))
 
-    def append(self, term: Term, end: Offset) -> None:
+    def append(self, term: Term, end: Position) -> None:
         """Extend the log to `end` (exclusive) with entries of `term`."""
         last = self.end
         if term != last.term or not self._terms:
@@ -87,7 +87,7 @@ class TermTable:
             self._firsts.append(last.end)
         self.end = LogPosition(term, end)
 
-    def truncate(self, cut: Offset) -> None:
+    def truncate(self, cut: Position) -> None:
         """Forget [cut, ...)."""
         invariant(
             self.start.end <= cut <= self.end.end,
@@ -100,15 +100,15 @@ class TermTable:
         del self._terms[keep:], self._firsts[keep:]
         self.end = LogPosition(self._terms[-1], cut) if keep else self.start
 
-    def released(self, start: Offset) -> TermTable:
-        """Return the table that remains when the offsets below `start` are deleted."""
+    def released(self, start: Position) -> TermTable:
+        """Return the table that remains when the positions below `start` are deleted."""
         term = self.term_at(start)
         if term is None:
             violate("a start lies outside the log", start=start, log=(self.start, self.end))
         return TermTable(LogPosition(term, start), self.end, self.runs)
 
-    def term_at(self, end: Offset) -> Term | None:
-        """Return the term of the entry that contains offset `end - 1`.
+    def term_at(self, end: Position) -> Term | None:
+        """Return the term of the entry that contains position `end - 1`.
 
         Return `start.term` at the log's start, and None outside [start.end, end.end].
         """
@@ -168,5 +168,5 @@ class TermTable:
             return LogPosition(self._terms[index - 1], self._firsts[index])
         return LogPosition(term, min(hint.end, run_end))
 
-    def _run_end(self, index: int) -> Offset:
+    def _run_end(self, index: int) -> Position:
         return self._firsts[index + 1] if index + 1 < len(self._firsts) else self.end.end

@@ -4,7 +4,7 @@ This runs on every replica, including learners. One task reads committed entries
 their records and takes snapshots. It yields to the event loop after each chunk.
 
 The leader replays each record a second time here, having replayed it once when it decided the
-command. For a commit of one consumer offset, that costs 20 µs, while replicating it costs 1,000 µs.
+command. For a commit of one consumer position, that costs 20 µs, while replicating it costs 1,000 µs.
 In return, the leader serves state that was read from its log, as on every follower. A record that
 does not read back as it was written is thus detected immediately, and not by the next leader.
 
@@ -29,7 +29,7 @@ from replication.group import ReplicatedGroup
 from replication.log import EntryCodec
 from replication.runtime.limits import RuntimeLimits
 from replication.runtime.machine import StateMachine
-from replication.types import LogPosition, Offset, Term
+from replication.types import LogPosition, Position, Term
 from replication.wakeup import Wakeup
 
 State = TypeVar("State")
@@ -46,7 +46,7 @@ class AppliedListener(Protocol[StateSeen, RecordSeen]):
     """Receives applied records synchronously and in order. Its methods must not block or raise."""
 
     def records_applied(
-        self, records: Sequence[tuple[Offset, RecordSeen]], state: StateSeen, end: Offset
+        self, records: Sequence[tuple[Position, RecordSeen]], state: StateSeen, end: Position
     ) -> None:
         """Handle committed records that resulted in `state`. Everything below `end` is applied.
 
@@ -54,7 +54,7 @@ class AppliedListener(Protocol[StateSeen, RecordSeen]):
         """
         ...
 
-    def state_replaced(self, state: StateSeen, end: Offset) -> None:
+    def state_replaced(self, state: StateSeen, end: Position) -> None:
         """Handle a state restored from a snapshot, which may skip any number of records."""
         ...
 
@@ -73,7 +73,7 @@ class AppliedState(Generic[State, Record]):
         self._group, self._machine, self._codec, self._limits = group, machine, codec, limits
         self._on_failure = on_failure
         self.state: State = machine.initial()
-        self.end = Offset(0)
+        self.end = Position(0)
         self._end_term = Term(0)
         self.failure: StateMachineFailed | None = None
         self._listeners: list[AppliedListener[State, Record]] = []
@@ -82,7 +82,7 @@ class AppliedState(Generic[State, Record]):
         self._replacements = 0
         self._needs_copy = False
         """Whether the snapshot is damaged, so that replay must wait for a snapshot install."""
-        self._snapshot_end = Offset(0)
+        self._snapshot_end = Position(0)
         self._snapshot_wanted = False
         """Whether to save the intact state because the stored snapshot or applied log is damaged.
         """
@@ -110,7 +110,7 @@ class AppliedState(Generic[State, Record]):
         await asyncio.gather(self._task, return_exceptions=True)
 
     def wake(self) -> None:
-        """Wake the replay task, for example because the commit offset has advanced."""
+        """Wake the replay task, for example because the commit position has advanced."""
         self._wake.notify()
 
     def log_replaced(self) -> None:
@@ -119,7 +119,7 @@ class AppliedState(Generic[State, Record]):
         self._replacements += 1
         self.wake()
 
-    def save_snapshot_soon(self, through: Offset) -> bool:
+    def save_snapshot_soon(self, through: Position) -> bool:
         """Schedule a snapshot. See `SnapshotSource.save_snapshot_soon`."""
         is_followed = self._task is not None and not self._task.done()
         if not is_followed or self._needs_copy or self.end < through:
@@ -183,7 +183,7 @@ class AppliedState(Generic[State, Record]):
         start = self._group.log.start.end
         if loaded is None:
             invariant(start == 0, "a trimmed log has no snapshot", start=start)
-            self.state, self.end = self._machine.initial(), Offset(0)
+            self.state, self.end = self._machine.initial(), Position(0)
             self._end_term = Term(0)
         else:
             through, data = loaded

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
-from replication.types import Offset
+from replication.types import Position
 
 State = TypeVar("State")
 Command = TypeVar("Command", contravariant=True)
@@ -47,11 +47,11 @@ class StateMachine(Protocol[State, Command, Record]):
         """
         ...
 
-    def replay(self, state: State, record: Record, offset: Offset) -> State:
+    def replay(self, state: State, record: Record, offset: Position) -> State:
         """Return the state after the record that was appended at `offset`."""
         ...
 
-    def replay_all(self, state: State, records: Sequence[tuple[Offset, Record]]) -> State:
+    def replay_all(self, state: State, records: Sequence[tuple[Position, Record]]) -> State:
         """Return the state after all the records, in order. Override this for speed."""
         for offset, record in records:
             state = self.replay(state, record, offset)

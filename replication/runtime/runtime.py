@@ -47,7 +47,7 @@ from replication.raft.effects import Role
 from replication.runtime.applied import AppliedListener, AppliedState
 from replication.runtime.limits import ENTRY_RECORDS_MAX, RuntimeLimits
 from replication.runtime.machine import StateMachine
-from replication.types import Membership, NodeId, Offset, Term
+from replication.types import Membership, NodeId, Position, Term
 
 State = TypeVar("State")
 Command = TypeVar("Command")
@@ -96,7 +96,7 @@ class _Speculation(Generic[State]):
 
     term: Term
     state: State
-    end: Offset
+    end: Position
     """The exclusive end of the entries that this state includes."""
 
 
@@ -121,9 +121,9 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self._applied.subscribe(self)
         self._queue: deque[_Pending[Command]] = deque()
         self._parked: deque[_Batch[Command]] = deque()
-        self._waiting: list[tuple[Offset, Future[None]]] = []
+        self._waiting: list[tuple[Position, Future[None]]] = []
         self._speculation: _Speculation[State] | None = None
-        self._established: tuple[Term, Offset] | None = None
+        self._established: tuple[Term, Position] | None = None
         self._drain_scheduled = False
         self._stopped = False
         self._confirmations: dict[Task[None], None] = {}
@@ -142,8 +142,8 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         return self._applied.state
 
     @property
-    def applied(self) -> Offset:
-        """Everything below this offset is in `state`."""
+    def applied(self) -> Position:
+        """Everything below this position is in `state`."""
         return self._applied.end
 
     @property
@@ -244,7 +244,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         del term
         self._schedule_drain()
 
-    def committed(self, end: Offset) -> None:
+    def committed(self, end: Position) -> None:
         del end
         self._applied.wake()
 
@@ -259,7 +259,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
     # AppliedListener.
 
     def records_applied(
-        self, records: Sequence[tuple[Offset, Record]], state: State, end: Offset
+        self, records: Sequence[tuple[Position, Record]], state: State, end: Position
     ) -> None:
         del records, state, end
         self._reply_to_applied()
@@ -267,7 +267,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         if self._queue:
             self._schedule_drain()
 
-    def state_replaced(self, state: State, end: Offset) -> None:
+    def state_replaced(self, state: State, end: Position) -> None:
         del state, end
         self._speculation = None
         self._reply_to_applied()
@@ -307,7 +307,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             return None
         if self._established is None or self._established[0] != term:
             self._established = (term, self._group.commit_end)
-        # Above that offset, only this runtime appends data entries in this term, and it has
+        # Above that position, only this runtime appends data entries in this term, and it has
         # appended none yet.
         if self._applied.end < self._established[1]:
             return None
@@ -333,7 +333,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
                     break
                 after = state
                 for index, record in enumerate(decision.records, start=base + len(values)):
-                    after = self._machine.replay(after, record, Offset(index))
+                    after = self._machine.replay(after, record, Position(index))
             except Exception as refusal:
                 outcomes.append(_Outcome(pending, None, refusal))
                 continue
@@ -350,7 +350,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
     def _append(
         self,
         speculation: _Speculation[State],
-        base: Offset,
+        base: Position,
         state: State,
         values: list[bytes],
         outcomes: list[_Outcome[Command]],
@@ -417,7 +417,9 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             for outcome in outcomes:
                 _Outcome(outcome.pending, None, self._not_leader()).reply()
 
-    async def _confirmed(self, term: Term, seen: Offset, outcomes: list[_Outcome[Command]]) -> None:
+    async def _confirmed(
+        self, term: Term, seen: Position, outcomes: list[_Outcome[Command]]
+    ) -> None:
         failure: Exception | None = None
         replacements = self._replacements
         try:
@@ -441,7 +443,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
 
     # Waiting and failing.
 
-    async def _applied_to(self, end: Offset) -> None:
+    async def _applied_to(self, end: Position) -> None:
         """Wait until everything below `end` is replayed, or until the runtime has stopped."""
         if self._applied.end >= end or self._ended():
             return
@@ -450,7 +452,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         await waiter
 
     def _wake_waiting(self) -> None:
-        still: list[tuple[Offset, Future[None]]] = []
+        still: list[tuple[Position, Future[None]]] = []
         for end, waiter in self._waiting:
             if waiter.done():
                 continue

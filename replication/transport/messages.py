@@ -14,7 +14,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     value_object,
@@ -89,7 +89,7 @@ class InstallBegin:
     term: Term
     install_id: int
     start: LogPosition
-    end: Offset
+    end: Position
     membership: Membership
     log_state: bytes
     snapshot_bytes: int | None
@@ -120,7 +120,7 @@ class InstallProgress:
     term: Term
     received_bytes: int
     done: bool = False
-    end: Offset = Offset(0)
+    end: Position = Position(0)
     failure: str = ""
 
 

@@ -31,6 +31,7 @@ def group_creation_from_proto(message: pb.GroupCreation) -> GroupCreation:
         message.topic_id,
         message.partition,
         message.freed_by_snapshots,
+        message.slot_bits,
     )
 
 
@@ -47,6 +48,7 @@ def group_creation_to_proto(
     message.topic_id = value.topic_id
     message.partition = value.partition
     message.freed_by_snapshots = value.freed_by_snapshots
+    message.slot_bits = value.slot_bits
     return message
 
 

@@ -30,7 +30,7 @@ class Membership(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., old_voters: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., version: _Optional[int] = ...) -> None: ...
 
 class GroupCreation(_message.Message):
-    __slots__ = ("group_id", "membership", "local_replica_id", "topic_id", "partition", "kind", "freed_by_snapshots")
+    __slots__ = ("group_id", "membership", "local_replica_id", "topic_id", "partition", "kind", "freed_by_snapshots", "slot_bits")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBERSHIP_FIELD_NUMBER: _ClassVar[int]
     LOCAL_REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +38,7 @@ class GroupCreation(_message.Message):
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     FREED_BY_SNAPSHOTS_FIELD_NUMBER: _ClassVar[int]
+    SLOT_BITS_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     membership: Membership
     local_replica_id: int
@@ -45,4 +46,5 @@ class GroupCreation(_message.Message):
     partition: int
     kind: str
     freed_by_snapshots: bool
-    def __init__(self, group_id: _Optional[int] = ..., membership: _Optional[_Union[Membership, _Mapping]] = ..., local_replica_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., kind: _Optional[str] = ..., freed_by_snapshots: bool = ...) -> None: ...
+    slot_bits: int
+    def __init__(self, group_id: _Optional[int] = ..., membership: _Optional[_Union[Membership, _Mapping]] = ..., local_replica_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., kind: _Optional[str] = ..., freed_by_snapshots: bool = ..., slot_bits: _Optional[int] = ...) -> None: ...

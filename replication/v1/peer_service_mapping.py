@@ -23,7 +23,7 @@ from replication.transport.messages import (
     InstallProgress,
     LedGroup,
 )
-from replication.types import GroupId, LogPosition, NodeId, Offset, ReplicaId, Term
+from replication.types import GroupId, LogPosition, NodeId, Position, ReplicaId, Term
 from replication.v1 import peer_service_pb2 as pb
 from replication.v1.membership_mapping import membership_from_proto, membership_to_proto
 
@@ -54,8 +54,8 @@ def append_entries_from_proto(message: pb.AppendEntries) -> AppendEntries:
         ReplicaId(message.to_replica_id),
         Term(message.term),
         log_position_from_proto(message.previous),
-        Offset(message.commit_end),
-        Offset(message.log_start),
+        Position(message.commit_end),
+        Position(message.log_start),
     )
 
 
@@ -66,9 +66,9 @@ def append_entries_response_from_proto(message: pb.AppendEntriesResponse) -> App
         ReplicaId(message.to_replica_id),
         Term(message.term),
         message.accepted,
-        Offset(message.match_end),
+        Position(message.match_end),
         log_position_from_proto(message.hint),
-        Offset(message.refused_end),
+        Position(message.refused_end),
         message.needs_install,
         message.wants_copy,
     )
@@ -171,8 +171,8 @@ def install_begin_from_proto(message: pb.InstallBegin) -> InstallBegin:
         ReplicaId(message.to_replica_id),
         Term(message.term),
         message.install_id,
-        LogPosition(Term(message.log_start_term), Offset(message.log_start)),
-        Offset(message.end_offset),
+        LogPosition(Term(message.log_start_term), Position(message.log_start)),
+        Position(message.end_offset),
         membership_from_proto(message.membership),
         message.log_state,
         message.snapshot_bytes if message.HasField("snapshot_bytes") else None,
@@ -238,7 +238,7 @@ def install_progress_from_proto(message: pb.InstallProgress) -> InstallProgress:
         Term(message.term),
         message.received_bytes,
         message.done,
-        Offset(message.end_offset),
+        Position(message.end_offset),
         message.failure,
     )
 
@@ -322,7 +322,7 @@ def led_group_to_proto(value: LedGroup, message: pb.LedGroup) -> None:
 
 def log_position_from_proto(message: pb.LogPosition) -> LogPosition:
     """The inverse."""
-    return LogPosition(Term(message.term), Offset(message.end_offset))
+    return LogPosition(Term(message.term), Position(message.end_offset))
 
 
 def log_position_to_proto(value: LogPosition, message: pb.LogPosition) -> None:

@@ -10,7 +10,7 @@ import asyncio
 from typing import Final
 
 from replication.ports import Call, CallFailed
-from replication.types import NodeId, Offset
+from replication.types import NodeId, Position
 from streamlog.cluster.calls import PeerChannels, decoded
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.cluster.view import ClusterView
@@ -20,7 +20,7 @@ TIMEOUT_MS: Final = 2_000
 
 
 async def await_metadata(
-    node_id: NodeId, view: ClusterView, channels: PeerChannels, offset: Offset
+    node_id: NodeId, view: ClusterView, channels: PeerChannels, offset: Position
 ) -> list[NodeId]:
     """Return the nodes that did not confirm in time, ascending. `node_id` is this node."""
     request = pb.AwaitMetadataRequest(metadata_offset=offset).SerializeToString()
@@ -43,5 +43,5 @@ async def await_metadata(
 
 async def serve_await_metadata(view: ClusterView, _: Call, data: bytes) -> bytes:
     """Serve AwaitMetadata: respond once the offset is applied. The caller sets the timeout."""
-    await view.until_applied(Offset(decoded(pb.AwaitMetadataRequest, data).metadata_offset))
+    await view.until_applied(Position(decoded(pb.AwaitMetadataRequest, data).metadata_offset))
     return pb.AwaitMetadataResponse().SerializeToString()

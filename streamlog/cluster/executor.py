@@ -14,7 +14,7 @@ from replication.types import (
     METADATA_GROUP,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     whole,
 )
@@ -64,7 +64,7 @@ usually shorter, and cancels the call.
 class Executed:
     """The result of a metadata command."""
 
-    metadata_offset: Offset
+    metadata_offset: Position
     bootstrap_record: BootstrapRecord
     topic: Topic | None = None
     node: Node | None = None
@@ -212,7 +212,7 @@ def decode_executed(data: bytes) -> Executed:
     message = pb.ExecuteResponse.FromString(data)
     bootstrap_record = bootstrap_record_from_proto(message.bootstrap_record)
     return Executed(
-        Offset(message.metadata_offset),
+        Position(message.metadata_offset),
         bootstrap_record,
         topic_from_proto(message.topic) if message.HasField("topic") else None,
         node_from_proto(message.node) if message.HasField("node") else None,

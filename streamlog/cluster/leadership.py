@@ -25,7 +25,7 @@ from typing import Final
 
 from replication.group import GroupHost, ReplicatedGroup
 from replication.intervals import gather_bounded
-from replication.types import METADATA_GROUP, GroupId, NodeId, Offset, Replica
+from replication.types import METADATA_GROUP, GroupId, NodeId, Position, Replica
 from streamlog.cluster.membership_steps import LAG_MAX, transfer_leadership
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.view import ClusterView
@@ -137,8 +137,8 @@ class Leadership:
         progress = group.replica_progress()
         end = group.log.end.end
 
-        def match(replica: Replica) -> Offset:
-            return progress.get(replica.replica_id, Offset(0))
+        def match(replica: Replica) -> Position:
+            return progress.get(replica.replica_id, Position(0))
 
         ready = [
             replica
@@ -146,7 +146,7 @@ class Leadership:
             if replica.node_id != self._node_id
             and replica.node_id in live
             and self._in_service(replica.node_id)
-            and end - match(replica) <= LAG_MAX
+            and group.creation.offsets_between(match(replica), end) <= LAG_MAX
         ]
         turn = group.creation.group_id % max(1, len(ready))
         spread = [*ready[turn:], *ready[:turn]]

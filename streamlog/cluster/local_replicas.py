@@ -35,7 +35,7 @@ from typing import Final
 from replication.background import is_defect
 from replication.group import GroupHost, ReplicatedGroup
 from replication.intervals import gather_bounded
-from replication.types import GroupCreation, GroupId, Offset, Replica, ReplicaId
+from replication.types import GroupCreation, GroupId, Position, Replica, ReplicaId
 from streamlog.cluster.committed_members import Members
 from streamlog.cluster.forwarding import Forwarding
 from streamlog.cluster.local_state import LocalStateFile
@@ -91,7 +91,7 @@ class LocalReplicas:
         self._identity, self._host, self._local = identity, host, local
         self._members_of, self._is_registered = members_of, is_registered
         self._state: MetadataState | None = None
-        self._end = Offset(0)
+        self._end = Position(0)
         self._touched: dict[int, None] = {}
         self._everything = True
         self._wake = asyncio.Event()
@@ -147,7 +147,7 @@ class LocalReplicas:
         self._listeners.append(listener)
 
     def records_applied(
-        self, records: Sequence[tuple[Offset, Record]], state: MetadataState, end: Offset
+        self, records: Sequence[tuple[Position, Record]], state: MetadataState, end: Position
     ) -> None:
         self._state, self._end = state, end
         for _, record in records:
@@ -161,7 +161,7 @@ class LocalReplicas:
         if self._touched or self._everything:
             self._wake.set()
 
-    def state_replaced(self, state: MetadataState, end: Offset) -> None:
+    def state_replaced(self, state: MetadataState, end: Position) -> None:
         self._state, self._end = state, end
         self._everything = True
         self._wake.set()
@@ -183,7 +183,7 @@ class LocalReplicas:
                 await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
                 self._wake.set()
 
-    async def _round(self, state: MetadataState, end: Offset) -> bool:
+    async def _round(self, state: MetadataState, end: Position) -> bool:
         """Reconcile the changed topics with `state`. Return False if work remains."""
         touched, everything = self._touched, self._everything
         self._touched, self._everything = {}, False
@@ -257,7 +257,7 @@ class LocalReplicas:
                 waiting = True
         return waiting
 
-    async def _save(self, end: Offset, due: Sequence[Partition]) -> None:
+    async def _save(self, end: Position, due: Sequence[Partition]) -> None:
         """Record that everything below `end` is carried out, except waiting replicas and `due`."""
         waiting = dict(self._waiting)
         for partition in due:
@@ -398,6 +398,9 @@ class LocalReplicas:
         return partition.version == 0 and partition.preferred_leader == self._identity.node_id
 
     async def _create(self, partition: Partition, round_ms: int = 0) -> None:
+        topic = None if self._state is None else self._state.topics.get(partition.topic_id)
+        if topic is None:
+            return  # It was deleted meanwhile, and its replicas must not differ in their creation.
         local = self._newest(partition)
         assert local is not None
         membership = partition.initial_membership(local)
@@ -409,7 +412,8 @@ class LocalReplicas:
             KIND,
             partition.topic_id,
             partition.number,
-            freed_by_snapshots=self._is_coordinated(partition.topic_id),
+            freed_by_snapshots=is_internal(topic.name),
+            slot_bits=topic.slot_bits,
         )
         awaits_leader = (
             partition.version == 0 and partition.preferred_leader in self._host.live_nodes()
@@ -420,11 +424,6 @@ class LocalReplicas:
             election_delay_ms=round_ms if awaits_leader else 0,
         )
         self._by_topic.setdefault(partition.topic_id, {})[partition.group_id] = None
-
-    def _is_coordinated(self, topic_id: int) -> bool:
-        """Return whether the topic is internal, so that its logs belong to coordinators."""
-        topic = None if self._state is None else self._state.topics.get(topic_id)
-        return topic is not None and is_internal(topic.name)
 
     async def _remove(self, topic_id: int, group_id: GroupId) -> None:
         await self._host.remove(group_id)

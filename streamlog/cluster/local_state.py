@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from replication.errors import StorageFailed, invariant
 from replication.ports import Disk
-from replication.types import GroupId, Offset, ReplicaId
+from replication.types import GroupId, Position, ReplicaId
 from streamlog.cluster.metadata.state import BootstrapRecord
 from streamlog.cluster.v1 import local_state_pb2 as pb
 from streamlog.cluster.v1.metadata_mapping import (
@@ -46,7 +46,7 @@ class LocalState:
     metadata_replica_id: ReplicaId | None = None
     """The node's replica of group 0."""
     metadata_group_created: bool = False
-    created_through: Offset = Offset(0)
+    created_through: Position = Position(0)
     """The creations and removals of all metadata records below this offset were carried out."""
     waiting: tuple[tuple[GroupId, ReplicaId], ...] = ()
     """Exceptions to `created_through`: replicas that were not created yet, because an older replica
@@ -90,7 +90,7 @@ class LocalStateFile:
             else None,
             ReplicaId(message.metadata_replica_id) if message.metadata_replica_id else None,
             message.metadata_group_created,
-            Offset(message.created_through),
+            Position(message.created_through),
             tuple((GroupId(each.group_id), ReplicaId(each.replica_id)) for each in message.waiting),
             message.creations_forgotten,
         )

@@ -24,7 +24,7 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from replication.group import ReplicatedGroup
-from replication.types import Membership, NodeId, Offset, Replica, ReplicaId
+from replication.types import Membership, NodeId, Position, Replica, ReplicaId
 
 LAG_MAX: Final = 20_000
 """The largest lag in offsets for becoming a voter or leader. It exceeds a few batches in flight."""
@@ -41,9 +41,9 @@ class RecentEnds:
     """The end offsets of a leader's log in its last ROUNDS_REMEMBERED rounds."""
 
     def __init__(self) -> None:
-        self._ends: deque[Offset] = deque(maxlen=ROUNDS_REMEMBERED)
+        self._ends: deque[Position] = deque(maxlen=ROUNDS_REMEMBERED)
 
-    def note(self, end: Offset) -> Offset:
+    def note(self, end: Position) -> Position:
         """Record this round's end. Return the oldest one, which a new replica must reach to vote."""
         self._ends.append(end)
         return self._ends[0]
@@ -135,9 +135,10 @@ async def take_step(
     enough = ends.note(end)
 
     def ready(replica: Replica) -> bool:
-        match = progress.get(replica.replica_id, Offset(0))
+        match = progress.get(replica.replica_id, Position(0))
         may_vote = match >= enough or group.membership.is_voter(replica.replica_id)
-        return replica.node_id in live and end - match <= LAG_MAX and may_vote
+        lag = group.creation.offsets_between(match, end)
+        return replica.node_id in live and lag <= LAG_MAX and may_vote
 
     step = next_step(group.membership, target, group.creation.local_replica_id, ready)
     try:

@@ -16,7 +16,7 @@ from typing import Final
 
 from replication.group import GroupHost
 from replication.ports import Random
-from replication.types import NodeId, Offset
+from replication.types import NodeId, Position
 from streamlog.cluster.drain import assignments
 from streamlog.cluster.executor import Executed
 from streamlog.cluster.forwarding import Forwarding
@@ -279,7 +279,7 @@ class Operations:
 
     # Access.
 
-    async def alter_access(self, command: AlterAccess) -> tuple[AccessChanged, Offset]:
+    async def alter_access(self, command: AlterAccess) -> tuple[AccessChanged, Position]:
         """Change access entries. Return the change and the metadata offset from which it holds.
 
         Raises StreamlogError: UNKNOWN_ACCESS_ENTRY, USER_EXISTS, UNSUPPORTED_VERSION,
@@ -328,7 +328,7 @@ class Operations:
         await self.wait_until_applied(executed.metadata_offset)
         return executed
 
-    async def wait_until_applied(self, offset: Offset) -> None:
+    async def wait_until_applied(self, offset: Position) -> None:
         """Wait for this node's view to reach `offset`, so that callers see their own changes.
 
         The change is committed however long this takes, so the wait is bounded and a timeout is

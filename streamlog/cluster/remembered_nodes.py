@@ -18,7 +18,7 @@ from typing import Final
 from replication.errors import LogCorrupt, OffsetOutOfRange
 from replication.group import GroupHost
 from replication.log import EntryCodec, ReplicaLog
-from replication.types import METADATA_GROUP, NodeId, Offset
+from replication.types import METADATA_GROUP, NodeId, Position
 from streamlog.cluster.metadata.codec import UnreadableMetadata, decode_record
 from streamlog.cluster.metadata.records import NodeRegistered
 
@@ -43,12 +43,12 @@ class RememberedAddress:
     """A node's address, taken from a registration in the log that may not be applied yet."""
 
     address: str
-    known_at: Offset
+    known_at: Position
     """The offset from which the applied metadata has this address or a newer one."""
 
 
 async def addresses_in_log(
-    log: ReplicaLog, codec: EntryCodec, begin: Offset
+    log: ReplicaLog, codec: EntryCodec, begin: Position
 ) -> dict[NodeId, RememberedAddress]:
     """Return the newest address of each node that registered from offset `begin` on.
 
@@ -70,6 +70,6 @@ async def addresses_in_log(
             except UnreadableMetadata:
                 continue  # A newer release wrote it. Applying it will show if that is an error.
             if isinstance(record, NodeRegistered):
-                found[record.node_id] = RememberedAddress(record.address, Offset(offset + 1))
+                found[record.node_id] = RememberedAddress(record.address, Position(offset + 1))
         at = entries[-1].end
     return found

@@ -32,7 +32,7 @@ from replication.errors import LogCorrupt, OffsetOutOfRange, ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
 from replication.ports import Call, CallFailed
 from replication.raft.effects import Role
-from replication.types import GroupCreation, GroupId, NodeId, Offset
+from replication.types import GroupCreation, GroupId, NodeId, Position
 from streamlog.cluster.calls import PeerChannels, decoded, to_call_failed
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.cluster.view import ClusterView
@@ -182,7 +182,7 @@ class Repairer:
         return sources or [("nobody", _fetch_from_nobody)]
 
     async def _fetch(
-        self, node_id: NodeId, address: str, creation: GroupCreation, start: Offset, end: Offset
+        self, node_id: NodeId, address: str, creation: GroupCreation, start: Position, end: Position
     ) -> Copy:
         request = pb.ReadLogRequest(
             group_id=creation.group_id, start_offset=start, end_offset=end, max_bytes=READ_BYTES
@@ -195,7 +195,7 @@ class Repairer:
         return entries, frames
 
 
-async def _fetch_from_nobody(start: Offset, end: Offset) -> Copy:
+async def _fetch_from_nobody(start: Position, end: Position) -> Copy:
     raise NoCopy([], deleted=False)
 
 
@@ -220,7 +220,7 @@ async def serve_read_log(host: GroupHost, _: Call, data: bytes) -> bytes:
 
 async def _read(host: GroupHost, request: pb.ReadLogRequest) -> bytes:
     group = host.groups.get(GroupId(request.group_id))
-    start, end = Offset(request.start_offset), Offset(request.end_offset)
+    start, end = Position(request.start_offset), Position(request.end_offset)
     if group is None or group.log.needs_install:
         raise StreamlogError(
             Reason.OFFSET_NOT_AVAILABLE, f"this node has no log of group {request.group_id}"

@@ -15,7 +15,7 @@ from replication.errors import LogCorrupt, OffsetOutOfRange, ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
 from replication.log import ReplicaLog
 from replication.ports import Clock, Random
-from replication.types import Offset
+from replication.types import Position
 from streamlog.model.batch import iterate_frames
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.group.group_log import GroupLog
@@ -89,7 +89,7 @@ class Scrubber:
             if not frames:
                 return
             for _, header in iterate_frames(frames):
-                at = Offset(header.end_offset)
+                at = Position(header.positions()[1])
             await self._throttle(len(frames), began_ms)
 
     async def _scrub_snapshot(self, log: ReplicaLog) -> None:
@@ -108,7 +108,7 @@ class Scrubber:
         due_ms = 1_000 * size_bytes / self._bytes_per_second()
         await asyncio.sleep(max(0.0, due_ms - spent_ms) / 1_000)
 
-    def _resume_offset(self, group: ReplicatedGroup, at: Offset) -> Offset | None:
+    def _resume_offset(self, group: ReplicatedGroup, at: Position) -> Position | None:
         """Return the offset at which to resume after a failed read, or None if it is unknown.
 
         That is the log's start if it has moved past `at`, or else the end of the damaged segment.

@@ -13,7 +13,7 @@ from asyncio import Future, get_running_loop
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 
-from replication.types import NodeId, Offset
+from replication.types import NodeId, Position
 from streamlog.cluster.metadata.records import Record
 from streamlog.cluster.metadata.state import MetadataState, Node, Partition, Topic
 from streamlog.cluster.remembered_nodes import RememberedAddress
@@ -54,7 +54,7 @@ class ClusterView:
         self._remembered: dict[NodeId, RememberedAddress] = {}
         self._cluster_id = 0
         self._state: MetadataState | None = None
-        self._metadata_offset = Offset(0)
+        self._metadata_offset = Position(0)
         self._others: tuple[NodeId, ...] = ()
         self._waiting: dict[Future[None], None] = {}
         """The futures that wait for the next change."""
@@ -68,8 +68,8 @@ class ClusterView:
         return self._cluster_id
 
     @property
-    def metadata_offset(self) -> Offset:
-        """Offset of group 0 below which everything was applied here."""
+    def metadata_offset(self) -> Position:
+        """Position of group 0 below which everything was applied here."""
         return self._metadata_offset
 
     @property
@@ -151,7 +151,7 @@ class ClusterView:
         finally:
             self._waiting.pop(waiter, None)
 
-    async def until_applied(self, offset: Offset) -> None:
+    async def until_applied(self, offset: Position) -> None:
         """Wait until this node has applied all metadata below `offset`."""
         while self._metadata_offset < offset:
             await self.changed()
@@ -169,15 +169,15 @@ class ClusterView:
     # AppliedListener.
 
     def records_applied(
-        self, records: Sequence[tuple[Offset, Record]], state: MetadataState, end: Offset
+        self, records: Sequence[tuple[Position, Record]], state: MetadataState, end: Position
     ) -> None:
         del records
         self.update(state, end)
 
-    def state_replaced(self, state: MetadataState, end: Offset) -> None:
+    def state_replaced(self, state: MetadataState, end: Position) -> None:
         self.update(state, end)
 
-    def update(self, state: MetadataState, offset: Offset) -> None:
+    def update(self, state: MetadataState, offset: Position) -> None:
         """Switch to a newer applied state, and notify watchers and waiters."""
         nodes_changed = self._state is None or self._state.nodes is not state.nodes
         access_changed = self._state is None or self._state.access is not state.access

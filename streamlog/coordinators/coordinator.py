@@ -26,7 +26,7 @@ from replication.runtime.limits import RuntimeLimits
 from replication.runtime.machine import StateMachine
 from replication.runtime.runtime import StateMachineRuntime
 from replication.tasks import TaskOwner
-from replication.types import Membership, NodeId, Offset, Term
+from replication.types import Membership, NodeId, Position, Term
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
@@ -137,7 +137,7 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         return self._runtime.state
 
     @property
-    def applied(self) -> Offset:
+    def applied(self) -> Position:
         """The exclusive end of the entries that `state` includes."""
         return self._runtime.applied
 
@@ -175,13 +175,13 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
     # AppliedListener.
 
     def records_applied(
-        self, records: Sequence[tuple[Offset, RecordT]], state: StateT, end: Offset
+        self, records: Sequence[tuple[Position, RecordT]], state: StateT, end: Position
     ) -> None:
         del end
         if self._lead is not None and records:
             self.follow(self._lead, [record for _, record in records], state)
 
-    def state_replaced(self, state: StateT, end: Offset) -> None:
+    def state_replaced(self, state: StateT, end: Position) -> None:
         del state, end
         self._step_down()
 
@@ -195,7 +195,7 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
     def leadership_established(self, term: Term) -> None:
         self._tasks.start(self._begin(term), "begin to coordinate")
 
-    def committed(self, end: Offset) -> None:
+    def committed(self, end: Position) -> None:
         pass
 
     def log_replaced(self) -> None:

@@ -32,6 +32,9 @@ enum {
     APPEND_TIME = 1 << 12,
     CONTROL = 1 << 13,
     HAS_PRODUCER = 1 << 15,
+    HAS_DELETE_HORIZON = 1 << 17,
+    SLOT_BITS_AT = 32,
+    SLOT_BITS_MASK = 0xF,
 };
 
 /* The fields between a frame's checksum and its payload, in the order of BatchHeader. */
@@ -64,7 +67,7 @@ static const struct {
     {0x75, 95, U32, "schema_id"},
     {0x7D, 100, U32, "routing_epoch"},
     {0x0185, 106, U32, "encryption_key_id"},
-    {0x0189, 112, I64, "delete_horizon_ms"},
+    {0x0189, 112, I64, NULL},
     {0x0195, 122, U32, "payload_checksum"},
     {0x019D, 128, U32, "uncompressed_bytes"},
 };
@@ -111,6 +114,21 @@ static inline uint32_t stored_crc(const Frame *frame) {
 static inline bool read_end_offset(const Frame *frame, uint64_t *end) {
     uint64_t span = field(frame, LAST_OFFSET_DELTA) + 1;
     return !__builtin_add_overflow(field(frame, BASE_OFFSET), span, end);
+}
+
+static inline unsigned slot_bits(const Frame *frame) {
+    if (field(frame, FLAGS) & HAS_DELETE_HORIZON) return 0;
+    return field(frame, DELETE_HORIZON_MS) >> SLOT_BITS_AT & SLOT_BITS_MASK;
+}
+
+/* As `BatchHeader.positions` for a data frame. Returns false if a position needs over 64 bits. */
+static inline bool read_positions(const Frame *frame, uint64_t *base, uint64_t *end) {
+    unsigned bits = slot_bits(frame);
+    if (!read_end_offset(frame, end) || *end > UINT64_MAX >> bits) return false;
+    uint64_t slot = field(frame, DELETE_HORIZON_MS) & ((UINT64_C(1) << bits) - 1);
+    *base = field(frame, BASE_OFFSET) << bits | slot;
+    *end <<= bits;
+    return true;
 }
 
 static inline bool read_padded_varint(const uint8_t *data, size_t *number) {
@@ -287,9 +305,10 @@ static PyObject *new_frame(const uint64_t values[FIELDS], Span payload) {
 
 FUNCTION(build_frame) {
     uint64_t values[FIELDS];
-    if (!take_count(count, 3) || !take_fields(args[0], values) ||
+    if (!take_count(count, 4) || !take_fields(args[0], values) ||
         !take_number(args[1], U64, &values[BASE_OFFSET]) ||
-        !take_number(args[2], U64, &values[TERM]))
+        !take_number(args[2], U64, &values[TERM]) ||
+        !take_number(args[3], I64, &values[DELETE_HORIZON_MS]))
         return declined();
     Span payload;
     PyObject *object = PyObject_GetAttr(args[0], payload_name), *frame = NULL;
@@ -302,9 +321,9 @@ FUNCTION(build_frame) {
 /* Splitting a run of frames. ------------------------------------------------------------------- */
 
 /* Returns the number of frames, or -1 unless all are valid data frames of this log, in order. */
-static Py_ssize_t check_run(Span input, uint64_t topic_id, uint64_t partition) {
+static Py_ssize_t check_run(Span input, uint64_t topic_id, uint64_t partition, uint64_t bits) {
     Py_ssize_t found = 0;
-    uint64_t end = 0, least_term = 1;
+    uint64_t base, end, last_end = 0, least_term = 1;
     Frame frame;
     for (size_t at = 0; at < input.size; at += frame.size, found++) {
         if (!read_whole_frame(input, at, &frame) ||
@@ -313,9 +332,10 @@ static Py_ssize_t check_run(Span input, uint64_t topic_id, uint64_t partition) {
         uint64_t flags = field(&frame, FLAGS), version = flags & VERSION_MASK;
         if (flags & CONTROL || version < 1 || version > NEWEST_FORMAT_VERSION ||
             field(&frame, TOPIC_ID) != topic_id || field(&frame, PARTITION) != partition ||
-            (found && field(&frame, BASE_OFFSET) != end) || field(&frame, TERM) < least_term ||
-            !read_end_offset(&frame, &end))
+            slot_bits(&frame) != bits || !read_positions(&frame, &base, &end) ||
+            (found && base != last_end) || field(&frame, TERM) < least_term)
             return -1;
+        last_end = end;
         least_term = field(&frame, TERM);
     }
     return found;
@@ -323,14 +343,15 @@ static Py_ssize_t check_run(Span input, uint64_t topic_id, uint64_t partition) {
 
 /* Creates an EntryMeta without running its `__init__`, which only sets these attributes. */
 static PyObject *new_entry(PyTypeObject *type, PyTypeObject *header_type, const Frame *frame) {
-    uint64_t end_offset;
-    read_end_offset(frame, &end_offset);
+    uint64_t base_position = 0, end_position = 0;
+    read_positions(frame, &base_position, &end_position);
     PyObject *header = new_header(header_type, frame);
-    PyObject *end = header ? PyLong_FromUnsignedLongLong(end_offset) : NULL;
+    PyObject *base = header ? PyLong_FromUnsignedLongLong(base_position) : NULL;
+    PyObject *end = base ? PyLong_FromUnsignedLongLong(end_position) : NULL;
     PyObject *entry = end ? type->tp_alloc(type, 0) : NULL;
     if (entry) {
         PyObject *values[ATTRIBUTES] = {
-            [BASE] = PyTuple_GET_ITEM(header, HEADER_FIELDS_AT + BASE_OFFSET),
+            [BASE] = base,
             [END] = end,
             [ENTRY_TERM] = PyTuple_GET_ITEM(header, HEADER_FIELDS_AT + TERM),
             [SIZE_BYTES] = PyTuple_GET_ITEM(header, 0),
@@ -343,20 +364,21 @@ static PyObject *new_entry(PyTypeObject *type, PyTypeObject *header_type, const 
             if (PyObject_SetAttr(entry, entry_names[index], values[index]) < 0) Py_CLEAR(entry);
     }
     Py_XDECREF(header);
+    Py_XDECREF(base);
     Py_XDECREF(end);
     return entry;
 }
 
 FUNCTION(split_frames) {
     Span input;
-    uint64_t topic_id, partition;
+    uint64_t topic_id, partition, bits;
     PyTypeObject *header_type, *entry_type;
     Py_ssize_t found;
-    if (!take_count(count, 5) || !take_bytes(args[0], &input) ||
+    if (!take_count(count, 6) || !take_bytes(args[0], &input) ||
         !take_number(args[1], U64, &topic_id) || !take_number(args[2], U64, &partition) ||
-        !take_class(args[3], &PyTuple_Type, &header_type) ||
-        !take_class(args[4], &PyBaseObject_Type, &entry_type) ||
-        (found = check_run(input, topic_id, partition)) < 0)
+        !take_number(args[3], U64, &bits) || !take_class(args[4], &PyTuple_Type, &header_type) ||
+        !take_class(args[5], &PyBaseObject_Type, &entry_type) ||
+        (found = check_run(input, topic_id, partition, bits)) < 0)
         return declined();
     PyObject *entries = PyTuple_New(found), *parts = entries ? PyTuple_New(found) : NULL;
     bool is_made = parts != NULL;
@@ -372,6 +394,17 @@ FUNCTION(split_frames) {
     Py_XDECREF(entries);
     Py_XDECREF(parts);
     return result;
+}
+
+FUNCTION(has_only_data) {
+    Span input;
+    Frame frame;
+    if (!take_count(count, 1) || !take_bytes(args[0], &input)) return declined();
+    for (size_t at = 0; at < input.size; at += frame.size) {
+        if (!read_whole_frame(input, at, &frame)) return declined();
+        if (field(&frame, FLAGS) & CONTROL) Py_RETURN_FALSE;
+    }
+    Py_RETURN_TRUE;
 }
 
 /* Kafka's batches, as in protocols/kafka/records/batches.py. ----------------------------------- */
@@ -482,7 +515,8 @@ FUNCTION(kafka_batches) {
 
 static PyMethodDef FUNCTIONS[] = {
     METHOD(read_header), METHOD(checksum),     METHOD(extend_checksum),
-    METHOD(build_frame), METHOD(split_frames), METHOD(kafka_batches),   {0},
+    METHOD(build_frame), METHOD(split_frames), METHOD(has_only_data),
+    METHOD(kafka_batches), {0},
 };
 
 static PyModuleDef MODULE = {PyModuleDef_HEAD_INIT, .m_name = "streamlog.extensions._frames",

@@ -22,11 +22,21 @@ class FrameCodec(Protocol):
     def read_header(self, buffer: bytes, position: int, kind: type[Header], /) -> Header | None:
         """Return the same as `batch.read_header`."""
 
-    def build_frame(self, draft: object, base: int, term: int, /) -> bytes | None:
-        """Return the same as `BatchDraft.frame`."""
+    def build_frame(self, draft: object, base_offset: int, term: int, slot: int, /) -> bytes | None:
+        """Return the same as `BatchDraft.frame`. `slot` is stored as `delete_horizon_ms`."""
+
+    def has_only_data(self, frames: bytes, /) -> bool | None:
+        """Return whether these whole frames include no control frame."""
 
     def split_frames(
-        self, frames: bytes, topic_id: int, partition: int, header: type, entry: type[Entry], /
+        self,
+        frames: bytes,
+        topic_id: int,
+        partition: int,
+        slot_bits: int,
+        header: type,
+        entry: type[Entry],
+        /,
     ) -> tuple[tuple[Entry, ...], tuple[bytes, ...]] | None:
         """Return the same as `BatchEntryCodec.split`. Runs with a control frame are declined."""
 

@@ -13,7 +13,7 @@ from consumer_groups.coordinator.replay import replay_all
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.records import Record
 from replication.runtime.machine import Decision
-from replication.types import Offset
+from replication.types import Position
 
 
 class GroupMachine:
@@ -30,11 +30,11 @@ class GroupMachine:
         decision = self._machine.decide(state, command)
         return Decision(decision.records, decision.response)
 
-    def replay(self, state: CoordinatorState, record: Record, offset: Offset) -> CoordinatorState:
+    def replay(self, state: CoordinatorState, record: Record, offset: Position) -> CoordinatorState:
         return self._machine.replay(state, record, offset)
 
     def replay_all(
-        self, state: CoordinatorState, records: Sequence[tuple[Offset, Record]]
+        self, state: CoordinatorState, records: Sequence[tuple[Position, Record]]
     ) -> CoordinatorState:
         return replay_all(state, [record for _, record in records])
 

@@ -23,13 +23,17 @@ little-endian. Every field has a fixed position:
     94   5    0x75, schema_id
     99   5    0x7D, routing_epoch
    104   6    0x85 0x01, encryption_key_id
-   110  10    0x89 0x01, delete_horizon_ms
+   110  10    0x89 0x01, delete_horizon_ms, or the slot if HAS_DELETE_HORIZON is clear
    120   6    0x95 0x01, payload_crc32c
    126   6    0x9D 0x01, uncompressed_bytes
    132   2    0xA2 0x01, payload
    134   4    its length, a varint padded to four bytes
    138   n    payload
  138+n   m    extensions: fields this version does not know; kept, covered by the frame's CRC
+
+A frame also names its position in the Raft log, which is `base_offset << slot_bits | slot`. The field
+`delete_horizon_ms` holds `slot_bits << 32 | slot`. That is 0 in a log whose positions are its offsets,
+and clients ignore it. `replication.types.GroupCreation` explains the slots.
 
 A frame has two checksums. The frame's checksum covers the stored bytes, and nodes verify it. The
 payload's checksum covers the payload and the producer's header fields (`payload_crc32c`), and
@@ -94,6 +98,9 @@ KAFKA_RECORDS_PER_BATCH_MAX: Final = 1 << 20
 PAYLOAD_BYTES_MAX: Final = 64 * 1024 * 1024
 """The size limit of a payload, both before and after decompression."""
 
+SLOT_BITS_AT: Final = 32
+SLOT_BITS_MASK: Final = 0xF
+
 FRAME_TAG: Final = 0x0A
 FRAME_LENGTH_END: Final = 5
 """The position after a frame's length field. The length counts the bytes from here on."""
@@ -110,6 +117,7 @@ _PREFIX = struct.Struct("<BIBIxIxQxIxQxQxIxIxqxqxQxIxIxIxI2xI2xq2xI2xIHI")
 _HEAD = struct.Struct("<BIBI")
 _REST = struct.Struct("<BIBQBIBQBQBIBIBqBqBQBIBIBIBIHIHqHIHIHI")
 _PLACE = struct.Struct("<BI25xQ10xI")
+_SLOT = struct.Struct("<11xI97xq")
 _CONTENT = struct.Struct("<11xI38xI")
 _PRODUCER_FIELDS = struct.Struct("<IIIIqqQIIIIII")
 _CONTINUED: Final = 0x00808080
@@ -154,6 +162,21 @@ class BatchHeader(NamedTuple):
     def end_offset(self) -> int:
         """The offset after the batch's last record."""
         return self.base_offset + self.last_offset_delta + 1
+
+    @property
+    def slot_bits(self) -> int:
+        """The `slot_bits` of the log that the frame was built for."""
+        if self.format_and_flags & HAS_DELETE_HORIZON:
+            return 0
+        return self.delete_horizon_ms >> SLOT_BITS_AT & SLOT_BITS_MASK
+
+    def positions(self) -> tuple[int, int]:
+        """Return the positions at which the frame begins and ends in its Raft log."""
+        base = self.base_offset
+        end = base + self.last_offset_delta + 1
+        if slot := self.delete_horizon_ms:
+            return _positions(base, end, self.format_and_flags, slot)
+        return base, end
 
     @property
     def span(self) -> int:
@@ -227,6 +250,14 @@ class ProducerFields(Protocol):
     def encryption_key_id(self) -> int: ...
     @property
     def uncompressed_bytes(self) -> int: ...
+
+
+def _positions(base_offset: int, end_offset: int, flags: int, slot: int) -> tuple[int, int]:
+    bits = slot >> SLOT_BITS_AT & SLOT_BITS_MASK
+    if flags & HAS_DELETE_HORIZON or not bits:
+        return base_offset, end_offset
+    base = base_offset << bits | slot & (1 << bits) - 1
+    return base, base + 1 if flags & CONTROL else end_offset << bits
 
 
 def padded_varint(value: int) -> int:
@@ -331,13 +362,17 @@ class BatchDraft:
         )
         return replace(changed, payload_checksum=payload_crc32c(changed, self.payload))
 
-    def frame(self, base: int, term: int, append_time_ms: int | None = None) -> bytes:
-        """Return the frame to store at offset `base` in `term`, stamped with the time if one is
-        given.
-        """
+    def frame(
+        self, base: int, term: int, append_time_ms: int | None = None, *, slot_bits: int = 0
+    ) -> bytes:
+        """Return the frame to store at position `base` in `term`, with the append time if given."""
         if append_time_ms is not None:
-            return self.stamped(append_time_ms).frame(base, term)
-        if (codec := compiled_frames.codec) and (frame := codec.build_frame(self, base, term)):
+            return self.stamped(append_time_ms).frame(base, term, slot_bits=slot_bits)
+        slot = self.delete_horizon_ms
+        if slot_bits:
+            base, slot = base >> slot_bits, slot_bits << SLOT_BITS_AT | base & (1 << slot_bits) - 1
+        codec = compiled_frames.codec
+        if codec and (frame := codec.build_frame(self, base, term, slot)):
             return frame
         payload = self.payload
         size = len(payload)
@@ -357,7 +392,7 @@ class BatchDraft:
             0x75, self.schema_id,
             0x7D, self.routing_epoch,
             0x0185, self.encryption_key_id,
-            0x0189, self.delete_horizon_ms,
+            0x0189, slot,
             0x0195, self.payload_checksum,
             0x019D, self.uncompressed_bytes,
             _PAYLOAD_TAG, padded_varint(size),
@@ -463,6 +498,31 @@ def read_place(buffer: bytes, position: int) -> tuple[int, int, int]:
     if length < PREFIX_BYTES - FRAME_LENGTH_END:
         raise CorruptFrame(position, f"length {length} is too small for a frame")
     return FRAME_LENGTH_END + length, base, base + last_delta + 1
+
+
+def read_positions(buffer: bytes, at: int) -> tuple[int, int, int]:
+    """Return the same as `read_place`, but with positions in the Raft log in place of offsets."""
+    length, base, end = read_place(buffer, at)
+    try:
+        flags, slot = _SLOT.unpack_from(buffer, at)
+    except struct.error:
+        raise CorruptFrame(at, "cut short within the header") from None
+    return (length, *_positions(base, end, flags, slot)) if slot else (length, base, end)
+
+
+def with_offsets(frames: bytes, slot_bits: int) -> bytes:
+    """Return whole frames without those that take no offset. Usually nothing has to be copied."""
+    if not slot_bits or ((codec := compiled_frames.codec) and codec.has_only_data(frames)):
+        return frames
+    kept: list[bytes] = []
+    begin = at = 0
+    while at < len(frames):
+        length, base, end = read_positions(frames, at)
+        if base >> slot_bits == end >> slot_bits:
+            kept.append(frames[begin:at])
+            begin = at + length
+        at += length
+    return b"".join((*kept, frames[begin:])) if kept else frames
 
 
 def users_records(buffer: bytes, position: int) -> int:

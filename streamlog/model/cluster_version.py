@@ -31,6 +31,8 @@ NEWEST: Final = 7
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """
+DENSE_OFFSETS: Final = 8
+"""The version from which new topics will have dense offsets (ADR 56). No cluster can reach it yet."""
 
 
 def version_needed(what: str, needed: int, has: int) -> str:

@@ -14,8 +14,9 @@ batch to the `Proposer` without waiting in between. The checks see the whole log
 uncommitted entries. Their outcome may reach the client only when everything it depends on is
 committed in the leader's term. So every result, even a refusal, comes with a future to wait for.
 
-Batches are returned as they are stored, including control batches, which readers skip. Counts of
-records include only users' records (`Run.records`).
+This is where the positions of the Raft log become offsets. Batches are returned as they are stored.
+A control batch is included only if it takes an offset, and readers skip it. Counts of records include
+only users' records (`Run.records`).
 
 Invariants:
 - Before a check reads the log, the waiting batches that could change its outcome are proposed.
@@ -39,8 +40,15 @@ from typing import NamedTuple, cast
 from replication.errors import LeadershipLost, LogCorrupt, NotLeader, OffsetOutOfRange
 from replication.group import ReplicatedGroup
 from replication.raft.effects import Role
-from replication.types import Membership, NodeId, Offset, Term
-from streamlog.model.batch import FORMAT_VERSION, VERSION_AT, BatchDraft, read_place, users_records
+from replication.types import Membership, NodeId, Offset, Position, Term
+from streamlog.model.batch import (
+    FORMAT_VERSION,
+    VERSION_AT,
+    BatchDraft,
+    read_place,
+    users_records,
+    with_offsets,
+)
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.proposer import Append, Proposer
 from streamlog.storage.group.group_log import GroupLog
@@ -87,6 +95,7 @@ class Partition:
     def __init__(self, group: ReplicatedGroup) -> None:
         self.group = group
         self.log = cast("GroupLog", group.log)
+        self.creation = group.creation
         self.topic_id = group.creation.topic_id
         self.number = group.creation.partition
         self.removed = False
@@ -94,8 +103,8 @@ class Partition:
         self._watchers: dict[Watcher, None] = {}
         self._waiters: list[tuple[int, int, Future[None]]] = []
         self._waiter_count = 0
-        self._data_start = (Offset(0), Offset(0))
-        """A log start offset, and the cached result of `data_start` for it."""
+        self._data_start = (Position(0), Offset(0))
+        """A start of the log, and the cached result of `data_start` for it."""
         group.add_observer(self)
 
     # Appending.
@@ -138,7 +147,7 @@ class Partition:
                     {"end_offset": str(self.log.data_end)},
                 )
         except StreamlogError as refusal:
-            return Append(self.when_committed(self.log.end.end), error=refusal)
+            return Append(self.when_reached(self.log.end.end), error=refusal)
         if has_producer:
             self._check_window(draft.producer_id)
         if append_time_ms is None:
@@ -158,6 +167,10 @@ class Partition:
             )
 
     def when_committed(self, end: int) -> Future[None] | None:
+        """Return `when_reached` for the records with offsets below `end`."""
+        return self.when_reached(self.creation.first_position(Offset(end)))
+
+    def when_reached(self, end: Position) -> Future[None] | None:
         """Return a future for when [0, end) is committed and the leader's term is established.
 
         Returns None if that is already true.
@@ -194,7 +207,7 @@ class Partition:
     @property
     def start(self) -> Offset:
         """The first offset that is retained."""
-        return self.group.start
+        return self.creation.offset_at(self.group.start)
 
     @property
     def readable_end(self) -> Offset:
@@ -202,7 +215,7 @@ class Partition:
 
         With transactions, it will depend on the reader's isolation level.
         """
-        return self.group.commit_end
+        return self.creation.offset_at(self.group.commit_end)
 
     def has_more(self, offset: Offset) -> bool:
         """Return whether there is something to read at the offset. Raises OffsetOutOfRange.
@@ -211,7 +224,7 @@ class Partition:
         yet how far the log is committed.
         """
         end = self.readable_end
-        beyond = self.group.established and offset > self.log.end.end
+        beyond = self.group.established and offset > self.creation.offset_at(self.log.end.end)
         if offset < self.start or beyond:
             raise OffsetOutOfRange(offset, self.start, end)
         return offset < end
@@ -221,16 +234,29 @@ class Partition:
 
         Returns at least one whole batch, or None if the caller must use `read`.
         """
-        return self.log.read_nowait(offset, self.readable_end, max_bytes)
+        try:
+            frames = self.log.read_nowait(*self._readable_from(offset), max_bytes)
+        except OffsetOutOfRange:
+            raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
+        return frames and with_offsets(frames, self.creation.slot_bits)
 
     async def read(self, offset: Offset, max_bytes: int) -> bytes:
         """Read like `read_nowait`, from disk if necessary. Raises LogCorrupt, OffsetOutOfRange."""
-        return await self.log.read(offset, self.readable_end, max_bytes)
+        try:
+            frames = await self.log.read(*self._readable_from(offset), max_bytes)
+        except OffsetOutOfRange:
+            raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
+        return with_offsets(frames, self.creation.slot_bits)
+
+    def _readable_from(self, offset: Offset) -> tuple[Position, Position]:
+        """Return the committed range that begins within the entry that takes this offset."""
+        creation, end = self.creation, self.group.commit_end
+        return end if offset == creation.offset_at(end) else creation.last_position(offset), end
 
     @property
     def data_end(self) -> Offset:
         """The readable end, without the control entries after the last record."""
-        end = self.log.data_end_before_nowait(self.readable_end)
+        end = self.log.data_end_before_nowait(self.group.commit_end)
         return self.readable_end if end is None else Offset(end)
 
     async def data_start(self) -> Offset:
@@ -238,12 +264,16 @@ class Partition:
 
         A reader at this offset has missed only control entries.
         """
-        while (start := self.first_offset() if self.leads else self.start) != self._data_start[0]:
+        while True:
+            if self.leads:
+                self._check_established()
+            if (start := self.group.start) == self._data_start[0]:
+                return self._data_start[1]
             try:
                 self._data_start = start, Offset(await self.log.data_end_before(start))
             except (LogCorrupt, OffsetOutOfRange, OSError):
-                self._data_start = start, start  # Damaged deleted data must not stop readers.
-        return self._data_start[1]
+                # Damaged deleted data must not stop readers.
+                self._data_start = start, self.creation.offset_at(start)
 
     # Looking up. Unless stated otherwise, a result was true at some moment during the call.
 
@@ -259,7 +289,7 @@ class Partition:
         """
         self._check_established()
         async with asyncio.timeout(BARRIER_TIMEOUT_S):
-            return await self.group.read_barrier()
+            return self.creation.offset_at(await self.group.read_barrier())
 
     async def offset_for_timestamp(self, timestamp_ms: int) -> tuple[Offset, int | None]:
         """Return the offset and timestamp of the first record at or after `timestamp_ms`.
@@ -267,7 +297,7 @@ class Partition:
         Returns the end and None if all records are older. Raises as `last_offset` does.
         """
         end = await self.last_offset()
-        found = await self.log.offset_for_timestamp(timestamp_ms, self.start)
+        found = await self.log.offset_for_timestamp(timestamp_ms, self.group.start)
         return (end, None) if found is None or found[0] >= end else found
 
     async def newest_record(self) -> tuple[Offset, int] | None:
@@ -280,7 +310,7 @@ class Partition:
         newest, low_ms, high_ms = None, 0, TIMESTAMP_MS_MAX
         while low_ms <= high_ms:
             middle_ms = (low_ms + high_ms) // 2
-            found = await self.log.offset_for_timestamp(middle_ms, self.start)
+            found = await self.log.offset_for_timestamp(middle_ms, self.group.start)
             if found is None or found[0] >= end:
                 high_ms = middle_ms - 1
             else:
@@ -296,7 +326,7 @@ class Partition:
         """
         self._check_established()
         at, end = max(offset, self.start), self.readable_end
-        return await self.log.record_at(at, end) if at < end else None
+        return await self.log.record_at(*self._readable_from(at)) if at < end else None
 
     def _check_established(self) -> None:
         if not self.group.established:
@@ -314,7 +344,10 @@ class Partition:
         Raises OffsetOutOfRange if the offset is above the readable end.
         """
         await self.last_offset()  # Bring the upper bound for `before` up to date.
-        await self.group.move_log_start(before)
+        if before > self.readable_end:
+            raise OffsetOutOfRange(before, self.start, self.readable_end)
+        if before > self.start:
+            await self.group.move_log_start(self._readable_from(before)[0])
         return self.start
 
     # Watching.
@@ -358,7 +391,7 @@ class Partition:
         self._release_waiters()
         self.notify()
 
-    def committed(self, end: Offset) -> None:
+    def committed(self, end: Position) -> None:
         """Release the results that are now committed, and notify the watchers."""
         del end
         if self._waiters:
@@ -368,7 +401,7 @@ class Partition:
 
     def log_replaced(self) -> None:
         """Forget the cached `data_start`, which a forced recovery can change for the same start."""
-        self._data_start = (Offset(0), Offset(0))
+        self._data_start = (Position(0), Offset(0))
 
     def membership_changed(self, membership: Membership, committed: bool) -> None:
         """Do nothing, because membership does not concern readers and writers."""

@@ -105,7 +105,7 @@ class Proposer:
         if waiting is None:
             if is_alone or not self._batches:
                 proposal = self._propose((draft,), (draft.producer_id,) if has_producer else ())
-                return Append(proposal.committed, proposal.base)
+                return Append(proposal.committed, self._group.creation.offset_at(proposal.base))
             loop = asyncio.get_running_loop()
             waiting = self._waiting = _Waiting(loop.create_future())
             if self._batches < BUSY_BATCHES:
@@ -133,7 +133,7 @@ class Proposer:
         except ReplicationError as refusal:
             waiting.ready.set_exception(refusal)
             return
-        offset: int = proposal.base
+        offset: int = self._group.creation.offset_at(proposal.base)
         for append, draft in zip(waiting.appends, waiting.drafts, strict=True):
             append.base_offset = offset
             offset += draft.last_offset_delta + 1

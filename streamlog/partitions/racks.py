@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary
 
 from replication.group import GroupHost
 from replication.tasks import TaskOwner
-from replication.types import NodeId, Replica
+from replication.types import NodeId, Position, Replica
 from streamlog.cluster.metadata.state import Node, NodeCondition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.cluster_version import KAFKA
@@ -85,7 +85,7 @@ class Racks:
             if (
                 node.node_id in live
                 and (listener == CLIENTS or listener in dict(node.listeners))
-                and progress.get(replica.replica_id, 0)
+                and partition.creation.offset_at(progress.get(replica.replica_id, Position(0)))
                 >= (route.in_sync_end or partition.readable_end)
             ):
                 route.redirected_s = now_s

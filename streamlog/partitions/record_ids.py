@@ -24,7 +24,7 @@ from replication.cluster_clock import ClusterClock
 from replication.errors import LogCorrupt, ReplicationError
 from replication.ports import Worker
 from replication.tasks import TaskOwner
-from replication.types import Offset, Term
+from replication.types import Position, Term
 from streamlog.cluster.view import ClusterView
 from streamlog.model.batch import FORMAT_VERSION, ID_BYTES_MAX, IDS_PER_BATCH_MAX, iterate_frames
 from streamlog.model.errors import Reason, StreamlogError
@@ -147,11 +147,11 @@ class RecordIds:
     async def _load(self, partition: Partition, index: IdIndex) -> None:
         end, holder = partition.log.end.end, topic_holder(partition.topic_id)
         async with self._reads:
-            first = await partition.log.offset_for_timestamp(index.since_ms, partition.start)
-        at = first[0] if first else end
+            first = await partition.log.offset_for_timestamp(index.since_ms, partition.group.start)
+        at = partition.creation.last_position(first[0]) if first else end
         while at < end:
             async with self._reads:
-                frames = await partition.log.read(max(at, partition.start), end, READ_BYTES)
+                frames = await partition.log.read(max(at, partition.group.start), end, READ_BYTES)
                 batches, at = await self._worker.run(partial(_stored_ids, frames, end, holder))
             batches = [each for each in batches if each.append_time_ms > index.since_ms]
             count = sum(len(each.ids) for each in batches)
@@ -196,14 +196,14 @@ def ids_of(record_set: RecordSet) -> tuple[bytes, ...]:
     return ids if all(1 <= len(each) <= ID_BYTES_MAX for each in ids) else ()
 
 
-def _stored_ids(frames: bytes, end: Offset, holder: str) -> tuple[list[StoredIds], Offset]:
-    """Return as many ids as the event loop may index at once, and the next offset to read.
+def _stored_ids(frames: bytes, end: Position, holder: str) -> tuple[list[StoredIds], Position]:
+    """Return as many ids as the event loop may index at once, and the next position to read.
 
-    The offset is `end` if there are no frames.
+    The position is `end` if there are no frames.
     """
     batches, count, decompressor = [], 0, new_decompressor()
     for position, header in iterate_frames(frames):
-        end = Offset(header.end_offset)
+        end = Position(header.positions()[1])
         if header.append_time and header.version == FORMAT_VERSION:
             payload, size_bytes = header.payload(frames, position), header.uncompressed_bytes
             if ids := ids_of(decode_payload(payload, header.codec, size_bytes, decompressor)):

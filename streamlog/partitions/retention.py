@@ -87,18 +87,20 @@ class Retention:
             return
         if (kept := await holds()) is None:
             return
-        held = kept.get((topic.topic_id, group.creation.partition), start)
-        await group.move_log_start(Offset(min(start, held)))
-        if group.start == before:
+        creation = group.creation
+        if (held := kept.get((topic.topic_id, creation.partition))) is not None:
+            start = min(start, creation.last_position(Offset(held)))
+        await group.move_log_start(start)
+        if not (removed := creation.offsets_between(before, group.start)):
             return
-        self.removed_offsets += group.start - before
+        self.removed_offsets += removed
         _LOG.info(
             "log_start_moved",
             extra={
                 "topic": topic.name,
                 "partition": group.creation.partition,
-                "from": before,
-                "to": group.start,
+                "from": creation.offset_at(before),
+                "to": creation.offset_at(group.start),
             },
         )
 

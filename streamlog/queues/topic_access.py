@@ -280,7 +280,12 @@ _NO_RECORDS: Final[Sequence[Record]] = ()
 def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadResponse:
     log = partition.log
     recoveries = [
-        next((first for term, first in log.terms if recovery_epoch_of(term) > epoch), log.start.end)
+        partition.creation.offset_at(
+            next(
+                (first for term, first in log.terms if recovery_epoch_of(term) > epoch),
+                log.start.end,
+            )
+        )
         for epoch in range(recovery_epoch_of(log.end.term))
     ]
     size_bytes = 0 if frames else log.size_bytes

@@ -17,9 +17,9 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from replication.types import GroupId, Offset
+from replication.types import GroupId, Position
 
-DamageKey = tuple[GroupId, Offset, bool]
+DamageKey = tuple[GroupId, Position, bool]
 
 _LOG = logging.getLogger(__name__)
 
@@ -29,8 +29,8 @@ class DamagedRange:
     """A damaged segment of a Raft group's log, or the group's damaged snapshot."""
 
     group_id: GroupId
-    start: Offset
-    end: Offset
+    start: Position
+    end: Position
     """Exclusive."""
     where: str
     """The file, and the byte position if it is known."""
@@ -82,7 +82,7 @@ class DamageReports:
             listener()
 
     def close(
-        self, group_id: GroupId, start: Offset, *, repaired: bool, of_snapshot: bool = False
+        self, group_id: GroupId, start: Position, *, repaired: bool, of_snapshot: bool = False
     ) -> None:
         """Drop a range that was repaired, or is not part of the log any more."""
         if self.open.pop((group_id, start, of_snapshot), None) is None:

@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from replication.errors import LogCorrupt
 from replication.raft.effects import ControlBody, LeaderNoOp, LogStartMoved
-from replication.types import EntryMeta, GroupCreation, GroupId, Membership, Offset, Term
+from replication.types import EntryMeta, GroupCreation, GroupId, Membership, Position, Term
 from replication.v1 import membership_pb2
 from replication.v1.membership_mapping import membership_from_proto, membership_to_proto
 from streamlog.extensions import compiled_frames
@@ -101,7 +101,9 @@ class BatchEntryCodec:
         """
         topic_id = topic_identity(group)
         if (codec := compiled_frames.codec) and (
-            run := codec.split_frames(frames, topic_id, group.partition, BatchHeader, EntryMeta)
+            run := codec.split_frames(
+                frames, topic_id, group.partition, group.slot_bits, BatchHeader, EntryMeta
+            )
         ):
             return run
         entries: list[EntryMeta] = []
@@ -119,10 +121,11 @@ class BatchEntryCodec:
                         f"of topic {header.topic_id}, partition {header.partition}; expected "
                         f"topic {topic_id}, partition {group.partition}",
                     )
-                if header.base_offset != expected_base and expected_base >= 0:
-                    raise CorruptFrame(
-                        position, f"begins at {header.base_offset}, not at {expected_base}"
-                    )
+                if header.slot_bits != group.slot_bits:
+                    why = f"has {header.slot_bits} slot bits, not {group.slot_bits}"
+                    raise CorruptFrame(position, why)
+                if (base := header.positions()[0]) != expected_base and expected_base >= 0:
+                    raise CorruptFrame(position, f"begins at {base}, not at {expected_base}")
                 if header.term < last_term or header.term == 0:
                     raise CorruptFrame(position, f"term {header.term} after {last_term}")
                 entry = entry_meta(group.group_id, frame, header)
@@ -134,13 +137,13 @@ class BatchEntryCodec:
             raise LogCorrupt(group.group_id, where, error.detail) from error
         return tuple(entries), tuple(parts)
 
-    def values(self, frames: bytes) -> Sequence[tuple[Offset, bytes]]:
+    def values(self, frames: bytes) -> Sequence[tuple[Position, bytes]]:
         """Return the offset and value of each record. Control entries are skipped.
 
         The frames must already have been checked, by `split` or by the log that they were read
         from. Raises LogCorrupt if a payload cannot be decoded.
         """
-        found: list[tuple[Offset, bytes]] = []
+        found: list[tuple[Position, bytes]] = []
         for position, header in iterate_frames(frames):
             if header.control:
                 continue
@@ -157,7 +160,8 @@ class BatchEntryCodec:
                 ) from error
             base = header.base_offset
             found.extend(
-                (Offset(base + record.offset_delta), record.value) for record in record_set.records
+                (Position(base + record.offset_delta), record.value)
+                for record in record_set.records
             )
         return found
 
@@ -175,15 +179,14 @@ def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMet
             f"format version {version}; this node knows {NEWEST_FORMAT_VERSION}",
         )
     membership: Membership | None = None
-    log_start: Offset | None = None
+    log_start: Position | None = None
     control = bool(header.format_and_flags & CONTROL)
     if control:
         membership, log_start = _read_control(group_id, frame, header)
-    base = header.base_offset
-    end = base + header.last_offset_delta + 1
+    base, end = header.positions()
     return EntryMeta(
-        Offset(base),
-        Offset(end),
+        Position(base),
+        Position(end),
         Term(header.term),
         header.frame_bytes,
         control,
@@ -195,7 +198,7 @@ def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMet
 
 def _read_control(
     group_id: GroupId, frame: bytes, header: BatchHeader
-) -> tuple[Membership | None, Offset | None]:
+) -> tuple[Membership | None, Position | None]:
     where = f"offset {header.base_offset}"
     try:
         record = batch_pb2.ControlRecord.FromString(header.payload(frame, 0))
@@ -216,7 +219,7 @@ def _read_control(
             message = membership_pb2.Membership.FromString(record.body)
             return membership_from_proto(message), None
         if record.type == batch_pb2.CONTROL_TYPE_LOG_START:
-            return None, Offset(batch_pb2.LogStart.FromString(record.body).start_offset)
+            return None, Position(batch_pb2.LogStart.FromString(record.body).start_offset)
     except DecodeError as error:
         raise LogCorrupt(group_id, where, f"malformed control record: {error}") from error
     return None, None

@@ -13,7 +13,7 @@ from typing import Final
 
 from replication.errors import LogCorrupt, StorageFailed
 from replication.ports import Disk
-from replication.types import LogPosition, Offset, Term
+from replication.types import LogPosition, Position, Term
 from streamlog.storage.log_file import read_log_file, write_log_file
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 from streamlog.storage.segments.segment_file import SegmentIdentity
@@ -31,7 +31,7 @@ async def save(
 
 
 async def load_below(
-    disk: Disk, path: str, identity: SegmentIdentity, start: Offset, *, freed_by_snapshots: bool
+    disk: Disk, path: str, identity: SegmentIdentity, start: Position, *, freed_by_snapshots: bool
 ) -> tuple[LogPosition, bytes] | None:
     """Load the snapshot for a log that begins at `start`.
 
@@ -51,10 +51,10 @@ async def load_below(
 
 
 def check_reach(
-    end: Offset | None,
+    end: Position | None,
     path: str,
     identity: SegmentIdentity,
-    start: Offset,
+    start: Position,
     *,
     freed_by_snapshots: bool,
 ) -> None:
@@ -86,4 +86,4 @@ async def load(
     if content is None:
         return None
     end, term = _HEAD.unpack_from(content)
-    return LogPosition(Term(term), Offset(end)), content[_HEAD.size :]
+    return LogPosition(Term(term), Position(end)), content[_HEAD.size :]

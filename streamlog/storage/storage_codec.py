@@ -7,22 +7,22 @@ from collections.abc import Iterable, Sequence
 from replication.types import (
     EntryMeta,
     Membership,
-    Offset,
+    Position,
     Term,
 )
 from replication.v1.membership_mapping import membership_from_proto, membership_to_proto
 from streamlog.storage.v1 import storage_pb2
 
-MembershipsAt = tuple[tuple[Offset, Membership], ...]
+MembershipsAt = tuple[tuple[Position, Membership], ...]
 """The membership in force at a log's start, then each later one, in ascending offset order."""
 
-LogStartsAt = tuple[tuple[Offset, Offset], ...]
+LogStartsAt = tuple[tuple[Position, Position], ...]
 """The (entry offset, new start) of each entry that moves a log's start, in ascending offset order.
 """
 
 
 def encode_memberships(
-    memberships: Sequence[tuple[Offset, Membership]],
+    memberships: Sequence[tuple[Position, Membership]],
 ) -> list[storage_pb2.MembershipAt]:
     """Convert memberships to protobuf messages."""
     return [
@@ -33,7 +33,7 @@ def encode_memberships(
 
 def decode_memberships(messages: Iterable[storage_pb2.MembershipAt]) -> MembershipsAt:
     """Convert protobuf messages to memberships."""
-    return tuple((Offset(m.offset), membership_from_proto(m.membership)) for m in messages)
+    return tuple((Position(m.offset), membership_from_proto(m.membership)) for m in messages)
 
 
 def log_starts_of(entries: Iterable[EntryMeta]) -> LogStartsAt:
@@ -48,28 +48,28 @@ def encode_log_starts(log_starts: LogStartsAt) -> list[storage_pb2.LogStartAt]:
 
 def decode_log_starts(messages: Iterable[storage_pb2.LogStartAt]) -> LogStartsAt:
     """Convert protobuf messages to moves of the log's start."""
-    return tuple((Offset(m.offset), Offset(m.start)) for m in messages)
+    return tuple((Position(m.offset), Position(m.start)) for m in messages)
 
 
-def pending_log_starts(log_starts: LogStartsAt, start: Offset) -> LogStartsAt:
+def pending_log_starts(log_starts: LogStartsAt, start: Position) -> LogStartsAt:
     """Return the entries that would move the log's start beyond `start`."""
     return tuple(entry for entry in log_starts if entry[1] > start)
 
 
-def encode_terms(terms: Sequence[tuple[Term, Offset]]) -> list[storage_pb2.TermAt]:
+def encode_terms(terms: Sequence[tuple[Term, Position]]) -> list[storage_pb2.TermAt]:
     """Convert a term table to protobuf messages."""
     return [storage_pb2.TermAt(term=term, start_offset=start) for term, start in terms]
 
 
-def decode_terms(messages: Iterable[storage_pb2.TermAt]) -> tuple[tuple[Term, Offset], ...]:
+def decode_terms(messages: Iterable[storage_pb2.TermAt]) -> tuple[tuple[Term, Position], ...]:
     """Convert protobuf messages to a term table."""
-    return tuple((Term(m.term), Offset(m.start_offset)) for m in messages)
+    return tuple((Term(m.term), Position(m.start_offset)) for m in messages)
 
 
-def rebase_memberships(memberships: MembershipsAt, start: Offset) -> MembershipsAt:
+def rebase_memberships(memberships: MembershipsAt, start: Position) -> MembershipsAt:
     """Return the membership in force at `start`, followed by the later ones."""
     in_force = memberships[0][1]
-    later: list[tuple[Offset, Membership]] = []
+    later: list[tuple[Position, Membership]] = []
     for offset, membership in memberships[1:]:
         if offset < start:
             in_force = membership

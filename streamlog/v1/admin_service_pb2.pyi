@@ -325,7 +325,7 @@ class RecoveryNode(_message.Message):
     def __init__(self, node_id: _Optional[int] = ..., address: _Optional[str] = ...) -> None: ...
 
 class ForceRecoverResponse(_message.Message):
-    __slots__ = ("group_id", "term", "start_offset", "end_offset", "committed_end_offset", "heard_committed_end_offset", "survivor", "left_behind", "forced", "cluster_id", "end_term", "other_nodes")
+    __slots__ = ("group_id", "term", "start_offset", "end_offset", "committed_end_offset", "heard_committed_end_offset", "survivor", "left_behind", "forced", "cluster_id", "end_term", "other_nodes", "end_slot")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -338,6 +338,7 @@ class ForceRecoverResponse(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     END_TERM_FIELD_NUMBER: _ClassVar[int]
     OTHER_NODES_FIELD_NUMBER: _ClassVar[int]
+    END_SLOT_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     term: int
     start_offset: int
@@ -350,7 +351,8 @@ class ForceRecoverResponse(_message.Message):
     cluster_id: str
     end_term: int
     other_nodes: _containers.RepeatedCompositeFieldContainer[RecoveryNode]
-    def __init__(self, group_id: _Optional[int] = ..., term: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., heard_committed_end_offset: _Optional[int] = ..., survivor: _Optional[_Union[RecoveryMember, _Mapping]] = ..., left_behind: _Optional[_Iterable[_Union[RecoveryMember, _Mapping]]] = ..., forced: bool = ..., cluster_id: _Optional[str] = ..., end_term: _Optional[int] = ..., other_nodes: _Optional[_Iterable[_Union[RecoveryNode, _Mapping]]] = ...) -> None: ...
+    end_slot: int
+    def __init__(self, group_id: _Optional[int] = ..., term: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., heard_committed_end_offset: _Optional[int] = ..., survivor: _Optional[_Union[RecoveryMember, _Mapping]] = ..., left_behind: _Optional[_Iterable[_Union[RecoveryMember, _Mapping]]] = ..., forced: bool = ..., cluster_id: _Optional[str] = ..., end_term: _Optional[int] = ..., other_nodes: _Optional[_Iterable[_Union[RecoveryNode, _Mapping]]] = ..., end_slot: _Optional[int] = ...) -> None: ...
 
 class SetNodeConditionRequest(_message.Message):
     __slots__ = ("node_id", "condition", "replacement_node_id", "force", "validate_only")

@@ -13,16 +13,16 @@ from consumer_groups.coordinator.state import CoordinatorState
 from jepsen_like.sim.checks.group_rest import coordinators
 from jepsen_like.sim.cluster import SimCluster
 from replication.group import ReplicatedGroup
-from replication.types import GroupId, Offset
+from replication.types import GroupId, Position
 from streamlog.model.internal_topics import CONSUMER_OFFSETS
 from streamlog.storage.entry_codec import BatchEntryCodec
 
 
 @dataclass(slots=True)
 class _Fold:
-    end: Offset = Offset(0)
+    end: Position = Position(0)
     state: CoordinatorState = field(default_factory=CoordinatorState)
-    waiting: list[tuple[Offset, Offset, bytes]] = field(default_factory=list)
+    waiting: list[tuple[Position, Position, bytes]] = field(default_factory=list)
     """The base offset, end offset and bytes of each entry that is not replayed yet."""
 
 
@@ -37,7 +37,9 @@ class CoordinatorReplay:
         self._machine, self._codec = CoordinatorMachine(), BatchEntryCodec()
         self._folds: dict[GroupId, _Fold] = {}
 
-    def committed(self, group: ReplicatedGroup, base: Offset, end: Offset, frame: bytes) -> None:
+    def committed(
+        self, group: ReplicatedGroup, base: Position, end: Position, frame: bytes
+    ) -> None:
         """Keep a partition's entry, which is replayed if the partition proves to have a
         coordinator.
         """

@@ -28,8 +28,8 @@ from jepsen_like.sim.trace import Trace
 from replication.errors import LogCorrupt, OffsetOutOfRange
 from replication.group import ReplicatedGroup
 from replication.raft.effects import Role
-from replication.types import GroupId, Membership, NodeId, Offset, ReplicaId, Term
-from streamlog.model.batch import read_place
+from replication.types import GroupId, Membership, NodeId, Position, ReplicaId, Term
+from streamlog.model.batch import read_positions
 
 READ_BYTES_MAX: Final = 1 << 24
 
@@ -44,11 +44,11 @@ class _Canon:
 
     leaders: dict[Term, tuple[NodeId, int]] = field(default_factory=dict)
     """The node and life that led each term."""
-    checksums: dict[Offset, int] = field(default_factory=lambda: {Offset(0): 0})
+    checksums: dict[Position, int] = field(default_factory=lambda: {Position(0): 0})
     """The checksum of all bytes below each committed end."""
-    commit_end: Offset = Offset(0)
+    commit_end: Position = Position(0)
     commit_term: Term = Term(0)
-    read_end: Offset = Offset(0)
+    read_end: Position = Position(0)
     """The offset below which all entries were passed to `on_committed`."""
 
 
@@ -60,7 +60,7 @@ _Key: TypeAlias = tuple[NodeId, GroupId, ReplicaId]
 class _Claim:
     """A claim records how far a node was known to have fsynced a log when it died."""
 
-    end: Offset
+    end: Position
     term: Term
 
 
@@ -71,10 +71,10 @@ class _GroupWatch:
         self.process, self.group_id, self.group = process, group_id, group
         self.roles: list[tuple[Role, Term]] = [(group.role, group.term)]
         self.commit_end = group.commit_end
-        self.moved_back: tuple[Offset, Offset] | None = None
+        self.moved_back: tuple[Position, Position] | None = None
         """The old and the new offset of a commit that moved back."""
         self.term = Term(0)
-        self.checked_end: Offset | None = Offset(0)
+        self.checked_end: Position | None = Position(0)
         """The end of the committed bytes in `checksum`, or None if there is no known starting
         point.
         """
@@ -96,7 +96,7 @@ class _GroupWatch:
     def leadership_established(self, term: Term) -> None:
         self._mark()
 
-    def committed(self, end: Offset) -> None:
+    def committed(self, end: Position) -> None:
         if end < self.commit_end:
             self.moved_back = (self.commit_end, end)
         self.commit_end = end
@@ -132,7 +132,7 @@ class WatchedProcess:
         self.dirty: list[_GroupWatch] = []
 
 
-OnCommitted: TypeAlias = Callable[[ReplicatedGroup, Offset, Offset, bytes], None]
+OnCommitted: TypeAlias = Callable[[ReplicatedGroup, Position, Position, bytes], None]
 """A callback that receives a Raft group and a committed entry's base, end and bytes."""
 
 
@@ -225,7 +225,7 @@ class Invariants:
             return self._claim_at(watch, match)
         return None
 
-    def _claim_at(self, watch: _GroupWatch, end: Offset | None) -> _Claim | None:
+    def _claim_at(self, watch: _GroupWatch, end: Position | None) -> _Claim | None:
         log = watch.group.log
         if end is None or not log.start.end < end <= log.end.end:
             return None
@@ -278,7 +278,9 @@ class Invariants:
         self._check_committed(watch, canon)
         if (creation := watch.group.creation).kind == "partition":
             place = creation.topic_id, creation.partition
-            self.commit_ends[place] = max(watch.commit_end, self.commit_ends.get(place, 0))
+            self.commit_ends[place] = max(
+                creation.offset_at(watch.commit_end), self.commit_ends.get(place, 0)
+            )
         applied = watch.process.applied(watch.group_id)
         wrong = None if applied is None else self.machines.wrong(watch.group_id, applied)
         if wrong is not None:
@@ -331,10 +333,10 @@ class Invariants:
         frames = self._read(watch, end)
         position = 0
         while position < len(frames):
-            length, base, frame_end = read_place(frames, position)
+            length, base, frame_end = read_positions(frames, position)
             frame = memoryview(frames)[position : position + length]
             watch.checksum = zlib.crc32(frame, watch.checksum)
-            watch.checked_end = Offset(frame_end)
+            watch.checked_end = Position(frame_end)
             position += length
             known = canon.checksums.setdefault(watch.checked_end, watch.checksum)
             if known != watch.checksum:
@@ -343,12 +345,12 @@ class Invariants:
                 )
             if self._on_committed is not None and base == canon.read_end:
                 canon.read_end = watch.checked_end
-                self._on_committed(watch.group, Offset(base), canon.read_end, bytes(frame))
+                self._on_committed(watch.group, Position(base), canon.read_end, bytes(frame))
         if watch.checked_end < end and frames:
             watch.dirty = True
             watch.process.dirty.append(watch)
 
-    def _read(self, watch: _GroupWatch, end: Offset) -> bytes:
+    def _read(self, watch: _GroupWatch, end: Position) -> bytes:
         """Return the committed frames from `checked_end` on, or no bytes if they are unreadable."""
         assert watch.checked_end is not None
         faults = watch.process.disk.faults

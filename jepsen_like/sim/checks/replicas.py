@@ -10,7 +10,7 @@ from jepsen_like.sim.cluster import SimCluster, SimNode
 from jepsen_like.sim.ports.scheduler import Scheduler
 from replication.errors import LogCorrupt
 from replication.group import ReplicatedGroup
-from replication.types import GroupId, Offset, Replica
+from replication.types import GroupId, Position, Replica
 from streamlog.model.batch import iterate_frames
 
 READ_BYTES_MAX = 1 << 22
@@ -87,7 +87,7 @@ def record_replicas(scheduler: Scheduler, cluster: SimCluster, recorder: Recorde
     of scrubbing missed.
     """
     topic_id = cluster.topic_id(TOPIC)
-    found: list[tuple[SimNode, ReplicatedGroup, Offset, tuple[tuple[int, str], ...]]] = []
+    found: list[tuple[SimNode, ReplicatedGroup, Position, tuple[tuple[int, str], ...]]] = []
     for node in cluster.members():
         life = node.life
         assert life is not None
@@ -117,6 +117,7 @@ async def _read_all(group: ReplicatedGroup) -> tuple[tuple[int, str], ...]:
         frames = await log.read(position, end, READ_BYTES_MAX)
         for at, header in iterate_frames(frames):
             frame = memoryview(frames)[at : at + header.frame_bytes]
-            records.append((header.base_offset, f"{zlib.crc32(frame):08x}"))
-            position = type(end)(header.end_offset)
+            base, frame_end = header.positions()
+            records.append((base, f"{zlib.crc32(frame):08x}"))
+            position = type(end)(frame_end)
     return tuple(records)

@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 
 from consumer_groups.coordinator.state import CoordinatorState, Group
 from consumer_groups.types import Epoch, MemberId, TopicPartition
-from replication.types import GroupId, Offset
+from replication.types import GroupId, Position
 from streamlog.cluster.metadata.state import MetadataState
 from streamlog.queues.core.state import State as QueuesState
 
@@ -22,7 +22,7 @@ STATES_KEPT: Final = 64
 """
 
 State: TypeAlias = MetadataState | CoordinatorState | QueuesState
-Applied: TypeAlias = tuple[Offset, State]
+Applied: TypeAlias = tuple[Position, State]
 """An offset, and the state after all entries below it."""
 
 
@@ -32,7 +32,7 @@ class StateMachines:
     def __init__(self) -> None:
         self.compared = 0
         """The number of states that were compared with another replica's."""
-        self._seen: dict[GroupId, OrderedDict[Offset, State]] = {}
+        self._seen: dict[GroupId, OrderedDict[Position, State]] = {}
 
     def wrong(self, group_id: GroupId, applied: Applied) -> str | None:
         """Describe what is wrong with a replica's state, or return None."""

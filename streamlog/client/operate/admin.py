@@ -133,8 +133,10 @@ class Recovery:
         forced: True if the recovery was carried out, and False after a dry run.
         cluster_id: The id of the cluster.
         end_term: The term of the last entry that is kept, or 0 if the node's version does not
-            report it. The best replica is the one with the highest (`end_term`, `end_offset`).
+            report it. The best replica is the one with the highest (`end_term`, `end_offset`,
+            `end_slot`).
         other_nodes: All other nodes that the answering node knows. Each may have a better replica.
+        end_slot: The number of control entries at the end of the log that take no offset.
     """
 
     group_id: int
@@ -149,6 +151,7 @@ class Recovery:
     cluster_id: str
     end_term: int = 0
     other_nodes: tuple[RecoveryNode, ...] = ()
+    end_slot: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -869,6 +872,7 @@ def _recovery(answer: pb.ForceRecoverResponse) -> Recovery:
         survivor=view(RecoveryMember, answer.survivor),
         left_behind=tuple(view(RecoveryMember, member) for member in answer.left_behind),
         other_nodes=tuple(view(RecoveryNode, node) for node in answer.other_nodes),
+        end_slot=answer.end_slot,
     )
 
 

@@ -30,14 +30,20 @@ class Survivor:
     end_offset: int
     objection: str = ""
     """Why its node would refuse the recovery, which is that a majority seems to be alive."""
+    end_slot: int = 0
+    """The number of control entries at the end of its log that take no offset."""
 
     @property
     def position(self) -> tuple[int, int]:
-        """The sort key of the log. A higher one is better."""
+        """The last term and the end offset. A higher pair is better, and `end_slot` breaks a tie."""
         return self.end_term, self.end_offset
 
     def __str__(self) -> str:
         return f"last term {self.end_term}, end {self.end_offset}"
+
+
+def _rank(survivor: Survivor) -> tuple[int, int, int]:
+    return *survivor.position, survivor.end_slot
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +59,7 @@ class Survivors:
 
     def ranked(self) -> list[Survivor]:
         """Return the survivors, best first. The chosen one wins a tie."""
-        return sorted((self.chosen, *self.others), key=lambda each: each.position, reverse=True)
+        return sorted((self.chosen, *self.others), key=_rank, reverse=True)
 
     def objection_of(self, other: Survivor) -> str:
         """Return the reason against discarding another survivor, or "" if there is none."""
@@ -61,7 +67,7 @@ class Survivors:
             return f"its node objects: {other.objection}"
         if not other.end_term and other.end_offset:
             return "its node's version does not report its last term"
-        if other.position > self.chosen.position:
+        if _rank(other) > _rank(self.chosen):
             return f"better than the one on node {self.chosen.node_id}"
         return ""
 
@@ -87,7 +93,14 @@ async def find_survivors(
         address: The address of the chosen node, as "host:port".
         ask: A function that makes a dry run at an address. It raises ClientError.
     """
-    chosen = Survivor(planned.survivor.node_id, address, planned.end_term, planned.end_offset)
+    chosen = Survivor(
+        planned.survivor.node_id,
+        address,
+        planned.end_term,
+        planned.end_offset,
+        "",
+        planned.end_slot,
+    )
     others: list[Survivor] = []
     unfit: list[tuple[int, str]] = []
     silent: list[int] = []
@@ -118,9 +131,12 @@ async def _answer(
             return None
         try:
             term, end = (int(error.metadata[name]) for name in ("end_term", "end_offset"))
+            slot = int(error.metadata.get("end_slot", 0))
         except (KeyError, ValueError):
             return error.message
-        return Survivor(node.node_id, node.address, term, end, error.message)
+        return Survivor(node.node_id, node.address, term, end, error.message, slot)
     if (recovery.cluster_id, recovery.group_id) != (planned.cluster_id, planned.group_id):
         return None  # another cluster's node has the address now
-    return Survivor(node.node_id, node.address, recovery.end_term, recovery.end_offset)
+    return Survivor(
+        node.node_id, node.address, recovery.end_term, recovery.end_offset, "", recovery.end_slot
+    )

@@ -31,7 +31,7 @@ from dataclasses import dataclass
 from typing import assert_never
 
 from replication.runtime.machine import Decision, StateMachine
-from replication.types import Offset
+from replication.types import Position
 from streamlog.cluster.metadata import (
     access,
     codec,
@@ -135,7 +135,7 @@ class MetadataMachine(StateMachine[MetadataState, Command, Record]):
             case _:
                 assert_never(command)
 
-    def replay(self, state: MetadataState, record: Record, offset: Offset) -> MetadataState:
+    def replay(self, state: MetadataState, record: Record, offset: Position) -> MetadataState:
         return replay(state, record, offset)
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from replication.types import NodeId, Offset
+from replication.types import NodeId, Position
 from streamlog.cluster.metadata.state import Partition
 
 
@@ -49,7 +49,7 @@ def _earlier_voter_sets(partition: Partition, away: Collection[NodeId]) -> list[
     every = (*partition.replicas, *partition.leaving)
     placed = dict(zip(every, partition.placed_offsets, strict=True))
     newest = max(placed[replica] for replica in partition.replicas)
-    left = max((placed[replica] for replica in partition.leaving), default=Offset(-1))
+    left = max((placed[replica] for replica in partition.leaving), default=Position(-1))
     stay = [each.node_id for each in partition.replicas if placed[each] < newest or newest <= left]
     leaving = list(dict.fromkeys(replica.node_id for replica in partition.leaving))
     sets = [list(dict.fromkeys((*leaving, *stay)))]

@@ -16,7 +16,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from replication.runtime.machine import Decision
-from replication.types import NodeId, Offset, Replica, ReplicaId
+from replication.types import NodeId, Position, Replica, ReplicaId
 from streamlog.cluster.metadata.checks import REPLICATION_FACTOR_MAX, check_replication_factor
 from streamlog.cluster.metadata.majorities import is_majority
 from streamlog.cluster.metadata.nodes import find_node
@@ -41,7 +41,7 @@ ASSIGNMENTS_MAX = 1_000
 """The limit per command, which bounds the size of its record."""
 LEAVING_MAX = 2 * REPLICATION_FACTOR_MAX
 """The maximum number of leaving replicas that a partition may have before its move is settled."""
-_UNKNOWN_OFFSET = Offset(0)
+_UNKNOWN_OFFSET = Position(0)
 
 
 def reassign_partitions(state: MetadataState, command: ReassignPartitions) -> Decision[Record]:

@@ -291,6 +291,8 @@ class TopicCreated:
     request_id: int
     user: str = ""
     """The user whose share of the cluster's limits this counts against. Empty without a login."""
+    slot_bits: int = 0
+    """As in `GroupCreation`, for all partitions. It is 0 if control entries take offsets."""
 
 
 @dataclass(frozen=True, slots=True)

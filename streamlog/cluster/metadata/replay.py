@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import assert_never
 
-from replication.types import NodeId, Offset, Replica
+from replication.types import NodeId, Position, Replica
 from streamlog.cluster.metadata.records import (
     AccessChanged,
     ClusterVersionRaised,
@@ -66,7 +66,7 @@ def registered_node(state: MetadataState, record: NodeRegistered) -> Node:
 
 
 def _partitions(
-    topic_id: int, placed: tuple[Placed, ...], first: int, offset: Offset
+    topic_id: int, placed: tuple[Placed, ...], first: int, offset: Position
 ) -> tuple[Partition, ...]:
     return tuple(
         Partition(
@@ -81,7 +81,7 @@ def _partitions(
     )
 
 
-def new_topic(record: TopicCreated, offset: Offset) -> Topic:
+def new_topic(record: TopicCreated, offset: Position) -> Topic:
     """Return the topic that the record at `offset` creates."""
     return Topic(
         record.topic_id,
@@ -93,10 +93,11 @@ def new_topic(record: TopicCreated, offset: Offset) -> Topic:
         record.request_id,
         record.user,
         _with_created((), record.user, len(record.partitions)),
+        record.slot_bits,
     )
 
 
-def grown_topic(topic: Topic, placed: tuple[Placed, ...], offset: Offset, user: str) -> Topic:
+def grown_topic(topic: Topic, placed: tuple[Placed, ...], offset: Position, user: str) -> Topic:
     """Return the topic with the partitions that the user has added."""
     more = _partitions(topic.topic_id, placed, len(topic.partitions), offset)
     return replace(
@@ -117,7 +118,7 @@ def _with_created(
     return tuple(CreatedPartitions(*each) for each in sorted(counts.items()))
 
 
-def replay(state: MetadataState, record: Record, offset: Offset) -> MetadataState:
+def replay(state: MetadataState, record: Record, offset: Position) -> MetadataState:
     """Return the state after a record. See StateMachine.replay."""
     match record:
         case NodeRegistered():
@@ -231,7 +232,7 @@ def _with_controllers(state: MetadataState, node_ids: tuple[NodeId, ...]) -> Met
 
 
 def reassigned_partition(
-    partition: Partition, replicas: tuple[Replica, ...], offset: Offset
+    partition: Partition, replicas: tuple[Replica, ...], offset: Position
 ) -> Partition:
     """Return the partition with `replicas` as its desired placement."""
     every = (*partition.replicas, *partition.leaving)
@@ -256,7 +257,7 @@ def reassigned_partition(
     )
 
 
-def _reassigned(state: MetadataState, record: Reassignment, offset: Offset) -> MetadataState:
+def _reassigned(state: MetadataState, record: Reassignment, offset: Position) -> MetadataState:
     partition = _find(state, record.topic_id, record.partition)
     if partition is None:
         return state

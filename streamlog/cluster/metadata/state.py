@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from replication.types import DirectoryId, GroupId, Membership, NodeId, Offset, Replica, ReplicaId
+from replication.types import DirectoryId, GroupId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.model.access.entries import AccessEntry
 from streamlog.model.cluster_version import FIRST
 from streamlog.model.settings.topic import TopicConfig
@@ -96,7 +96,7 @@ class Partition:
     group_id: GroupId
     replicas: tuple[Replica, ...]
     """The desired replicas. The first is the preferred leader."""
-    placed_offsets: tuple[Offset, ...]
+    placed_offsets: tuple[Position, ...]
     """For each of `replicas`, then of `leaving`, the offset of the record that placed it."""
     next_replica_id: int
     version: int = 0
@@ -168,7 +168,7 @@ class Partition:
         """Return whether the replica is one of `initial_members`, even if it is already leaving."""
         return replica in self.initial_members
 
-    def placed_offset(self, replica: Replica) -> Offset:
+    def placed_offset(self, replica: Replica) -> Position:
         """Return the offset of the record that placed a desired or leaving replica."""
         every = (*self.replicas, *self.leaving)
         return self.placed_offsets[every.index(replica)]
@@ -200,6 +200,8 @@ class Topic:
     """The user who created it. Empty without a login, and for topics of an older release."""
     created_partitions: tuple[CreatedPartitions, ...] = ()
     """The creators of the partitions, sorted by user. Partitions that no user created are left out."""
+    slot_bits: int = 0
+    """As in `GroupCreation`, for all partitions. It is 0 if control entries take offsets."""
 
 
 @dataclass(frozen=True, slots=True)

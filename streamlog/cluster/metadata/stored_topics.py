@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from replication.types import GroupId, Offset
+from replication.types import GroupId, Position
 from replication.v1.membership_mapping import replica_from_proto
 from streamlog.cluster.metadata.state import CreatedPartitions, Partition, Topic
 from streamlog.cluster.v1 import metadata_pb2 as pb
@@ -28,6 +28,7 @@ def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
             CreatedPartitions(each.user, each.partition_count)
             for each in message.created_partitions
         ),
+        message.slot_bits,
     )
 
 
@@ -40,7 +41,7 @@ def partition_from_proto(topic_id: int, number: int, message: pb.PartitionPlacem
         GroupId(message.group_id),
         replicas,
         # Earlier versions wrote one offset for all.
-        tuple(map(Offset, message.placed_offsets or [message.created_offset] * len(replicas))),
+        tuple(map(Position, message.placed_offsets or [message.created_offset] * len(replicas))),
         message.next_replica_id or max(replica.replica_id for replica in replicas) + 1,
         message.version,
         message.moving,

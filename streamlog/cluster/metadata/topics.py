@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import replace
+from typing import Final
 
 from replication.runtime.machine import Decision
-from replication.types import GroupId, NodeId, Offset, Replica, ReplicaId
+from replication.types import GroupId, NodeId, Position, Replica, ReplicaId
 from streamlog.cluster.metadata.checks import (
     PARTITIONS_MAX,
     TOPICS_MAX,
@@ -34,10 +35,15 @@ from streamlog.cluster.metadata.relocation import candidates, hosts, in_service
 from streamlog.cluster.metadata.replay import grown_topic, new_topic, was_done
 from streamlog.cluster.metadata.state import MetadataState, Topic
 from streamlog.model import shares
+from streamlog.model.cluster_version import DENSE_OFFSETS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
 
-_UNKNOWN_OFFSET = Offset(0)
+SLOT_BITS: Final = 12
+"""A new topic's `slot_bits`. Only the 4,096th control entry in a row takes an offset, and offsets end
+at 2^51, which is 71 years at a million records per second.
+"""
+_UNKNOWN_OFFSET = Position(0)
 
 
 def find_topic(state: MetadataState, name: str, request_id: int = 0) -> Topic:
@@ -81,6 +87,9 @@ def create_topic(state: MetadataState, command: CreateTopic) -> Decision[Record]
         overrides,
         command.request_id,
         command.user,
+        SLOT_BITS
+        if state.cluster_version >= DENSE_OFFSETS and not is_internal(command.name)
+        else 0,
     )
     topic = new_topic(record, _UNKNOWN_OFFSET)
     return Decision(() if command.validate_only else (record,), topic)

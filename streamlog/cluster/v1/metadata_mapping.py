@@ -934,6 +934,7 @@ def topic_created_from_proto(message: pb.TopicCreated) -> TopicCreated:
         tuple((item.key, item.value) for item in message.overrides),
         message.request_id,
         message.user,
+        message.slot_bits,
     )
 
 
@@ -949,6 +950,7 @@ def topic_created_to_proto(value: TopicCreated, message: pb.TopicCreated) -> Non
         item.value = second
     message.request_id = value.request_id
     message.user = value.user
+    message.slot_bits = value.slot_bits
 
 
 def topic_deleted_from_proto(message: pb.TopicDeleted) -> TopicDeleted:
@@ -979,4 +981,5 @@ def topic_to_proto(value: Topic, message: pb.TopicSnapshot | None = None) -> pb.
     message.creator = value.creator
     for created_partitions in value.created_partitions:
         created_partitions_to_proto(created_partitions, message.created_partitions.add())
+    message.slot_bits = value.slot_bits
     return message

@@ -104,20 +104,22 @@ class NodeRegistered(_message.Message):
     def __init__(self, node: _Optional[_Union[NodeRegistration, _Mapping]] = ...) -> None: ...
 
 class TopicCreated(_message.Message):
-    __slots__ = ("topic_id", "name", "partitions", "overrides", "request_id", "user")
+    __slots__ = ("topic_id", "name", "partitions", "overrides", "request_id", "user", "slot_bits")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     OVERRIDES_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
+    SLOT_BITS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     name: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionPlacement]
     overrides: _containers.RepeatedCompositeFieldContainer[Override]
     request_id: int
     user: str
-    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., request_id: _Optional[int] = ..., user: _Optional[str] = ...) -> None: ...
+    slot_bits: int
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., request_id: _Optional[int] = ..., user: _Optional[str] = ..., slot_bits: _Optional[int] = ...) -> None: ...
 
 class TopicConfigured(_message.Message):
     __slots__ = ("topic_id", "overrides", "request_id")
@@ -256,7 +258,7 @@ class MetadataRecord(_message.Message):
     def __init__(self, node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., topic_created: _Optional[_Union[TopicCreated, _Mapping]] = ..., topic_configured: _Optional[_Union[TopicConfigured, _Mapping]] = ..., partitions_added: _Optional[_Union[PartitionsAdded, _Mapping]] = ..., topic_deleted: _Optional[_Union[TopicDeleted, _Mapping]] = ..., producer_ids_allocated: _Optional[_Union[ProducerIdsAllocated, _Mapping]] = ..., node_condition_set: _Optional[_Union[NodeConditionSet, _Mapping]] = ..., node_removed: _Optional[_Union[NodeRemoved, _Mapping]] = ..., controllers_set: _Optional[_Union[ControllersSet, _Mapping]] = ..., partitions_reassigned: _Optional[_Union[PartitionsReassigned, _Mapping]] = ..., partitions_settled: _Optional[_Union[PartitionsSettled, _Mapping]] = ..., cluster_version_raised: _Optional[_Union[ClusterVersionRaised, _Mapping]] = ..., access_changed: _Optional[_Union[AccessChanged, _Mapping]] = ...) -> None: ...
 
 class TopicSnapshot(_message.Message):
-    __slots__ = ("topic_id", "name", "partitions", "overrides", "routing_epoch", "request_id", "creator", "created_partitions")
+    __slots__ = ("topic_id", "name", "partitions", "overrides", "routing_epoch", "request_id", "creator", "created_partitions", "slot_bits")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -265,6 +267,7 @@ class TopicSnapshot(_message.Message):
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     CREATOR_FIELD_NUMBER: _ClassVar[int]
     CREATED_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    SLOT_BITS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     name: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionPlacement]
@@ -273,7 +276,8 @@ class TopicSnapshot(_message.Message):
     request_id: int
     creator: str
     created_partitions: _containers.RepeatedCompositeFieldContainer[CreatedPartitions]
-    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., routing_epoch: _Optional[int] = ..., request_id: _Optional[int] = ..., creator: _Optional[str] = ..., created_partitions: _Optional[_Iterable[_Union[CreatedPartitions, _Mapping]]] = ...) -> None: ...
+    slot_bits: int
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionPlacement, _Mapping]]] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., routing_epoch: _Optional[int] = ..., request_id: _Optional[int] = ..., creator: _Optional[str] = ..., created_partitions: _Optional[_Iterable[_Union[CreatedPartitions, _Mapping]]] = ..., slot_bits: _Optional[int] = ...) -> None: ...
 
 class CreatedPartitions(_message.Message):
     __slots__ = ("user", "partition_count")

@@ -18,7 +18,7 @@ from typing import Final
 from replication.multiraft.group import Group
 from replication.multiraft.host import MultiRaft
 from replication.raft.effects import Role
-from replication.types import METADATA_GROUP, NodeId
+from replication.types import METADATA_GROUP, NodeId, Position
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.membership_steps import LAG_MAX
 from streamlog.storage.group.group_log import GroupLog
@@ -143,7 +143,7 @@ def lag_of(group: Group) -> int | None:
     heard = group.heard_commit
     if heard is None or heard[0] != group.term:
         return None
-    return max(0, heard[1] - group.log.end.end)
+    return group.creation.offsets_between(group.log.end.end, heard[1])
 
 
 def _look_at_followers(
@@ -154,9 +154,9 @@ def _look_at_followers(
     for replica in group.membership.replicas():
         if replica.replica_id == group.replica_id:
             continue
-        match = progress.get(replica.replica_id, 0)
-        lag = max(0, commit_end - match)
-        short = short or replica.node_id not in live or lag > LAG_MAX or (lag > 0 and match == 0)
+        match = progress.get(replica.replica_id, Position(0))
+        lag = group.creation.offsets_between(match, commit_end)
+        short = short or replica.node_id not in live or lag > LAG_MAX or match == 0 < commit_end
         if lag:
             most = max(most, lag)
             survey.lag_by_node[replica.node_id] = survey.lag_by_node.get(replica.node_id, 0) + lag

@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import Any, Final, NamedTuple, TypeVar
 
 from replication.runtime.machine import Decision, StateMachine
-from replication.types import Offset
+from replication.types import Position
 from streamlog.model import shares
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
@@ -160,7 +160,7 @@ class QueueMachine(StateMachine[State, QueueChange, QueueChange]):
             follows = False
         return Decision((command,) if follows else (), follows)
 
-    def replay(self, state: State, record: QueueChange, offset: Offset) -> State:
+    def replay(self, state: State, record: QueueChange, offset: Position) -> State:
         name = record.head.name
         if record.deleted:
             return {each: queue for each, queue in state.items() if each != name}

@@ -9,7 +9,7 @@ from sys import intern
 from typing import Final, NamedTuple
 
 from replication.runtime.machine import Decision, StateMachine
-from replication.types import Offset
+from replication.types import Position
 from streamlog.queues.schedule.sorted_items import SortedItems
 from streamlog.queues.v1.schedules_pb2 import (
     ScheduleChange,
@@ -149,7 +149,7 @@ class ScheduleMachine(StateMachine[State, Command, ScheduleChange]):
     def decide(self, state: State, command: Command) -> Decision[ScheduleChange]:
         return command(state)
 
-    def replay(self, state: State, record: ScheduleChange, offset: Offset) -> State:
+    def replay(self, state: State, record: ScheduleChange, offset: Position) -> State:
         after = dict(state)
         schedule = _changed(after.pop(record.topic_id, EMPTY), record, offset)
         if schedule.by_id:
@@ -174,7 +174,7 @@ class ScheduleMachine(StateMachine[State, Command, ScheduleChange]):
         return {each.topic_id: _restored(each) for each in schedules}
 
 
-def _changed(schedule: Schedule, change: ScheduleChange, offset: Offset) -> Schedule:
+def _changed(schedule: Schedule, change: ScheduleChange, offset: Position) -> Schedule:
     match change.WhichOneof("kind"):
         case "added":
             added = ScheduleEntry(sequence=offset)

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from replication.errors import invariant
-from replication.types import GroupCreation, Offset
+from replication.types import GroupCreation, Position
 from replication.v1.membership_mapping import group_creation_to_proto
 from streamlog.storage import storage_codec
 from streamlog.storage.group.group_files import GroupFiles
@@ -37,7 +37,7 @@ class CapturedGroup:
 
     lsn: int
     """The LSN of the last journal frame that is covered."""
-    end: Offset
+    end: Position
     """The offset up to which the segment files are fsynced."""
     message: bytes
     """A serialized GroupCheckpoint."""
@@ -87,7 +87,7 @@ class GroupCapture:
         state, write.state = write.state, None
         assert state is not None
         lsn = max(write.lsn, self._base_lsn)
-        end = durable.end.end if durable is not None else Offset(0)
+        end = durable.end.end if durable is not None else Position(0)
         message = self._encode(state, durable, lsn)
         return CapturedGroup(lsn, end, message.SerializeToString(deterministic=True))
 

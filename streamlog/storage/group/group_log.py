@@ -32,6 +32,7 @@ from replication.types import (
     LogPosition,
     Membership,
     Offset,
+    Position,
     Term,
     WriteSequence,
 )
@@ -67,7 +68,7 @@ from streamlog.storage.storage_codec import (
 from streamlog.storage.v1 import storage_pb2
 from streamlog.storage.v1.storage_mapping import log_position_to_proto
 
-NOTHING = LogPosition(Term(0), Offset(0))
+NOTHING = LogPosition(Term(0), Position(0))
 
 
 class GroupLog:
@@ -133,15 +134,15 @@ class GroupLog:
         return self._segments.end if self._segments is not None else NOTHING
 
     @property
-    def terms(self) -> Sequence[tuple[Term, Offset]]:
+    def terms(self) -> Sequence[tuple[Term, Position]]:
         return self._segments.terms if self._segments is not None else ()
 
     @property
-    def memberships(self) -> Sequence[tuple[Offset, Membership]]:
+    def memberships(self) -> Sequence[tuple[Position, Membership]]:
         return self._memberships
 
     @property
-    def log_starts(self) -> Sequence[tuple[Offset, Offset]]:
+    def log_starts(self) -> Sequence[tuple[Position, Position]]:
         return self._log_starts
 
     @property
@@ -152,25 +153,25 @@ class GroupLog:
     def lost(self) -> bool:
         return self._lost
 
-    def term_at(self, end: Offset) -> Term | None:
+    def term_at(self, end: Position) -> Term | None:
         if self._segments is None:
             return Term(0) if end == 0 else None
         return self._segments.term_at(end)
 
-    def read_nowait(self, start: Offset, end: Offset, max_bytes: int) -> bytes | None:
+    def read_nowait(self, start: Position, end: Position, max_bytes: int) -> bytes | None:
         return self.segment_log.read_nowait(start, end, max_bytes)
 
-    async def read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    async def read(self, start: Position, end: Position, max_bytes: int) -> bytes:
         return await self.segment_log.read(start, end, max_bytes)
 
-    async def read_file(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    async def read_file(self, start: Position, end: Position, max_bytes: int) -> bytes:
         """Read like `read`, but only from the files. Scrubbing uses this.
 
         The result is empty from the first frame that has not been written yet.
         """
         return await self.segment_log.read_file(start, end, max_bytes)
 
-    def log_state(self, end: Offset) -> bytes:
+    def log_state(self, end: Position) -> bytes:
         return self.segment_log.log_state(end)
 
     # What the broker reads.
@@ -189,14 +190,14 @@ class GroupLog:
         """The offset after the last data record. Control entries do not count."""
         return self.segment_log.state.data_end
 
-    def data_end_before_nowait(self, offset: Offset) -> int | None:
+    def data_end_before_nowait(self, offset: Position) -> int | None:
         """Return `data_end` of the prefix up to a batch boundary, or None if that needs a read."""
         log = self.segment_log
-        if log.state.exact and log.state.data_end <= offset:
+        if log.state.exact and log.state.data_end <= self._creation.offset_at(offset):
             return log.state.data_end
         return log.tail.data_end_before(offset)
 
-    async def data_end_before(self, offset: Offset) -> int:
+    async def data_end_before(self, offset: Position) -> int:
         """Return `data_end` of the prefix up to a batch boundary, reading the files if necessary.
 
         Raises LogCorrupt, OffsetOutOfRange or OSError.
@@ -220,7 +221,7 @@ class GroupLog:
         return self.segment_log.state.check_sequence(producer_id, epoch, base_sequence, count)
 
     async def offset_for_timestamp(
-        self, timestamp_ms: int, start: Offset
+        self, timestamp_ms: int, start: Position
     ) -> tuple[Offset, int] | None:
         """Return the offset and timestamp of the first record at or after `timestamp_ms`.
 
@@ -229,7 +230,7 @@ class GroupLog:
         """
         return await find_timestamp(self.segment_log, timestamp_ms, start)
 
-    async def record_at(self, offset: Offset, end: Offset) -> tuple[Offset, int] | None:
+    async def record_at(self, offset: Position, end: Position) -> tuple[Offset, int] | None:
         """Return the offset and timestamp of the first record in [offset, end), or None."""
         return await find_record(self.segment_log, offset, end)
 
@@ -269,7 +270,7 @@ class GroupLog:
             self._submit(Write(write, pending))
         self._files.appended()
 
-    def truncate(self, write: WriteSequence, end: Offset) -> None:
+    def truncate(self, write: WriteSequence, end: Position) -> None:
         invariant(
             self.start.end <= end <= self.end.end,
             "a truncation lies within the log",
@@ -298,7 +299,7 @@ class GroupLog:
         content = encode_hard_state(state.term, state.vote)
         self._journal(FrameKind.HARD_STATE, content, write)
 
-    def log_start_committed(self, start: Offset) -> None:
+    def log_start_committed(self, start: Position) -> None:
         """Move the log's start to `start` once a checkpoint covers everything below it."""
         if self._segments is not None and start > self._start.wanted.end:
             self._want_start(start)
@@ -310,7 +311,7 @@ class GroupLog:
             return  # An install replaced the log meanwhile, with a newer snapshot.
         self._snapshot.replaced()
         bases = [segment.base for segment in segments.segments]
-        start = Offset(max((base for base in bases if base <= through.end), default=0))
+        start = Position(max((base for base in bases if base <= through.end), default=0))
         if start > self._start.wanted.end:
             self._want_start(start)
             await self._host.checkpoint_now()
@@ -367,7 +368,7 @@ class GroupLog:
         name = f"go on with group {self._creation.group_id}"
         return self._host.spawn(self._host.checkpoint_now(), name)
 
-    async def repair(self, start: Offset, fetch: FetchCopy) -> bool:
+    async def repair(self, start: Position, fetch: FetchCopy) -> bool:
         """Replace the segment that begins at `start` with a copy of its committed range.
 
         Return False if the segment is no longer part of the log. Raises LogCorrupt if the copy does
@@ -399,7 +400,7 @@ class GroupLog:
         """The number of the directory that holds the segments."""
         return self._generation
 
-    async def retained_from(self, policy: RetentionPolicy, now_ms: int) -> Offset:
+    async def retained_from(self, policy: RetentionPolicy, now_ms: int) -> Position:
         """Return the first offset that retention keeps, or the log's start if it has no segments."""
         if self._segments is None:
             return self.start.end
@@ -479,7 +480,7 @@ class GroupLog:
         self._queue.submit(write)
         self._host.changed(self._creation.group_id)
 
-    def _want_start(self, start: Offset) -> None:
+    def _want_start(self, start: Position) -> None:
         """Journal that the log is to begin at `start`."""
         term = self.term_at(start)
         invariant(term is not None, "a start lies within the log", start=start, end=self.end.end)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from replication.errors import DiskFull, LogCorrupt, StorageFailed
 from replication.ports import Disk
-from replication.types import GroupCreation, LogPosition, Offset
+from replication.types import GroupCreation, LogPosition, Position
 from streamlog.storage import snapshot_file
 from streamlog.storage.damage import DamagedRange
 from streamlog.storage.group.group_files import LogHost
@@ -33,7 +33,7 @@ class GroupSnapshot:
         except OSError as error:
             raise self._failed("saving a snapshot", error) from error
 
-    async def load(self, generation: int, start: Offset) -> tuple[LogPosition, bytes] | None:
+    async def load(self, generation: int, start: Position) -> tuple[LogPosition, bytes] | None:
         """Load the snapshot for a log that begins at `start`. See `snapshot_file.load_below`.
 
         Raises LogCorrupt or StorageFailed.
@@ -47,12 +47,12 @@ class GroupSnapshot:
         except OSError as error:
             raise self._failed("reading a snapshot", error) from error
 
-    def damaged(self, start: Offset, error: LogCorrupt) -> None:
+    def damaged(self, start: Position, error: LogCorrupt) -> None:
         """Report that the state below `start` is unavailable."""
         self._host.segment_logs.resources.damage.report(
             DamagedRange(
                 self._creation.group_id,
-                Offset(0),
+                Position(0),
                 start,
                 error.where,
                 error.detail,
@@ -63,7 +63,7 @@ class GroupSnapshot:
     def replaced(self) -> None:
         """Close the damage report, because a new snapshot was saved or installed."""
         self._host.segment_logs.resources.damage.close(
-            self._creation.group_id, Offset(0), repaired=True, of_snapshot=True
+            self._creation.group_id, Position(0), repaired=True, of_snapshot=True
         )
 
     def _place(self, generation: int) -> tuple[Disk, str, SegmentIdentity]:

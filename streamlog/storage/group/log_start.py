@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from replication.errors import LogCorrupt, StorageFailed
-from replication.types import GroupId, LogPosition, Offset
+from replication.types import GroupId, LogPosition, Position
 from streamlog.storage.group.group_files import GroupFiles, LogHost
 
 
@@ -35,7 +35,7 @@ class LogStart:
         self._host = host
         self._on_moved = on_moved
         self._journalled = True
-        end = files.segments.end.end if files.segments is not None else Offset(0)
+        end = files.segments.end.end if files.segments is not None else Position(0)
         self._checkpointed_end = end
         self._captured_end = end
         """Like `_checkpointed_end`, but for the checkpoint in progress."""
@@ -52,21 +52,21 @@ class LogStart:
 
         return durable
 
-    def truncated(self, end: Offset) -> None:
+    def truncated(self, end: Position) -> None:
         """Disregard what checkpoints hold at and above `end`."""
         self._checkpointed_end = min(self._checkpointed_end, end)
         self._captured_end = min(self._captured_end, end)
 
-    def captured(self, end: Offset) -> None:
+    def captured(self, end: Position) -> None:
         """Note that the checkpoint that is being taken holds everything below `end`."""
         self._captured_end = end
 
-    def checkpointed(self, end: Offset) -> None:
+    def checkpointed(self, end: Position) -> None:
         """Note that the checkpoint is durable up to `end`, and move the start if that allows it."""
         self._checkpointed_end = min(end, self._captured_end)
         self.apply_soon()
 
-    def replaced(self, start: LogPosition, end: Offset) -> None:
+    def replaced(self, start: LogPosition, end: Position) -> None:
         """Reset the state for an installed log that is fsynced up to `end`."""
         self.wanted = start
         self._journalled = True

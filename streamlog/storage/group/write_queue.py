@@ -26,7 +26,7 @@ from replication.types import (
     GroupId,
     HardState,
     LogPosition,
-    Offset,
+    Position,
     Term,
     WriteSequence,
 )
@@ -58,7 +58,7 @@ class GroupState:
     end: LogPosition
     hard_state: HardState
     memberships: MembershipsAt
-    terms: tuple[tuple[Term, Offset], ...] = ()
+    terms: tuple[tuple[Term, Position], ...] = ()
     log_starts: LogStartsAt = ()
     lost: bool = False
     """Whether the replica may have forgotten a vote or an acknowledged entry."""
@@ -189,7 +189,7 @@ class WriteQueue:
                 write.direct = None
         self._release()
 
-    def cut(self, end: Offset) -> None:
+    def cut(self, end: Position) -> None:
         """Truncate the waiting writes at `end`. Afterwards no direct append is waiting."""
         clipped = False
         for write in self._waiting:

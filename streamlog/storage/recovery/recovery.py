@@ -39,7 +39,7 @@ from replication.types import (
     HeardJournal,
     LogPosition,
     NodeId,
-    Offset,
+    Position,
     Term,
 )
 from streamlog.storage import checkpoint, snapshot_file
@@ -368,7 +368,7 @@ class Recovery:
             except (LogCorrupt, FileNotFoundError) as error:
                 damage = str(error)
         memberships = replay.memberships
-        end = LogPosition(Term(0), Offset(0))
+        end = LogPosition(Term(0), Position(0))
         if segments is not None:
             memberships = rebase_memberships(memberships, segments.start.end)
             end = segments.end
@@ -428,7 +428,7 @@ class Recovery:
         self, segments: SegmentLog, replay: GroupReplay, expected: storage_pb2.SegmentReference
     ) -> None:
         """Raise LogCorrupt unless the bytes of a large append match its reference."""
-        begin, end = Offset(expected.begin.end_offset), Offset(expected.end.end_offset)
+        begin, end = Position(expected.begin.end_offset), Position(expected.end.end_offset)
         crc, length, at = 0, 0, begin
         while at < end:
             frames = await segments.read(at, end, _VERIFY_BYTES)
@@ -496,7 +496,7 @@ def _is_later(created: GroupCreation | None, group: GroupReplay) -> bool:
     )
 
 
-def _check_terms(segments: SegmentLog, replay: GroupReplay, end: Offset) -> None:
+def _check_terms(segments: SegmentLog, replay: GroupReplay, end: Position) -> None:
     """Raise LogCorrupt unless the batches below `end` have the terms that the checkpoint names.
 
     This detects a truncated batch that is still in the file because a later write was lost. Such a

@@ -29,7 +29,7 @@ from replication.types import (
     GroupId,
     HardState,
     LogPosition,
-    Offset,
+    Position,
     ReplicaId,
     Term,
 )
@@ -57,8 +57,8 @@ from streamlog.storage.v1.storage_mapping import (
     segment_checkpoint_from_proto,
 )
 
-NOTHING = LogPosition(Term(0), Offset(0))
-NO_SEGMENTS = SegmentCheckpoint(NOTHING, Offset(0), 0)
+NOTHING = LogPosition(Term(0), Position(0))
+NO_SEGMENTS = SegmentCheckpoint(NOTHING, Position(0), 0)
 _LOG_FRAME_KINDS: Final = frozenset(
     {FrameKind.APPEND, FrameKind.TRUNCATE, FrameKind.REFERENCE, FrameKind.LOG_START}
 )
@@ -77,11 +77,11 @@ class Piece:
     """The byte position of the first entry in the file."""
     length: int
     lsn: int
-    keep_below: Offset | None = None
+    keep_below: Position | None = None
     """If set, a later truncation left only the entries that end at or below this offset."""
 
     @property
-    def kept_end(self) -> Offset:
+    def kept_end(self) -> Position:
         """Exclusive end of what is left."""
         return self.end.end if self.keep_below is None else self.keep_below
 
@@ -99,16 +99,16 @@ class GroupReplay:
         self.start = NOTHING
         self.starts = [NOTHING]
         """Every start since the checkpoint."""
-        self.memberships: MembershipsAt = ((Offset(0), creation.membership),)
+        self.memberships: MembershipsAt = ((Position(0), creation.membership),)
         self.log_starts: LogStartsAt = ()
         """Entries that move the log's start and may not have taken effect yet."""
         self.durable = NO_SEGMENTS
         """The end that is known to be in the files, from the checkpoint or a later reference."""
-        self.trusted = Offset(0)
+        self.trusted = Position(0)
         """The minimum of the end of `durable` and of every later truncation."""
-        self.terms: Sequence[tuple[Term, Offset]] = ()
+        self.terms: Sequence[tuple[Term, Position]] = ()
         """First offset of each term, from the checkpoint's start to `terms_end`."""
-        self.terms_end = Offset(0)
+        self.terms_end = Position(0)
         self.pieces: list[Piece] = []
         self.references: list[storage_pb2.SegmentReference] = []
         """Large appends whose bytes lie in segment files."""
@@ -146,7 +146,7 @@ class GroupReplay:
         return self.creation.group_id
 
     @property
-    def end(self) -> Offset:
+    def end(self) -> Position:
         """Exclusive end of the log as replayed so far."""
         return self.pieces[-1].kept_end if self.pieces else self.trusted
 
@@ -172,7 +172,7 @@ class GroupReplay:
             case FrameKind.APPEND:
                 self._append(frame)
             case FrameKind.TRUNCATE:
-                self._truncate(Offset(decode_truncate(content)))
+                self._truncate(Position(decode_truncate(content)))
             case FrameKind.HARD_STATE:
                 term, vote = decode_hard_state(content)
                 self.hard_state = HardState(Term(term), None if vote is None else ReplicaId(vote))
@@ -200,7 +200,7 @@ class GroupReplay:
         match frame.header.kind:
             case FrameKind.APPEND:
                 head = decode_append_head(frame.content)
-                before = LogPosition(Term(head.term_before), Offset(head.base))
+                before = LogPosition(Term(head.term_before), Position(head.base))
             case FrameKind.REFERENCE:
                 message = storage_pb2.SegmentReference.FromString(frame.content)
                 before = log_position_from_proto(message.begin)
@@ -239,8 +239,8 @@ class GroupReplay:
             self.log_starts = (*self.log_starts, *storage_codec.log_starts_of(entries))
         self.pieces.append(
             Piece(
-                begin=LogPosition(Term(head.term_before), Offset(head.base)),
-                end=LogPosition(Term(head.term), Offset(head.end)),
+                begin=LogPosition(Term(head.term_before), Position(head.base)),
+                end=LogPosition(Term(head.term), Position(head.end)),
                 file_sequence=frame.file_sequence,
                 position=frame.content_at + APPEND_PREFIX_BYTES,
                 length=frame.header.length - APPEND_PREFIX_BYTES,
@@ -248,7 +248,7 @@ class GroupReplay:
             )
         )
 
-    def _truncate(self, end: Offset) -> None:
+    def _truncate(self, end: Position) -> None:
         while self.pieces and self.pieces[-1].begin.end >= end:
             self.pieces.pop()
         if self.pieces and self.pieces[-1].kept_end > end:
@@ -274,7 +274,7 @@ class GroupReplay:
         self.references.append(message)
         self.durable = SegmentCheckpoint(
             log_position_from_proto(message.end),
-            Offset(message.segment_base),
+            Position(message.segment_base),
             message.position + message.length,
         )
         self.trusted = self.durable.end.end
@@ -293,7 +293,7 @@ class GroupReplay:
         self.starts = [self.start]
         self.durable = segment_checkpoint_from_proto(message.durable)
         self.trusted = self.durable.end.end
-        self.terms, self.terms_end = (), Offset(0)
+        self.terms, self.terms_end = (), Position(0)
         self.memberships = decode_memberships(message.memberships)
         self.log_starts = storage_codec.decode_log_starts(message.log_starts)
 

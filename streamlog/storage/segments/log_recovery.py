@@ -15,7 +15,7 @@ from __future__ import annotations
 from functools import partial
 
 from replication.errors import LogCorrupt
-from replication.types import LogPosition, Offset
+from replication.types import LogPosition, Position
 from streamlog.model.batch import BatchHeader
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 from streamlog.storage.segments.log_state import LogState
@@ -122,7 +122,7 @@ async def _open_segments(
 
 
 def _visit(directory: SegmentDirectory, known_to: int, header: BatchHeader) -> None:
-    if header.base_offset >= known_to:
+    if header.positions()[0] >= known_to:
         directory.state.apply(header)
     else:
         directory.check_term(header)
@@ -134,10 +134,10 @@ async def _find_start(log: SegmentLog) -> None:
     if start.end == 0:
         state, boundary = LogState(), 0
     else:
-        log.start = LogPosition(start.term, Offset(min(start.end, log.segments[0].base)))
+        log.start = LogPosition(start.term, Position(min(start.end, log.segments[0].base)))
         state, boundary = await log.state_at(start.end)
         term = state.term_of(boundary - 1) if boundary else 0
-        log.start = LogPosition(start.term, Offset(boundary))
+        log.start = LogPosition(start.term, Position(boundary))
         if term and boundary < start.end:
             log.start = log.position_at(boundary)
     frozen = state.freeze(boundary)

@@ -185,7 +185,7 @@ class LogState:
         if not self._terms or header.term != self._terms[-1]:
             invariant(header.term > self.last_term, "terms ascend", term=header.term)
             self._terms.append(header.term)
-            self._term_starts.append(header.base_offset)
+            self._term_starts.append(header.positions()[0])
         if not self.exact:
             return None
         data_end, producer = self._data_end, None

@@ -30,7 +30,7 @@ from typing import Final
 import google_crc32c
 
 from replication.errors import LogCorrupt, invariant
-from replication.types import EntryMeta, Offset
+from replication.types import EntryMeta, Position
 from streamlog.model.batch import CONTROL, BatchHeader, CorruptFrame
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 from streamlog.storage.segments.log_tail import TailFrame
@@ -65,7 +65,7 @@ _LOST_ERRNOS: Final = frozenset((errno.EIO, errno.ENOENT))
 
 Copy = tuple[tuple[EntryMeta, ...], bytes]
 """Entries whose checksums were checked, and their frames."""
-FetchCopy = Callable[[Offset, Offset], Awaitable[Copy]]
+FetchCopy = Callable[[Position, Position], Awaitable[Copy]]
 """Fetches at least one frame, from the first offset up to at most the second."""
 
 
@@ -177,13 +177,13 @@ class Segment:
 
     # Appending.
 
-    def append(self, header: BatchHeader, frame: bytes) -> None:
+    def append(self, header: BatchHeader, frame: bytes, end: int) -> None:
         """Add a frame to the index and advance the end. This does not write the frame."""
         assert self.index is not None
         control = header.format_and_flags & CONTROL
         timestamp_ms = None if control else header.max_timestamp_ms
-        self.index.append(header.base_offset, self.size, frame, timestamp_ms)
-        self.end = header.base_offset + header.last_offset_delta + 1
+        self.index.append(self.end, self.size, frame, timestamp_ms)
+        self.end = end
         self.size += len(frame)
 
     def seal(self) -> None:
@@ -332,7 +332,7 @@ class Segment:
             await file.write(0, [self._head()])
             position, at = SEGMENT_INFO_BYTES, self.base
             while at < self.end:
-                entries, frames = await fetch(Offset(at), Offset(self.end))
+                entries, frames = await fetch(Position(at), Position(self.end))
                 self._check_copy(entries, at)
                 await file.write(position, [frames])
                 position += len(frames)

@@ -7,7 +7,7 @@ created and removed files are remembered until `sync`.
 from __future__ import annotations
 
 from replication.errors import LogCorrupt
-from replication.types import Offset
+from replication.types import Position
 from streamlog.model.batch import BatchHeader, CorruptFrame
 from streamlog.storage.damage import DamagedRange
 from streamlog.storage.segments.log_state import LogState
@@ -84,8 +84,9 @@ class SegmentDirectory:
 
     def check_term(self, header: BatchHeader, position: int = 0) -> None:
         """Raise CorruptFrame, at `position`, if the frame's term differs from the log's there."""
-        if not self.has_entry(header.base_offset, header.term):
-            known = self.state.term_of(header.base_offset)
+        base, _ = header.positions()
+        if not self.has_entry(base, header.term):
+            known = self.state.term_of(base)
             raise CorruptFrame(position, f"is of term {header.term}, not {known}")
 
     def check_frame_place(self, header: BatchHeader, base: int, position: int) -> None:
@@ -103,6 +104,6 @@ class SegmentDirectory:
         group_id = self.identity.group_id
         if not self.closed:
             self.resources.damage.report(
-                DamagedRange(group_id, Offset(base), Offset(end), where, detail)
+                DamagedRange(group_id, Position(base), Position(end), where, detail)
             )
         return LogCorrupt(group_id, where, detail)

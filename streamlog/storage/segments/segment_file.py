@@ -17,7 +17,7 @@ from typing import Final
 
 import google_crc32c
 
-from replication.types import GroupId, LogPosition, Offset, halves, value_object, whole
+from replication.types import GroupId, LogPosition, Position, halves, value_object, whole
 from streamlog.model.batch import BatchHeader, CorruptFrame
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 
@@ -82,7 +82,7 @@ class SegmentInfo:
 class SegmentPlace:
     """The location of a run of frames in a segment file."""
 
-    segment_base: Offset
+    segment_base: Position
     """Base offset of the segment, which names its file."""
     position: int
     """Byte position of the first frame."""
@@ -95,7 +95,7 @@ class SegmentCheckpoint:
     """The end up to which a log was durable in its segment files at some moment."""
 
     end: LogPosition
-    segment_base: Offset
+    segment_base: Position
     position: int
     """The byte position of `end` in the last segment."""
 
@@ -134,8 +134,8 @@ def check_place(header: BatchHeader, identity: SegmentIdentity, base: int, posit
     """
     if (header.topic_id, header.partition) != (identity.topic_id, identity.partition):
         raise CorruptFrame(position, f"is of topic {header.topic_id}, partition {header.partition}")
-    if header.base_offset != base:
-        raise CorruptFrame(position, f"the batch begins at offset {header.base_offset}, not {base}")
+    if (found := header.positions()[0]) != base:
+        raise CorruptFrame(position, f"the batch begins at offset {found}, not {base}")
 
 
 def file_name(offset: int, suffix: str) -> str:

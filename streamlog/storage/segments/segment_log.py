@@ -29,7 +29,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from replication.errors import LogCorrupt, OffsetOutOfRange, invariant, violate
-from replication.types import EntryMeta, LogPosition, Offset, Term
+from replication.types import EntryMeta, LogPosition, Position, Term
 from streamlog.model.batch import BatchHeader, iterate_frames, read_header
 from streamlog.storage.segments.log_state import LogState, restore_log_state
 from streamlog.storage.segments.log_tail import LogTail, TailFrame
@@ -48,7 +48,7 @@ from streamlog.storage.segments.segment_file import (
     SegmentPlace,
 )
 
-EMPTY_LOG: Final = LogPosition(Term(0), Offset(0))
+EMPTY_LOG: Final = LogPosition(Term(0), Position(0))
 WRITE_BYTES_MAX: Final = 8 * 1024 * 1024
 """The maximum size of one write call, unless a single frame is longer."""
 WRITE_BUFFERS_MAX: Final = 512
@@ -145,7 +145,7 @@ class SegmentLog:
         end = self.segments[-1].end
         if end <= self.start.end:
             return self.start
-        return LogPosition(Term(self.directory.state.last_term), Offset(end))
+        return LogPosition(Term(self.directory.state.last_term), Position(end))
 
     @property
     def state(self) -> LogState:
@@ -153,9 +153,9 @@ class SegmentLog:
         return self.directory.state
 
     @property
-    def terms(self) -> Sequence[tuple[Term, Offset]]:
+    def terms(self) -> Sequence[tuple[Term, Position]]:
         """Pairs of a term and its first offset, in ascending order."""
-        return [(Term(term), Offset(start)) for term, start in self.state.terms]
+        return [(Term(term), Position(start)) for term, start in self.state.terms]
 
     @property
     def pending_bytes(self) -> int:
@@ -167,7 +167,7 @@ class SegmentLog:
         """The total size of all segments, including unwritten frames."""
         return sum(segment.size for segment in self.segments)
 
-    def term_at(self, end: Offset) -> Term | None:
+    def term_at(self, end: Position) -> Term | None:
         """Return the term of the entry that ends at `end`, or None if that is outside the log."""
         if not self.start.end <= end <= self.active.end:
             return None
@@ -177,7 +177,7 @@ class SegmentLog:
         """Return the log position (term and offset) at an entry boundary."""
         if offset <= self.start.end:
             return self.start
-        return LogPosition(Term(self.state.term_of(offset - 1)), Offset(offset))
+        return LogPosition(Term(self.state.term_of(offset - 1)), Position(offset))
 
     def segment_of(self, offset: int) -> Segment:
         """Return the segment that holds `offset`, where start <= offset <= end."""
@@ -207,8 +207,7 @@ class SegmentLog:
             header = entry.parsed
             if type(header) is not BatchHeader:
                 header = read_header(frame)
-            base = header.base_offset
-            end = base + header.last_offset_delta + 1
+            base, end = header.positions()
             if not (
                 base == active.end == entry.base
                 and end == entry.end
@@ -233,10 +232,10 @@ class SegmentLog:
                     state.apply(header),
                 )
             )
-            active.append(header, frame)
+            active.append(header, frame, end)
         if entries:
             self._appended_end = LogPosition(entries[-1].term, entries[-1].end)
-        return SegmentPlace(Offset(active.base), begin, total)
+        return SegmentPlace(Position(active.base), begin, total)
 
     def roll(self) -> None:
         """Seal the active segment, which is not empty, and begin another."""
@@ -273,7 +272,7 @@ class SegmentLog:
 
     # Truncation.
 
-    def truncate(self, end: Offset) -> None:
+    def truncate(self, end: Position) -> None:
         """Forget [end, ...) in memory: reads and appends see it at once."""
         invariant(
             self.start.end <= end <= self.active.end,
@@ -407,11 +406,11 @@ class SegmentLog:
         """Return the checkpoint that holds once everything now in memory is durable."""
         active = self.active
         has_file = active.end > active.base or active.file_extent > 0
-        return SegmentCheckpoint(self.end, Offset(active.base), active.size if has_file else 0)
+        return SegmentCheckpoint(self.end, Position(active.base), active.size if has_file else 0)
 
     # Reading.
 
-    def read_nowait(self, start: Offset, end: Offset, max_bytes: int) -> bytes | None:
+    def read_nowait(self, start: Position, end: Position, max_bytes: int) -> bytes | None:
         """Read as replication.log.ReplicaLog.read_nowait specifies."""
         end = self._check_range(start, end, self.start.end)
         if start >= end:
@@ -422,11 +421,11 @@ class SegmentLog:
         segment = self.segment_of(start)
         return segment.read_nowait(start, end, max_bytes, _readable_to(segment, held))
 
-    async def read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    async def read(self, start: Position, end: Position, max_bytes: int) -> bytes:
         """Read as replication.log.ReplicaLog.read specifies."""
         return await self._read(start, end, max_bytes)
 
-    async def read_file(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    async def read_file(self, start: Position, end: Position, max_bytes: int) -> bytes:
         """Read like `read`, but from the files even if the frames are in memory, for scrubbing.
 
         The result is empty from the first frame that has not been written yet.
@@ -435,8 +434,8 @@ class SegmentLog:
 
     async def _read(
         self,
-        start: Offset,
-        end: Offset,
+        start: Position,
+        end: Position,
         max_bytes: int,
         *,
         from_memory: bool = True,
@@ -455,8 +454,8 @@ class SegmentLog:
             if found is not None:
                 return found
 
-    def _check_range(self, start: Offset, end: Offset, first: int) -> Offset:
-        log_end = Offset(self.segments[-1].end)
+    def _check_range(self, start: Position, end: Position, first: int) -> Position:
+        log_end = Position(self.segments[-1].end)
         if not first <= start <= log_end:
             raise OffsetOutOfRange(start, self.start.end, log_end)
         return min(end, log_end)
@@ -467,7 +466,7 @@ class SegmentLog:
 
     # The start.
 
-    async def retained_from(self, policy: RetentionPolicy, now_ms: int) -> Offset:
+    async def retained_from(self, policy: RetentionPolicy, now_ms: int) -> Position:
         """Return the first offset that the policy keeps. Raises LogCorrupt.
 
         This also closes a stale active segment, so that a later call can let it expire.
@@ -486,9 +485,9 @@ class SegmentLog:
         age_ms = self.directory.settings().segment_age_ms
         if active.end > active.base and is_stale(extents[-1], policy, age_ms, now_ms):
             self.roll()
-        return Offset(retained_from(extents, self.start.end, policy, now_ms))
+        return Position(retained_from(extents, self.start.end, policy, now_ms))
 
-    async def move_start(self, start: Offset) -> None:
+    async def move_start(self, start: Position) -> None:
         """Move the start to the last batch boundary at or below `start`. Raises LogCorrupt.
 
         Whole segments below it are deleted. Call this only after the new start is durable.
@@ -514,7 +513,7 @@ class SegmentLog:
             await segment.delete()
         await self.states.delete_below(self.segments[0].base)
 
-    def log_state(self, end: Offset) -> bytes:
+    def log_state(self, end: Position) -> bytes:
         """Return the serialized LogStateSnapshot of the prefix [0, end). `end` must be the start."""
         invariant(end == self.start.end, "the state is kept for the start", end=end)
         if self.start_state is None:
@@ -540,19 +539,19 @@ class SegmentLog:
                 f"no sound log state at or below offset {offset}",
             )
         while end < offset:
-            frames = await self._read(Offset(end), Offset(offset), FOLD_BYTES, below_start=True)
+            frames = await self._read(Position(end), Position(offset), FOLD_BYTES, below_start=True)
             if not frames:
                 break
             for _, header in iterate_frames(frames):
-                if header.end_offset > offset:
+                if (frame_end := header.positions()[1]) > offset:
                     return state, end
                 state.apply(header)
-                end = header.end_offset
+                end = frame_end
         return state, end
 
     # Repair.
 
-    async def begin_repair(self, start: Offset) -> Segment | None:
+    async def begin_repair(self, start: Position) -> Segment | None:
         """Prepare the segment that begins at `start` for repair, and return it or None if it is
         gone.
 

@@ -18,7 +18,7 @@ from typing import Final
 
 from replication.errors import LogCorrupt
 from replication.ports import Disk
-from replication.types import GroupCreation, GroupId, LogPosition, Offset, Term
+from replication.types import GroupCreation, GroupId, LogPosition, Position, Term
 from streamlog.storage.entry_codec import BatchEntryCodec, topic_identity
 from streamlog.storage.sealed_file import DamagedFile
 from streamlog.storage.segments.log_recovery import open_log
@@ -91,7 +91,7 @@ class SegmentLogs:
         creation: GroupCreation,
         directory: str,
         durable: SegmentCheckpoint,
-        end: Offset,
+        end: Position,
         starts: Sequence[LogPosition],
     ) -> SegmentCheckpoint:
         """Return the checkpoint for `end`, an entry boundary at or below `durable`.
@@ -126,7 +126,9 @@ class SegmentLogs:
             raise LogCorrupt(creation.group_id, error.path, error.detail) from error
         finally:
             await file.close()
-        return SegmentCheckpoint(LogPosition(Term(terms[-1]), end), Offset(base), scanned.position)
+        return SegmentCheckpoint(
+            LogPosition(Term(terms[-1]), end), Position(base), scanned.position
+        )
 
 
 def group_directory(group_id: GroupId) -> str:

@@ -26,7 +26,7 @@ from streamlog.model.batch import (
     check_frame,
     checksum_of,
     read_header,
-    read_place,
+    read_positions,
 )
 from streamlog.storage.segments.segment_index import SegmentIndex
 
@@ -116,7 +116,7 @@ def _checked(data: bytes, offset: int, end: int, check_place: CheckPlace) -> byt
         header = read_header(data, at)
         check_frame(data, at, header)
         check_place(header, offset, at)
-        offset = header.end_offset
+        _, offset = header.positions()
         at += header.frame_bytes
     return data[:at]
 
@@ -124,7 +124,7 @@ def _checked(data: bytes, offset: int, end: int, check_place: CheckPlace) -> byt
 def _cut(data: bytes, start: int, end: int, max_bytes: int) -> bytes:
     begin, at, size = -1, 0, len(data)
     while at < size:
-        length, base, frame_end = read_place(data, at)
+        length, base, frame_end = read_positions(data, at)
         if base >= end or (begin >= 0 and at + length - begin > max_bytes):
             break
         if frame_end > start and begin < 0:

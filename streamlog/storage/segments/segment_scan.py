@@ -93,12 +93,10 @@ async def scan_segment(
                 )
             check_place(header, identity, end, at)
             control = header.format_and_flags & CONTROL
-            index.append(
-                header.base_offset, begin + at, frame, None if control else header.max_timestamp_ms
-            )
+            index.append(end, begin + at, frame, None if control else header.max_timestamp_ms)
             if visit is not None:
                 visit(header)
-            end = header.end_offset
+            _, end = header.positions()
             at += header.frame_bytes
     except CorruptFrame as error:
         where = begin + error.position if error.position else begin + at

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from replication.errors import LogCorrupt
-from replication.types import Offset
+from replication.types import Offset, Position
 from streamlog.model.batch import KAFKA_FORMAT_VERSION, BatchHeader, iterate_frames
 from streamlog.model.kafka_records import deltas_of
 from streamlog.model.record_set import MalformedPayload
@@ -22,14 +22,14 @@ LOOKUP_BYTES: Final = 64 * 1024
 
 
 async def find_timestamp(
-    log: SegmentLog, timestamp_ms: int, start: Offset
+    log: SegmentLog, timestamp_ms: int, start: Position
 ) -> tuple[Offset, int] | None:
     """Return the offset and timestamp of the first record at or after `timestamp_ms`, or None.
 
     The search begins at the batch boundary `start`, or at the log's start if that is higher. Raises
     LogCorrupt.
     """
-    end = Offset(log.active.end)
+    end = Position(log.active.end)
     at = max(start, log.start.end)
     while at < end:
         segment = log.segment_of(at)
@@ -38,11 +38,11 @@ async def find_timestamp(
             await segment.load_index()
             at = max(at, log.start.end)
             continue
-        segment_end = Offset(segment.end)
+        segment_end = Position(segment.end)
         begin = segment.index.find_time(timestamp_ms) if segment.index is not None else None
         if begin is not None:
             found = await find_record(
-                log, max(at, Offset(begin)), min(end, segment_end), timestamp_ms
+                log, max(at, Position(begin)), min(end, segment_end), timestamp_ms
             )
             if found is not None:
                 return found
@@ -53,7 +53,7 @@ async def find_timestamp(
 
 
 async def find_record(
-    log: SegmentLog, start: Offset, end: Offset, timestamp_ms: int | None = None
+    log: SegmentLog, start: Position, end: Position, timestamp_ms: int | None = None
 ) -> tuple[Offset, int] | None:
     """Return the offset and timestamp of the first record in [start, end), or None.
 
@@ -69,7 +69,8 @@ async def find_record(
         if not frames:
             return None
         for position, header in iterate_frames(frames):
-            first, at = Offset(max(at, header.base_offset)), Offset(header.end_offset)
+            first = Offset(max(at >> header.slot_bits, header.base_offset))
+            at = Position(header.positions()[1])
             if header.control:
                 continue
             if timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms:
@@ -77,7 +78,7 @@ async def find_record(
             payload = header.payload(frames, position)
             found = await _find_in_batch(log, header, payload, first, timestamp_ms)
             if found is not None:
-                return found if found[0] < end else None
+                return found if found[0] < end >> header.slot_bits else None
     return None
 
 

@@ -53,16 +53,19 @@ def dump_file(path: Path, *, records: bool) -> Iterator[SegmentInfo | dict[str, 
         yield info
         for batch in segment.batches():
             header = batch.header
+            base, end = header.positions()
             line: dict[str, Any] = {
                 "position": batch.position,
                 "bytes": header.frame_bytes,
                 "base_offset": header.base_offset,
-                "end_offset": header.end_offset,
+                "end_offset": end >> header.slot_bits,
                 "term": header.term,
                 "records": header.record_count,
                 "control": header.control,
                 "max_timestamp_ms": header.max_timestamp_ms,
             }
+            if header.slot_bits:
+                line["log_positions"] = [base, end]
             if header.version == KAFKA_FORMAT_VERSION:
                 line["format"] = "kafka"
             if header.has_producer:

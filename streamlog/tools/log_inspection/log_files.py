@@ -186,8 +186,8 @@ class LogFiles:
                 batches += 1
                 records += 0 if batch.header.control else batch.header.record_count
                 self._apply(batch)
-                if batch.header.end_offset in self._states:
-                    await self._compare(batch.header.end_offset)
+                if (end := batch.header.positions()[1]) in self._states:
+                    await self._compare(end)
                 if rebuilt is not None:
                     rebuilt.add(batch)
         except (DamagedSegment, OSError) as error:
@@ -389,7 +389,8 @@ class RebuiltIndex(SegmentIndex):
     def add(self, batch: Batch) -> None:
         """Add the next batch."""
         header = batch.header
-        if header.base_offset in self._begins and batch.position != self.positions[-1]:
-            self._close_range(header.base_offset, batch.position)
+        base, _ = header.positions()
+        if base in self._begins and batch.position != self.positions[-1]:
+            self._close_range(base, batch.position)
         timestamp_ms = None if header.control else header.max_timestamp_ms
-        self.append(header.base_offset, batch.position, batch.frame, timestamp_ms)
+        self.append(base, batch.position, batch.frame, timestamp_ms)

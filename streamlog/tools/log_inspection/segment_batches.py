@@ -107,7 +107,7 @@ class SegmentBatches:
                     raise DamagedSegment(
                         f"byte {self.position}, offset {self.end}: {error.detail}"
                     ) from error
-                self.end = batch.header.end_offset
+                _, self.end = batch.header.positions()
                 self.position += length
                 at += length
                 yield batch

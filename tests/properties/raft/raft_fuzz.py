@@ -27,7 +27,7 @@ from replication.raft.events import (
 )
 from replication.raft.messages import Message, VoteResponse
 from replication.raft.replica import RaftReplica
-from replication.types import EntryMeta, Offset, ReplicaId, Term
+from replication.types import EntryMeta, Position, ReplicaId, Term
 from tests.scenarios.raft.raft_cluster import SMALL, Cluster, CoreMaker, Node, members
 
 
@@ -47,14 +47,14 @@ class Checker:
         self._cluster = cluster
         self._leaders: dict[Term, int] = {}
         self._votes: dict[tuple[ReplicaId, Term], ReplicaId] = {}
-        self._commits: dict[int, Offset] = {}
+        self._commits: dict[int, Position] = {}
         self._seen: dict[int, RaftReplica] = {}
-        self.committed: dict[Offset, EntryMeta] = {}
+        self.committed: dict[Position, EntryMeta] = {}
         """Every entry that any replica ever held committed, by base."""
-        self._committed_in: dict[Offset, Term] = {}
+        self._committed_in: dict[Position, Term] = {}
         """The term in which each of them was committed, which may be above its own."""
-        self.committed_end = Offset(0)
-        self.reads: dict[int, Offset] = {}
+        self.committed_end = Position(0)
+        self.reads: dict[int, Position] = {}
         """Commit that was known anywhere when a read was asked for."""
 
     def sent(self, message: Message) -> None:
@@ -92,8 +92,8 @@ class Checker:
             if base >= node.log.start.end and self._committed_in[base] < term:
                 require(held.get(base) == entry, f"leader of {term} lacks committed {entry}")
 
-    def _commit(self, node: Node, end: Offset) -> None:
-        before = self._commits.get(node.replica_id, Offset(0))
+    def _commit(self, node: Node, end: Position) -> None:
+        before = self._commits.get(node.replica_id, Position(0))
         for entry in node.log.entries:
             if before <= entry.base < end:
                 known = self.committed.setdefault(entry.base, entry)
@@ -104,7 +104,7 @@ class Checker:
             self.committed_end = end
             self._durable(node, end)
 
-    def _durable(self, node: Node, end: Offset) -> None:
+    def _durable(self, node: Node, end: Position) -> None:
         """What commits first is on the disks of a majority of each configuration."""
         core = node.core
         if core.role is not Role.LEADER:

@@ -19,7 +19,7 @@ from replication.raft.messages import VoteResponse
 from replication.raft.pending_writes import SENT_AT_ONCE, PendingWrites
 from replication.raft.quorum import majority_end
 from replication.raft.replica import RaftReplica
-from replication.types import Membership, Offset, WriteSequence
+from replication.types import Membership, Position, WriteSequence
 from tests.properties.raft.raft_fuzz import Life, PropertyViolated
 from tests.scenarios.raft.raft_cluster import SMALL
 from tests.support.tiers import tiered
@@ -91,7 +91,7 @@ class CommitsEarlierTermsByCounting(RaftReplica):
     def step(self, event: Event) -> list[Effect]:
         effects = super().step(event)
         if self._leadership is not None and self._leadership.first:
-            self._leadership.first = Offset(0)
+            self._leadership.first = Position(0)
             self._leadership.commit()
         return effects
 
@@ -103,7 +103,7 @@ def _one_majority_for_entries(monkeypatch: pytest.MonkeyPatch) -> None:
         count = sum(voter.replica_id in agreeing for voter in membership.voters)
         return 2 * count > len(membership.voters)
 
-    def newest_end(ends: list[Offset], _: list[Offset]) -> Offset:
+    def newest_end(ends: list[Position], _: list[Position]) -> Position:
         return majority_end(ends)
 
     monkeypatch.setattr(leadership, "joint_end", newest_end)
@@ -113,7 +113,7 @@ def _one_majority_for_entries(monkeypatch: pytest.MonkeyPatch) -> None:
 def _completions_by_offset(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reliability rule 21 broken: a truncation leaves the ends of earlier writes as they are."""
 
-    def truncate(self: PendingWrites, cut: Offset) -> WriteSequence:
+    def truncate(self: PendingWrites, cut: Position) -> WriteSequence:
         self.durable_end = min(self.durable_end, cut)
         return self.issue()
 
@@ -123,7 +123,7 @@ def _completions_by_offset(monkeypatch: pytest.MonkeyPatch) -> None:
 def _replies_before_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reliability rule 2 broken: answers to entries do not wait for their fsync."""
 
-    def covering(_self: PendingWrites, _end: Offset) -> WriteSequence:
+    def covering(_self: PendingWrites, _end: Position) -> WriteSequence:
         return SENT_AT_ONCE
 
     monkeypatch.setattr(PendingWrites, "covering", covering)

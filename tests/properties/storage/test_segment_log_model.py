@@ -14,7 +14,7 @@ from hypothesis.stateful import (
     rule,
 )
 
-from replication.types import Offset
+from replication.types import Position
 from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
 from streamlog.storage.segments.time_lookup import find_record, find_timestamp
@@ -212,10 +212,10 @@ class SegmentLogMachine(RuleBasedStateMachine):
         model = self.h.model
         start = model.start + share * (model.end - model.start) // 1_000
         end = start + length * (model.end - start) // 1_000 + 1
-        at_once = self.h.log.read_nowait(Offset(start), Offset(end), max_bytes)
+        at_once = self.h.log.read_nowait(Position(start), Position(end), max_bytes)
         if at_once is not None:
             self.h.check_read(at_once, start, end, max_bytes)
-        waited = self.h.run(self.h.log.read(Offset(start), Offset(end), max_bytes))
+        waited = self.h.run(self.h.log.read(Position(start), Position(end), max_bytes))
         self.h.check_read(waited, start, end, max_bytes)
 
     @rule(timestamp=TIMES)
@@ -229,7 +229,7 @@ class SegmentLogMachine(RuleBasedStateMachine):
         model = self.h.model
         start = model.start + share * (model.end - model.start) // 1_000
         end = start + length * (model.end - start) // 1_000
-        found = self.h.run(find_record(self.h.log, Offset(start), Offset(end)))
+        found = self.h.run(find_record(self.h.log, Position(start), Position(end)))
         assert found == model.find_record(start, end)
 
     @invariant()

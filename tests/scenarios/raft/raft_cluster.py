@@ -51,14 +51,14 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
     WriteSequence,
 )
 
-EMPTY = LogPosition(Term(0), Offset(0))
+EMPTY = LogPosition(Term(0), Position(0))
 SMALL = RaftLimits(append_bytes_max=250, inflight_bytes_max=500, pending_reads_max=4)
 CoreMaker = Callable[..., RaftReplica]
 
@@ -93,7 +93,7 @@ class MemoryLog:
             return self.start
         return LogPosition(self.entries[-1].term, self.entries[-1].end)
 
-    def position(self, end: Offset) -> LogPosition:
+    def position(self, end: Position) -> LogPosition:
         """Of an entry's boundary."""
         if end == self.start.end:
             return self.start
@@ -107,11 +107,11 @@ class MemoryLog:
             edge = entry.end
         return MemoryLog(self.start, after, self.base)
 
-    def truncate(self, cut: Offset) -> MemoryLog:
+    def truncate(self, cut: Position) -> MemoryLog:
         assert cut == self.start.end or any(e.end == cut for e in self.entries), cut
         return MemoryLog(self.start, tuple(e for e in self.entries if e.end <= cut), self.base)
 
-    def trim(self, start: Offset) -> MemoryLog:
+    def trim(self, start: Position) -> MemoryLog:
         """Forget whole entries below `start`."""
         gone = [e for e in self.entries if e.end <= start]
         if not gone:
@@ -122,7 +122,7 @@ class MemoryLog:
         kept = self.entries[len(gone) :]
         return MemoryLog(LogPosition(gone[-1].term, gone[-1].end), kept, base)
 
-    def read(self, start: Offset, max_bytes: int) -> tuple[EntryMeta, ...]:
+    def read(self, start: Position, max_bytes: int) -> tuple[EntryMeta, ...]:
         """Whole entries from `start` on, at least one if there is one."""
         taken: list[EntryMeta] = []
         size = 0
@@ -137,20 +137,20 @@ class MemoryLog:
         return tuple(taken)
 
     @property
-    def terms(self) -> tuple[tuple[Term, Offset], ...]:
-        runs: list[tuple[Term, Offset]] = []
+    def terms(self) -> tuple[tuple[Term, Position], ...]:
+        runs: list[tuple[Term, Position]] = []
         for entry in self.entries:
             if not runs or runs[-1][0] != entry.term:
                 runs.append((entry.term, entry.base))
         return tuple(runs)
 
     @property
-    def memberships(self) -> tuple[tuple[Offset, Membership], ...]:
+    def memberships(self) -> tuple[tuple[Position, Membership], ...]:
         later = ((e.base, e.membership) for e in self.entries if e.membership is not None)
         return ((self.start.end, self.base), *later)
 
     @property
-    def log_starts(self) -> tuple[tuple[Offset, Offset], ...]:
+    def log_starts(self) -> tuple[tuple[Position, Position], ...]:
         return tuple((e.base, e.log_start) for e in self.entries if e.log_start is not None)
 
 
@@ -271,7 +271,7 @@ class Node:
             body = effect.body
             entry = EntryMeta(
                 effect.base,
-                Offset(effect.base + 1),
+                Position(effect.base + 1),
                 effect.term,
                 100,
                 control=True,

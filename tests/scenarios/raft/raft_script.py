@@ -84,7 +84,7 @@ from replication.types import (
     HardState,
     LogPosition,
     Membership,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
@@ -254,10 +254,10 @@ class Script:
         edge, term = start, start_term
         for part in plain[1].split(",") if len(plain) > 1 else []:
             term, span = (int(piece) for piece in part.split(":"))
-            entries.append(EntryMeta(Offset(edge), Offset(edge + span), Term(term), 100))
+            entries.append(EntryMeta(Position(edge), Position(edge + span), Term(term), 100))
             edge += span
         log = MemoryLog(
-            LogPosition(Term(start_term), Offset(start)),
+            LogPosition(Term(start_term), Position(start)),
             tuple(entries),
             self._cluster.first_membership,
         )
@@ -290,7 +290,7 @@ class Script:
         )
 
     def _do_log_start(self, plain: list[str], _: dict[str, str]) -> None:
-        self._cluster.nodes[int(plain[0])].step(ProposeLogStart(Offset(int(plain[1]))))
+        self._cluster.nodes[int(plain[0])].step(ProposeLogStart(Position(int(plain[1]))))
 
     def _do_fsync(self, plain: list[str], _: dict[str, str]) -> None:
         self._cluster.nodes[int(plain[0])].fsync(int(plain[1]) if len(plain) > 1 else None)
@@ -348,12 +348,12 @@ class Script:
 
     def _do_damage(self, plain: list[str], _: dict[str, str]) -> None:
         node = self._cluster.nodes[int(plain[0])]
-        empty = MemoryLog(LogPosition(Term(0), Offset(0)), (), self._cluster.first_membership)
+        empty = MemoryLog(LogPosition(Term(0), Position(0)), (), self._cluster.first_membership)
         node.disk = DiskImage(node.disk.hard_state, empty, needs_install=True)
         self._cluster.crash(int(plain[0]))
 
     def _do_released(self, plain: list[str], _: dict[str, str]) -> None:
-        node, end = self._cluster.nodes[int(plain[0])], Offset(int(plain[1]))
+        node, end = self._cluster.nodes[int(plain[0])], Position(int(plain[1]))
         term = next(entry.term for entry in node.log.entries if entry.base < end <= entry.end)
         node.step(LogReleased(LogPosition(term, end)))
 

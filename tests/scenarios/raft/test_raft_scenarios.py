@@ -18,7 +18,7 @@ from replication.raft.effects import Effect
 from replication.raft.events import Event
 from replication.raft.messages import Message, VoteRequest
 from replication.raft.replica import RaftReplica
-from replication.types import HardState, LogPosition, Offset, ReplicaId, Term
+from replication.types import HardState, LogPosition, Position, ReplicaId, Term
 from tests.scenarios.raft.raft_cluster import members
 from tests.scenarios.raft.raft_script import Script
 
@@ -96,9 +96,9 @@ def test_every_scenario_is_named_in_the_contract() -> None:
 
 def test_every_event_and_message_has_a_handler() -> None:
     """The replica's tables hold the closed unions whole: none is forgotten."""
-    start = LogPosition(Term(0), Offset(0))
+    start = LogPosition(Term(0), Position(0))
     core = RaftReplica(
-        ReplicaId(1), HardState(Term(0), None), start, start, (), [(Offset(0), members([1]))]
+        ReplicaId(1), HardState(Term(0), None), start, start, (), [(Position(0), members([1]))]
     )
     assert set(core._on_event) == set(get_args(Event))
     assert {*core._on_message, VoteRequest} == set(get_args(Message))

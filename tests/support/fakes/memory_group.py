@@ -15,7 +15,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     WriteSequence,
@@ -36,7 +36,7 @@ class MemoryGroup:
         self.term = Term(0)
         self.leader: NodeId | None = None
         self.established = False
-        self.commit_end = Offset(0)
+        self.commit_end = Position(0)
         self.membership = creation.membership
         self.membership_committed = True
         self.observers: list[GroupObserver] = []
@@ -44,7 +44,7 @@ class MemoryGroup:
         self.copies_asked = 0
         self.snapshots: SnapshotSource | None = None
         self.installing = False
-        self.barriers: list[asyncio.Future[Offset]] = []
+        self.barriers: list[asyncio.Future[Position]] = []
         self.confirm_reads = True
         """Read barriers end at once; else they wait for `confirm` or the end of leadership."""
         self.refuse: Exception | None = None
@@ -56,9 +56,9 @@ class MemoryGroup:
 
     def _append(self, draft: EntryDraft, term: Term) -> EntryMeta:
         base = self.log.end.end
-        frame = draft.frame(base, term)
+        frame = draft.frame(base, term, slot_bits=0)
         control = isinstance(draft, MemoryDraft) and draft.control
-        meta = EntryMeta(base, Offset(base + draft.span), term, len(frame), control)
+        meta = EntryMeta(base, Position(base + draft.span), term, len(frame), control)
         self.log.append(_WRITE, [frame], [meta])
         return meta
 
@@ -74,12 +74,12 @@ class MemoryGroup:
         self.proposed()
         return proposal
 
-    async def read_barrier(self) -> Offset:
+    async def read_barrier(self) -> Position:
         if self.role is not Role.LEADER:
             raise self._not_leader()
         if self.confirm_reads:
             return self.commit_end
-        barrier: asyncio.Future[Offset] = asyncio.get_running_loop().create_future()
+        barrier: asyncio.Future[Position] = asyncio.get_running_loop().create_future()
         self.barriers.append(barrier)
         return await barrier
 
@@ -95,7 +95,7 @@ class MemoryGroup:
             observer.membership_changed(target, committed=True)
 
     @property
-    def start(self) -> Offset:
+    def start(self) -> Position:
         return self.log.start.end
 
     def ask_for_copy(self) -> None:
@@ -105,17 +105,17 @@ class MemoryGroup:
     def use_snapshots_of(self, source: SnapshotSource) -> None:
         self.snapshots = source
 
-    def ask_for_snapshot(self, through: Offset) -> bool:
+    def ask_for_snapshot(self, through: Position) -> bool:
         return self.snapshots is not None and self.snapshots.save_snapshot_soon(through)
 
-    async def move_log_start(self, start: Offset) -> None:
+    async def move_log_start(self, start: Position) -> None:
         raise NotImplementedError
 
-    def replica_progress(self) -> Mapping[ReplicaId, Offset]:
+    def replica_progress(self) -> Mapping[ReplicaId, Position]:
         return {}
 
     @property
-    def copied(self) -> Mapping[ReplicaId, Offset]:
+    def copied(self) -> Mapping[ReplicaId, Position]:
         return {}
 
     def _not_leader(self) -> NotLeader:
@@ -135,7 +135,7 @@ class MemoryGroup:
 
     def commit(self, end: int | None = None) -> None:
         """The commit moves to `end`, or to the end of the log."""
-        self.commit_end = self.log.end.end if end is None else Offset(end)
+        self.commit_end = self.log.end.end if end is None else Position(end)
         done = [p for p in self.proposals if p.end <= self.commit_end]
         self.proposals = [p for p in self.proposals if p.end > self.commit_end]
         for observer in self.observers:
@@ -173,7 +173,7 @@ class MemoryGroup:
         """As a follower, take entries of a leader, after cutting the log back to `keep`."""
         if keep is not None:
             assert keep >= self.commit_end
-            self.log.truncate(_WRITE, Offset(keep))
+            self.log.truncate(_WRITE, Position(keep))
         for values in entries:
             self._append(MemoryDraft(tuple(values)), Term(term))
 

@@ -19,7 +19,7 @@ from replication.types import (
     HardState,
     LogPosition,
     Membership,
-    Offset,
+    Position,
     Term,
     WriteSequence,
 )
@@ -41,9 +41,10 @@ class MemoryDraft:
 
     @property
     def size_bytes(self) -> int:
-        return len(self.frame(Offset(0), Term(0)))
+        return len(self.frame(Position(0), Term(0)))
 
-    def frame(self, base: Offset, term: Term) -> bytes:
+    def frame(self, base: Position, term: Term, *, slot_bits: int = 0) -> bytes:
+        del slot_bits
         head = _HEAD.pack(base, base + self.span, term, self.control, len(self.values))
         return head + b"".join(_LENGTH.pack(len(v)) + v for v in self.values)
 
@@ -73,8 +74,8 @@ class MemoryCodec:
             raise LogCorrupt(group.group_id, f"byte {at}", "torn frame")
         return tuple(metas), tuple(cut)
 
-    def values(self, frames: bytes) -> Sequence[tuple[Offset, bytes]]:
-        found: list[tuple[Offset, bytes]] = []
+    def values(self, frames: bytes) -> Sequence[tuple[Position, bytes]]:
+        found: list[tuple[Position, bytes]] = []
         at = 0
         while at < len(frames):
             base, _, _, control, count = _HEAD.unpack_from(frames, at)
@@ -83,7 +84,7 @@ class MemoryCodec:
                 (length,) = _LENGTH.unpack_from(frames, at)
                 at += _LENGTH.size
                 if not control:
-                    found.append((Offset(base + index), frames[at : at + length]))
+                    found.append((Position(base + index), frames[at : at + length]))
                 at += length
         return found
 
@@ -96,7 +97,7 @@ class MemoryLog:
         self.hard_state = HardState(Term(0), None)
         self.needs_install = False
         self.lost = False
-        self.start = LogPosition(Term(0), Offset(0))
+        self.start = LogPosition(Term(0), Position(0))
         self.entries: list[tuple[EntryMeta, bytes]] = []
         self.snapshot: tuple[LogPosition, bytes] | None = None
         self.cold = False
@@ -117,21 +118,21 @@ class MemoryLog:
         return LogPosition(last.term, last.end)
 
     @property
-    def terms(self) -> Sequence[tuple[Term, Offset]]:
-        first: dict[Term, Offset] = {}
+    def terms(self) -> Sequence[tuple[Term, Position]]:
+        first: dict[Term, Position] = {}
         for meta, _ in self.entries:
             first.setdefault(meta.term, meta.base)
         return tuple(first.items())
 
     @property
-    def memberships(self) -> Sequence[tuple[Offset, Membership]]:
-        return ((Offset(0), self.creation.membership),)
+    def memberships(self) -> Sequence[tuple[Position, Membership]]:
+        return ((Position(0), self.creation.membership),)
 
     @property
-    def log_starts(self) -> Sequence[tuple[Offset, Offset]]:
+    def log_starts(self) -> Sequence[tuple[Position, Position]]:
         return tuple((m.base, m.log_start) for m, _ in self.entries if m.log_start is not None)
 
-    def term_at(self, end: Offset) -> Term | None:
+    def term_at(self, end: Position) -> Term | None:
         if end == self.start.end:
             return self.start.term
         return next((m.term for m, _ in self.entries if m.base < end <= m.end), None)
@@ -145,20 +146,20 @@ class MemoryLog:
         assert entries[0].base == self.end.end
         self.entries += zip(entries, frames, strict=True)
 
-    def truncate(self, write: WriteSequence, end: Offset) -> None:
+    def truncate(self, write: WriteSequence, end: Position) -> None:
         self.entries = [(m, f) for m, f in self.entries if m.end <= end]
 
     def save_hard_state(self, write: WriteSequence, state: HardState) -> None:
         self.hard_state = state
 
-    def read_nowait(self, start: Offset, end: Offset, max_bytes: int) -> bytes | None:
+    def read_nowait(self, start: Position, end: Position, max_bytes: int) -> bytes | None:
         return None if self.cold else self._read(start, end, max_bytes)
 
-    async def read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    async def read(self, start: Position, end: Position, max_bytes: int) -> bytes:
         await asyncio.sleep(0.001)
         return self._read(start, end, max_bytes)
 
-    def _read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    def _read(self, start: Position, end: Position, max_bytes: int) -> bytes:
         if not self.start.end <= start <= self.end.end:
             raise OffsetOutOfRange(start, self.start.end, self.end.end)
         taken = b""
@@ -170,7 +171,7 @@ class MemoryLog:
             taken += frame
         return taken
 
-    def log_start_committed(self, start: Offset) -> None:
+    def log_start_committed(self, start: Position) -> None:
         raise NotImplementedError
 
     async def save_snapshot(self, through: LogPosition, data: bytes) -> None:
@@ -190,5 +191,5 @@ class MemoryLog:
     ) -> LogInstaller:
         raise NotImplementedError
 
-    def log_state(self, end: Offset) -> bytes:
+    def log_state(self, end: Position) -> bytes:
         return b""

@@ -18,7 +18,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Term,
     WriteSequence,
 )
@@ -32,7 +32,7 @@ class Contents:
 
     creation: GroupCreation
     hard_state: HardState = HardState(Term(0), None)
-    start: LogPosition = LogPosition(Term(0), Offset(0))
+    start: LogPosition = LogPosition(Term(0), Position(0))
     base_membership: Membership = field(default_factory=lambda: Membership(()))
     entries: list[Entry] = field(default_factory=list)
     snapshot: tuple[LogPosition, bytes] | None = None
@@ -108,23 +108,23 @@ class MemoryReplicaLog:
         return LogPosition(last.term, last.end)
 
     @property
-    def terms(self) -> Sequence[tuple[Term, Offset]]:
-        first: dict[Term, Offset] = {}
+    def terms(self) -> Sequence[tuple[Term, Position]]:
+        first: dict[Term, Position] = {}
         for meta, _ in self.now.entries:
             first.setdefault(meta.term, meta.base)
         return tuple(first.items())
 
     @property
-    def memberships(self) -> Sequence[tuple[Offset, Membership]]:
+    def memberships(self) -> Sequence[tuple[Position, Membership]]:
         later = [(m.base, m.membership) for m, _ in self.now.entries if m.membership is not None]
         return ((self.start.end, self.now.base_membership), *later)
 
     @property
-    def log_starts(self) -> Sequence[tuple[Offset, Offset]]:
+    def log_starts(self) -> Sequence[tuple[Position, Position]]:
         entries = self.now.entries
         return tuple((m.base, m.log_start) for m, _ in entries if m.log_start is not None)
 
-    def term_at(self, end: Offset) -> Term | None:
+    def term_at(self, end: Position) -> Term | None:
         if end == self.start.end:
             return self.start.term
         return next((m.term for m, _ in self.now.entries if m.base < end <= m.end), None)
@@ -142,7 +142,7 @@ class MemoryReplicaLog:
         self.now.entries += added
         self._store.write(self, write, lambda disk: disk.entries.extend(added))
 
-    def truncate(self, write: WriteSequence, end: Offset) -> None:
+    def truncate(self, write: WriteSequence, end: Position) -> None:
         def cut(contents: Contents) -> None:
             contents.entries = [e for e in contents.entries if e[0].end <= end]
 
@@ -157,14 +157,14 @@ class MemoryReplicaLog:
 
         self._store.write(self, write, save)
 
-    def read_nowait(self, start: Offset, end: Offset, max_bytes: int) -> bytes | None:
+    def read_nowait(self, start: Position, end: Position, max_bytes: int) -> bytes | None:
         return None if self.cold else self._read(start, end, max_bytes)
 
-    async def read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    async def read(self, start: Position, end: Position, max_bytes: int) -> bytes:
         await asyncio.sleep(0.002)
         return self._read(start, end, max_bytes)
 
-    def _read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    def _read(self, start: Position, end: Position, max_bytes: int) -> bytes:
         if not self.start.end <= start <= self.end.end:
             raise OffsetOutOfRange(start, self.start.end, self.end.end)
         entries = self.now.entries
@@ -178,10 +178,10 @@ class MemoryReplicaLog:
             size += len(frame)
         return b"".join(taken)
 
-    def log_start_committed(self, start: Offset) -> None:
+    def log_start_committed(self, start: Position) -> None:
         self._release(start)
 
-    def _release(self, start: Offset) -> None:
+    def _release(self, start: Position) -> None:
         term = self.term_at(start)
         assert term is not None
         memberships = [m for at, m in self.memberships if at < start or at == self.start.end]
@@ -218,7 +218,7 @@ class MemoryReplicaLog:
         contents.snapshot = None if snapshot is None else (start, snapshot)
         return _Installer(self, self._store, contents)
 
-    def log_state(self, end: Offset) -> bytes:
+    def log_state(self, end: Position) -> bytes:
         assert end == self.start.end
         return b"state"
 

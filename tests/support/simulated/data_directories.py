@@ -13,7 +13,7 @@ from replication.types import (
     GroupId,
     HardState,
     Membership,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     WriteSequence,
@@ -72,7 +72,7 @@ async def lived_node(*, stop: bool, batches: int = 90, snapshot_at: int = 60) ->
         logs.append(log)
     state = LocalStateFile(disk)
     await state.load()
-    await state.save(metadata_group_created=True, created_through=Offset(9))
+    await state.save(metadata_group_created=True, created_through=Position(9))
     rng = random.Random(1)
     for number in range(batches):
         for log in logs:

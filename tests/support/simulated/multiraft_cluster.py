@@ -22,7 +22,7 @@ from replication.types import (
     GroupId,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
@@ -47,7 +47,7 @@ class Recorder:
     def leadership_established(self, term: Term) -> None:
         self.heard.append(("established", term))
 
-    def committed(self, end: Offset) -> None:
+    def committed(self, end: Position) -> None:
         self.heard.append(("committed", end))
 
     def log_replaced(self) -> None:
@@ -222,14 +222,14 @@ class Cluster:
         node = self.nodes[node_id]
         return node.codec.records(node.group(group_id).creation, values, 0)
 
-    async def _write(self, node_id: int, group_id: int, values: tuple[bytes, ...]) -> Offset:
+    async def _write(self, node_id: int, group_id: int, values: tuple[bytes, ...]) -> Position:
         proposal = (
             self.nodes[node_id].group(group_id).propose(self.draft(node_id, group_id, *values))
         )
         await proposal.committed
         return proposal.end
 
-    def write(self, node_id: int, group_id: int, *values: bytes) -> Offset:
+    def write(self, node_id: int, group_id: int, *values: bytes) -> Position:
         """Propose and wait for the commit."""
         return self.run(node_id, self._write(node_id, group_id, values))
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 from jepsen_like.sim.ports.disk import DiskLatency, SimDisk
-from replication.types import EntryMeta, GroupId, LogPosition, Offset, Term
+from replication.types import EntryMeta, GroupId, LogPosition, Position, Term
 from streamlog.model.batch import (
     CONTROL,
     HAS_PRODUCER,
@@ -248,18 +248,18 @@ class SegmentHarness:
 
     def truncate(self, end: int) -> None:
         """The log and the model."""
-        self.log.truncate(Offset(end))
+        self.log.truncate(Position(end))
         self.model.truncate(end)
 
     async def move_start(self, start: int) -> None:
         """Of the log and of the model; `start` is a boundary."""
-        await self.log.move_start(Offset(start))
+        await self.log.move_start(Position(start))
         self.model.start = start
 
     async def open(self, checkpoint: SegmentCheckpoint, model: ModelLog) -> None:
         """Begin a new life of the process at a checkpoint."""
         self.resources = self.new_resources()
-        position = LogPosition(Term(model.term_at(model.start)), Offset(model.start))
+        position = LogPosition(Term(model.term_at(model.start)), Position(model.start))
         if checkpoint.end.end <= model.start:
             # As the store does: what the checkpoint names may be gone with what lies below.
             checkpoint = SegmentCheckpoint(position, position.end, 0)
@@ -270,7 +270,7 @@ class SegmentHarness:
         """The whole log, a read at a time."""
         at, found = self.model.start, b""
         while at < self.model.end:
-            part = await self.log.read(Offset(at), Offset(self.model.end), max_bytes)
+            part = await self.log.read(Position(at), Position(self.model.end), max_bytes)
             found += part
             *_, (_, header) = iterate_frames(part)
             at = header.end_offset
@@ -291,17 +291,17 @@ class SegmentHarness:
         """Ends, terms and state are the model's."""
         model, log = self.model, self.log
         assert log.start.end == model.start
-        assert log.end == LogPosition(Term(model.term_at(model.end)), Offset(model.end))
+        assert log.end == LogPosition(Term(model.term_at(model.end)), Position(model.end))
         for boundary in model.boundaries():
-            assert log.term_at(Offset(boundary)) == model.term_at(boundary)
-        assert log.term_at(Offset(model.end + 1)) is None
+            assert log.term_at(Position(boundary)) == model.term_at(boundary)
+        assert log.term_at(Position(model.end + 1)) is None
         if log.state.exact:
             expected = model.state(model.end)
             expected.forget_terms_below(model.start)
             assert frozen(log.state, model.end) == frozen(expected, model.end)
         expected = model.state(model.start)
         expected.forget_terms_below(model.start)
-        found = batch_pb2.LogStateSnapshot.FromString(log.log_state(Offset(model.start)))
+        found = batch_pb2.LogStateSnapshot.FromString(log.log_state(Position(model.start)))
         wanted = batch_pb2.LogStateSnapshot.FromString(frozen(expected, model.start))
         assert found.producers == wanted.producers
         assert found.data_end_offset == wanted.data_end_offset

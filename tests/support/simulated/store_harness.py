@@ -24,7 +24,7 @@ from replication.types import (
     HardState,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
@@ -228,8 +228,8 @@ def entry(
     values: Sequence[bytes],
 ) -> tuple[EntryMeta, bytes]:
     draft = codec.records(creation, values, 1_700_000_000_000)
-    frame = draft.frame(Offset(base), Term(term))
-    meta = EntryMeta(Offset(base), Offset(base + draft.span), Term(term), len(frame))
+    frame = draft.frame(Position(base), Term(term))
+    meta = EntryMeta(Position(base), Position(base + draft.span), Term(term), len(frame))
     return meta, frame
 
 
@@ -440,7 +440,7 @@ class StoreLife:
             return
         end = self.rng.choice(bounds[-6:])
         kept = tuple(e for e in before.entries if e[1] <= end)
-        log.truncate(self._next(group, ModelState(kept, before.hard_state)), Offset(end))
+        log.truncate(self._next(group, ModelState(kept, before.hard_state)), Position(end))
         state = HardState(Term(before.hard_state.term + 1), None)
         last = max([state.term, *(e[2] + 1 for e in before.entries[-1:])])
         state = HardState(Term(last), None)
@@ -456,7 +456,7 @@ class StoreLife:
         common = [b for b in bounds if any(e[0] == b for e in group.now.entries)]
         if common:
             group.start = self.rng.choice(common[: max(1, len(common) // 2)])
-            log.log_start_committed(Offset(group.start))
+            log.log_start_committed(Position(group.start))
 
     async def _install(self, group: ModelGroup, log: GroupLog) -> None:
         """Replace the log by a longer copy of its own beginning, as a leader would send it."""

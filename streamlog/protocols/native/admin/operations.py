@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from replication.group import GroupHost
 from replication.raft.effects import Role
-from replication.types import NodeId, Offset
+from replication.types import NodeId, Position
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.moves import ASSIGNMENTS_MAX
 from streamlog.cluster.metadata.records import Assignment
@@ -117,12 +117,13 @@ class OperationsService:
             return move
         stored, sent = group.replica_progress(), group.copied
         move.progress_known = True
-        move.start_offset, move.end_offset = group.start, group.log.end.end
+        offset_at = group.creation.offset_at
+        move.start_offset, move.end_offset = offset_at(group.start), offset_at(group.log.end.end)
         for replica in partition.replicas:
             if not group.membership.is_voter(replica.replica_id):
                 own = replica.replica_id
-                end = max(stored.get(own, Offset(0)), sent.get(own, Offset(0)))
-                move.copies.add(node_id=replica.node_id, end_offset=end)
+                end = max(stored.get(own, Position(0)), sent.get(own, Position(0)))
+                move.copies.add(node_id=replica.node_id, end_offset=offset_at(end))
         return move
 
     async def rebalance(self, request: pb.RebalanceRequest) -> pb.RebalanceResponse:

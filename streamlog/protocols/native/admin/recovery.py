@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 from replication.errors import RecoveryRefused, UnknownGroup
 from replication.group import ForcedRecovery, GroupHost
-from replication.types import METADATA_GROUP, GroupId, NodeId, Replica, ReplicaId
+from replication.types import METADATA_GROUP, GroupCreation, GroupId, NodeId, Replica, ReplicaId
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
@@ -76,11 +76,14 @@ class RecoveryService(ByListener):
                 f"node_id is {request.node_id}, but node {self._node_id} answers: ask the node "
                 "whose replica should survive",
             )
+        if (group := self._host.groups.get(group_id)) is None:
+            raise self._no_replica()
+        creation = group.creation
+        own = creation.local_replica_id
         try:
-            own = self._own_replica(group_id)
             if request.dry_run:
                 recovery = self._host.forced_recovery(group_id, [own], lost)
-                return self._answer(recovery, forced=False)
+                return self._answer(creation, recovery, forced=False)
             if request.accept_data_loss != consent:
                 raise StreamlogError(
                     Reason.INVALID_REQUEST,
@@ -90,30 +93,27 @@ class RecoveryService(ByListener):
             async with asyncio.timeout(self._settings.now.request_timeout_ms / 1_000):
                 recovery = await self._host.force_membership(group_id, [own], lost)
         except RecoveryRefused as error:
-            raise _refusal(error) from error
+            raise _refusal(creation, error) from error
         except UnknownGroup as error:
-            raise StreamlogError(
-                Reason.RECOVERY_REFUSED, f"node {self._node_id} has no replica of it"
-            ) from error
+            raise self._no_replica() from error
         _LOG.warning(
             "recovery_forced",
             extra={
                 "group": group_id,
-                "end": recovery.end,
+                "end": creation.offset_at(recovery.end),
                 "end_term": recovery.end_term,
-                "committed_end": recovery.commit_end,
+                "committed_end": creation.offset_at(recovery.commit_end),
                 "left_behind": [r.node_id for r in recovery.left_behind],
             },
         )
-        return self._answer(recovery, forced=True)
+        return self._answer(creation, recovery, forced=True)
 
-    def _own_replica(self, group_id: GroupId) -> ReplicaId:
-        group = self._host.groups.get(group_id)
-        if group is None:
-            raise UnknownGroup(group_id)
-        return group.creation.local_replica_id
+    def _no_replica(self) -> StreamlogError:
+        return StreamlogError(Reason.RECOVERY_REFUSED, f"node {self._node_id} has no replica of it")
 
-    def _answer(self, recovery: ForcedRecovery, *, forced: bool) -> pb.ForceRecoverResponse:
+    def _answer(
+        self, creation: GroupCreation, recovery: ForcedRecovery, *, forced: bool
+    ) -> pb.ForceRecoverResponse:
         live = self._host.live_nodes()
 
         def member(replica: Replica) -> pb.RecoveryMember:
@@ -123,13 +123,15 @@ class RecoveryService(ByListener):
                 live=replica.node_id in live,
             )
 
+        offset_at = creation.offset_at
         return pb.ForceRecoverResponse(
             group_id=recovery.group_id,
             term=recovery.term,
-            start_offset=recovery.start,
-            end_offset=recovery.end,
-            committed_end_offset=recovery.commit_end,
-            heard_committed_end_offset=recovery.heard_commit_end,
+            start_offset=offset_at(recovery.start),
+            end_offset=offset_at(recovery.end),
+            end_slot=creation.slot_of(recovery.end),
+            committed_end_offset=offset_at(recovery.commit_end),
+            heard_committed_end_offset=offset_at(recovery.heard_commit_end),
             survivor=member(recovery.survivors[0]),
             left_behind=[member(replica) for replica in recovery.left_behind],
             forced=forced,
@@ -143,12 +145,16 @@ class RecoveryService(ByListener):
         )
 
 
-def _refusal(error: RecoveryRefused) -> StreamlogError:
+def _refusal(creation: GroupCreation, error: RecoveryRefused) -> StreamlogError:
     """Convert a refusal, adding the end of the local log if the Raft group could use that log."""
     if error.end is None:
         return StreamlogError(Reason.RECOVERY_REFUSED, error.reason)
     return StreamlogError(
         Reason.RECOVERY_REFUSED,
         error.reason,
-        {"end_term": str(error.end.term), "end_offset": str(error.end.end)},
+        {
+            "end_term": str(error.end.term),
+            "end_offset": str(creation.offset_at(error.end.end)),
+            "end_slot": str(creation.slot_of(error.end.end)),
+        },
     )

@@ -91,8 +91,8 @@ class ReplicaService:
                 pb.DamagedRange(
                     topic="" if is_metadata or topic is None else topic.name,
                     partition=group.creation.partition,
-                    start_offset=damaged.start,
-                    end_offset=damaged.end,
+                    start_offset=group.creation.offset_at(damaged.start),
+                    end_offset=group.creation.offset_at(damaged.end),
                     of_snapshot=damaged.of_snapshot,
                 )
             )
@@ -104,9 +104,9 @@ class ReplicaService:
             topic=topic,
             partition=group.creation.partition,
             role=self._role(group),
-            start_offset=group.start,
-            end_offset=log.end.end,
-            committed_end_offset=group.commit_end,
+            start_offset=group.creation.offset_at(group.start),
+            end_offset=group.creation.offset_at(log.end.end),
+            committed_end_offset=group.creation.offset_at(group.commit_end),
             size_bytes=log.size_bytes,
             segment_count=log.segment_count,
             end_term=log.end.term,

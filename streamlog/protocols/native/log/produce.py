@@ -166,7 +166,7 @@ class _ProduceStream:
         result = log_service_pb2.ProduceResult(request_id=batch.request_id, append_time_ms=-1)
         if partition is not None:
             result.leader_term = partition.group.term
-            result.log_start_offset = partition.group.start
+            result.log_start_offset = partition.start
         if batch.pending.error is not None:
             error = self._explain(partition, batch.pending.error)
             self._data.counters.refuse("LogService/Produce", error.reason.name)

@@ -6,7 +6,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from replication.types import DirectoryId, Membership, NodeId, Offset, Replica, ReplicaId
+from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.cluster.metadata.machine import MetadataMachine, ProducerIdBlock
 from streamlog.cluster.metadata.records import (
     AddPartitions,
@@ -50,7 +50,7 @@ class MetadataLives(RuleBasedStateMachine):
         for record in decision.records:
             read = self.machine.decode(self.machine.encode(record))
             self.log.append((read, self.offset))
-            self.state = self.machine.replay(self.state, read, Offset(self.offset))
+            self.state = self.machine.replay(self.state, read, Position(self.offset))
             self.offset += 1
         return decision.response
 
@@ -123,7 +123,7 @@ class MetadataLives(RuleBasedStateMachine):
     def replay_the_whole_log(self) -> None:
         state = self.machine.initial()
         for record, offset in self.log:
-            state = self.machine.replay(state, record, Offset(offset))
+            state = self.machine.replay(state, record, Position(offset))
         assert state == self.state
 
     @invariant()

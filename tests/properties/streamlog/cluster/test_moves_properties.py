@@ -20,7 +20,7 @@ from hypothesis.stateful import (
 )
 
 from replication.raft import membership_change
-from replication.types import DirectoryId, Membership, NodeId, Offset, Replica, ReplicaId
+from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.cluster.membership_steps import Change, Done, HandOver, next_step
 from streamlog.cluster.metadata import moves
 from streamlog.cluster.metadata.machine import MetadataMachine
@@ -68,7 +68,7 @@ class Moves(RuleBasedStateMachine):
         except StreamlogError:
             return
         for record in decision.records:
-            offset = Offset(len(self.states))
+            offset = Position(len(self.states))
             self.states.append(self.machine.replay(self.states[-1], record, offset))
 
     def partition(self, node_id: NodeId) -> Partition | None:

@@ -16,7 +16,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from replication.errors import LogCorrupt
-from replication.types import EntryMeta
+from replication.raft.effects import LeaderNoOp
+from replication.types import EntryMeta, GroupCreation, GroupId, Membership, ReplicaId
 from streamlog.extensions import compiled_frames
 from streamlog.model import batch
 from streamlog.model.batch import BatchDraft, BatchHeader, CorruptFrame
@@ -31,7 +32,9 @@ pytestmark = pytest.mark.skipif(
 )
 
 
-GROUP: Any = SimpleNamespace(kind="partition", group_id=9, topic_id=2**63 + 7, partition=3)
+GROUP: Any = SimpleNamespace(
+    kind="partition", group_id=9, topic_id=2**63 + 7, partition=3, slot_bits=0
+)
 NOISE = random.Random(1).randbytes(1 << 20)
 SAMPLE = BatchDraft(GROUP.topic_id, GROUP.partition, 0x102, 1, 2, -5, 6, 7, b"payload", 8)
 ENTRIES = BatchEntryCodec()
@@ -59,6 +62,7 @@ stored_drafts = st.builds(
     partition=st.just(GROUP.partition),
     format_and_flags=stored_flags,
     last_offset_delta=numbers(0, 2**31 - 1),
+    delete_horizon_ms=st.just(0),
     producer_id=numbers(0, 2**63 - 1),
     producer_epoch=numbers(0, 2**15 - 1),
     base_sequence=numbers(0, 2**31 - 1),
@@ -114,7 +118,9 @@ def split(frames):
 
 
 def compiled_split(frames):
-    return CODEC.split_frames(frames, GROUP.topic_id, GROUP.partition, BatchHeader, EntryMeta)
+    return CODEC.split_frames(
+        frames, GROUP.topic_id, GROUP.partition, GROUP.slot_bits, BatchHeader, EntryMeta
+    )
 
 
 def served(frames, position=0, room_bytes=1 << 20, takes_first=False, frames_max=9):
@@ -137,7 +143,7 @@ def test_a_checksum_is_extended_by_a_frame_of_any_size(before, size):
 @given(any_drafts, u64, u64)
 def test_any_draft_gives_the_same_frame_and_header(draft, base, term):
     frame = agreed(draft.frame, base, term)
-    assert CODEC.build_frame(draft, base, term) == frame
+    assert CODEC.build_frame(draft, base, term, draft.delete_horizon_ms) == frame
     header = CODEC.read_header(b"abc" + frame, 3, BatchHeader)
     assert header == agreed(batch.read_header, frame)
     assert (type(header), hash(header)) == (BatchHeader, hash(tuple(header)))
@@ -193,6 +199,53 @@ def test_both_agree_on_damage_to_each_byte_of_a_header(flags):
     compare_damaged(b"", extended(replace(SAMPLE, payload=NOISE[:9_000]).frame(5, 1)), b"")
 
 
+@given(
+    st.lists(st.tuples(stored_drafts, st.booleans()), max_size=6),
+    st.sampled_from([1, 2, 12]),
+    st.integers(0, 2**60),
+)
+def test_frames_with_slots_have_their_positions_and_offsets(entries, slot_bits, start):
+    """The expected values follow from counting: a batch ends at the first slot of an offset."""
+    group = GroupCreation(
+        GroupId(9),
+        Membership(()),
+        ReplicaId(1),
+        "partition",
+        GROUP.topic_id,
+        3,
+        slot_bits=slot_bits,
+    )
+    offset, slot = divmod(start, 2**slot_bits)
+    frames, visible, expected = [], [], []
+    for draft, is_control in entries:
+        base, before = offset * 2**slot_bits + slot, offset
+        if is_control:
+            offset, slot = divmod(base + 1, 2**slot_bits)
+        else:
+            offset, slot = offset + draft.span, 0
+        stored = ENTRIES.control(group, LeaderNoOp(), 0) if is_control else draft
+        frames.append(agreed(stored.frame, base, 1, slot_bits=slot_bits))
+        visible += frames[-1:] if offset > before else []
+        expected.append((base, offset * 2**slot_bits + slot))
+        assert batch.read_header(frames[-1]).base_offset == before
+        assert batch.read_positions(frames[-1], 0)[1:] == expected[-1]
+    run = b"".join(frames)
+    assert [(each.base, each.end) for each in agreed(ENTRIES.split, group, run)[0]] == expected
+    assert agreed(batch.with_offsets, run, slot_bits) == b"".join(visible)
+    if frames:
+        assert "slot bits, not 0" in agreed(ENTRIES.split, GROUP, run)
+
+
+def test_both_agree_on_damage_to_a_frame_with_a_slot(monkeypatch):
+    monkeypatch.setattr(GROUP, "slot_bits", 12)
+    first, second = (SAMPLE.frame(base, 1, slot_bits=12) for base in (5, 2 << 12))
+    assert compiled_split(first + second) is not None
+    for frame in damaged(first):
+        compare_damaged(b"", frame, second)
+    for frame in damaged(second):
+        compare_damaged(first, frame, b"")
+
+
 def compare_damaged(before, frame, after):
     """A right checksum over a wrong header reaches the checks that follow the checksum's."""
     for data in before + frame + after, before + resealed(frame) + after:
@@ -223,11 +276,12 @@ def test_nothing_leaks():
                 compiled_split(data)
                 CODEC.read_header(data, 0, BatchHeader)
                 CODEC.extend_checksum(1, data)
+                CODEC.has_only_data(data)
                 CODEC.kafka_batches(data, 0, 1_000, True, 9)
                 with suppress(AttributeError):
-                    CODEC.split_frames(data, GROUP.topic_id, 3, BatchHeader, BatchDraft)
-            CODEC.build_frame(SAMPLE, 0, 1)
-            CODEC.build_frame(SAMPLE, -1, 1)
+                    CODEC.split_frames(data, GROUP.topic_id, 3, 0, BatchHeader, BatchDraft)
+            CODEC.build_frame(SAMPLE, 0, 1, 0)
+            CODEC.build_frame(SAMPLE, -1, 1, 0)
         gc.collect()
         return [sys.getrefcount(each) for each in watched], tracemalloc.get_traced_memory()[0]
 

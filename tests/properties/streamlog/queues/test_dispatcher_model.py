@@ -11,7 +11,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from replication.types import Offset
+from replication.types import Position
 from streamlog.queues.core.dispatcher import Dispatcher, Now, allows_runs
 from streamlog.queues.core.open_messages import Lessee
 from streamlog.queues.core.state import DEAD, DELAYED, LEASED, READY, Message, QueueMachine
@@ -170,7 +170,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
     def create(self, rules):
         self.machine, self.now_ms, self.receipts = QueueMachine(), 0, []
         created = QueueChange(head=QueueHead(name="q", revision=1), definition=rules.definition())
-        self.state = self.machine.replay({}, created, Offset(0))
+        self.state = self.machine.replay({}, created, Position(0))
         self.dispatcher = Dispatcher(self.state["q"], self.now, lambda: 0.0)
         self.model, self.committed = Model(rules), Model(rules)
 
@@ -304,7 +304,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
     def commit(self):
         change = self.machine.decode(self.machine.encode(self.dispatcher.next_change(self.now, {})))
         assert self.machine.decide(self.state, change).response
-        self.state = self.machine.replay(self.state, change, Offset(0))
+        self.state = self.machine.replay(self.state, change, Position(0))
         self.committed = deepcopy(self.model)
 
     @rule(from_snapshot=st.booleans())

@@ -22,7 +22,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     ReplicaId,
     Term,
 )
@@ -34,7 +34,7 @@ SEVEN = GroupId(7)
 MEMBERS = Membership((replica(1, 1), replica(2, 2), replica(3, 3)))
 CREATION = GroupCreation(SEVEN, MEMBERS, ReplicaId(2), "partition", 8, 0)
 LEADER, LEADERS_TERM = ReplicaId(1), Term(5)
-START, END = LogPosition(Term(3), Offset(10)), Offset(12)
+START, END = LogPosition(Term(3), Position(10)), Position(12)
 
 
 def entries(start: int, *terms: int) -> list[Entry]:
@@ -42,8 +42,8 @@ def entries(start: int, *terms: int) -> list[Entry]:
     made = []
     for base, term in enumerate(terms, start):
         draft = BatchEntryCodec().records(CREATION, [b"%d in term %d" % (base, term)], 0)
-        frame = draft.frame(Offset(base), Term(term))
-        made.append((EntryMeta(Offset(base), Offset(base + 1), Term(term), len(frame)), frame))
+        frame = draft.frame(Position(base), Term(term))
+        made.append((EntryMeta(Position(base), Position(base + 1), Term(term), len(frame)), frame))
     return made
 
 
@@ -58,7 +58,7 @@ class Log(NamedTuple):
     needs_install: bool = False
 
 
-NOTHING = LogPosition(Term(0), Offset(0))
+NOTHING = LogPosition(Term(0), Position(0))
 BLANK = Log(NOTHING)
 SHORT = Log(NOTHING, (1, 1, 2))
 AS_LONG = Log(NOTHING, (1,) * 9 + (3, 3, 3))
@@ -68,14 +68,14 @@ PARTED = Log(NOTHING, (2,) * 14)
 LONGER = Log(NOTHING, (1,) * 9 + (3, 4, 4, 4))
 """Holds what the copy holds, and goes on."""
 TRIMMED_THERE = Log(START, (4, 4, 4))
-TRIMMED_ABOVE = Log(LogPosition(Term(4), Offset(11)), (4, 4))
+TRIMMED_ABOVE = Log(LogPosition(Term(4), Position(11)), (4, 4))
 """Where the copy starts can not be compared any more."""
-TRIMMED_ABOVE_SHORT = Log(LogPosition(Term(4), Offset(11)), (4,))
+TRIMMED_ABOVE_SHORT = Log(LogPosition(Term(4), Position(11)), (4,))
 DAMAGED = Log(NOTHING, (), needs_install=True)
 FROM_THE_LEADER = Log(NOTHING, (1,) * 9 + (3, 4, 5))
 """Its newest entries came from this very leader, which has more than it copies."""
 FROM_THE_LEADER_LONGER = Log(NOTHING, (1,) * 9 + (3, 4, 4, 5))
-COMMITTED_ABOVE = Log(LogPosition(Term(4), Offset(13)), (4,))
+COMMITTED_ABOVE = Log(LogPosition(Term(4), Position(13)), (4,))
 """More is committed than the copy has: a log starts at what is."""
 
 

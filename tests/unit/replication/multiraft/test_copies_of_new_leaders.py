@@ -11,7 +11,7 @@ from replication.group import ReplicatedGroup
 from replication.raft.effects import Role
 from replication.raft.events import CopyWanted
 from replication.transport.messages import BulkReceiver, InstallBegin
-from replication.types import GroupId, LogPosition, NodeId, Offset
+from replication.types import GroupId, LogPosition, NodeId, Position
 from tests.support.simulated.multiraft_cluster import Cluster, Node, Recorder
 
 SEVEN = GroupId(7)
@@ -90,7 +90,7 @@ def test_a_leader_that_needs_the_replica_it_has_to_copy_to_comes_to_serve(
     for number in range(5):
         three.write(2, 7, b"missed %d" % number)
     group = group_on(three, 2)
-    middle, end = LogPosition(group.term, Offset(group.log.end.end - 2)), group.log.end
+    middle, end = LogPosition(group.term, Position(group.log.end.end - 2)), group.log.end
     save_snapshot(three, 2, middle)
     missed = group_on(three, 3).log.end.end
     assert missed < middle.end < end.end

@@ -23,7 +23,7 @@ from replication.multiraft import ReplicationSettings
 from replication.ports import Principal, PrincipalKind
 from replication.raft.effects import Role
 from replication.raft.events import Propose, ReadRequested
-from replication.types import GroupId, Membership, NodeId, Offset, ReplicaId
+from replication.types import GroupId, Membership, NodeId, Position, ReplicaId
 from tests.support.simulated.multiraft_cluster import Cluster, Recorder, replica
 
 
@@ -245,7 +245,7 @@ def test_reads_share_rounds_and_see_what_was_committed_before(three: Cluster) ->
     node = three.nodes[leader]
     node.count_events = True
 
-    async def read_many() -> list[Offset]:
+    async def read_many() -> list[Position]:
         return list(await asyncio.gather(*(node.group(7).read_barrier() for _ in range(100))))
 
     assert three.run(leader, read_many()) == [end] * 100
@@ -306,7 +306,7 @@ def test_a_blank_learner_gets_a_copy_and_becomes_a_voter(three: Cluster) -> None
     for index in range(20):
         three.write(leader, 7, *(b"%d" % index for _ in range(50)))
     group = three.nodes[leader].group(7)
-    three.run(leader, group.move_log_start(Offset(500)))
+    three.run(leader, group.move_log_start(Position(500)))
     assert group.log.start.end > 0
     start = group.log.start.end
     newcomer = replica(4, 4)
@@ -335,7 +335,7 @@ def test_a_trim_survives_a_power_cut_of_every_replica(three: Cluster) -> None:
     for node in three.nodes.values():
         node.store.log(GroupId(7)).log_start_committed = lambda start: None  # type: ignore[method-assign]
     group = three.nodes[leader].group(7)
-    three.run(leader, group.move_log_start(Offset(end - 1)))
+    three.run(leader, group.move_log_start(Position(end - 1)))
     assert group.start == end - 1
     disks = {node_id: three.kill(node_id) for node_id in list(three.nodes)}
     for node_id, disk in disks.items():
@@ -364,7 +364,7 @@ def test_how_far_a_copy_is_can_be_seen(three: Cluster) -> None:
     for seed in range(8):
         three.write(leader, 7, random.Random(seed).randbytes(400_000))
     group = three.nodes[leader].group(7)
-    three.run(leader, group.move_log_start(Offset(2)))
+    three.run(leader, group.move_log_start(Position(2)))
     newcomer = replica(4, 4)
     three.create_replica(7, 4, group.membership, 4)
     three.run(leader, group.change_membership(Membership(group.membership.voters, (), (newcomer,))))

@@ -44,7 +44,7 @@ from replication.types import (
     HardState,
     LogPosition,
     NodeId,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     WriteSequence,
@@ -53,7 +53,7 @@ from tests.support.simulated.multiraft_cluster import Cluster, Recorder
 
 ONE = ReplicaId(1)
 TWO = ReplicaId(2)
-ZERO = LogPosition(Term(0), Offset(0))
+ZERO = LogPosition(Term(0), Position(0))
 
 
 class ScriptedCore:
@@ -107,7 +107,7 @@ class Bench:
         self.step(
             CommitFlush(),
             PersistHardState(WriteSequence(1), HardState(Term(3), ONE)),
-            AppendControl(WriteSequence(2), Offset(0), Term(3), LeaderNoOp()),
+            AppendControl(WriteSequence(2), Position(0), Term(3), LeaderNoOp()),
             RoleChanged(Role.LEADER, Term(3), ONE),
         )
 
@@ -140,15 +140,15 @@ def test_messages_wait_for_the_write_they_name(bench: Bench) -> None:
 def test_a_proposal_is_framed_appended_and_ends_with_its_commit(bench: Bench) -> None:
     """The core's place for the entry is where it goes; the future ends at the commit, no sooner."""
     bench.lead()
-    bench.core.on(Propose, AppendProposal(WriteSequence(3), 1, Offset(1), Offset(3), Term(3)))
+    bench.core.on(Propose, AppendProposal(WriteSequence(3), 1, Position(1), Position(3), Term(3)))
 
     async def propose() -> None:
         proposal = bench.group.propose(bench.cluster.draft(1, 7, b"a", b"b"))
         assert (proposal.base, proposal.end, proposal.term) == (1, 3, 3)
-        bench.core.on(CommitFlush, CommitAdvanced(Offset(2)))
+        bench.core.on(CommitFlush, CommitAdvanced(Position(2)))
         bench.group.step(CommitFlush())
         assert not proposal.committed.done()
-        bench.core.on(CommitFlush, CommitAdvanced(Offset(3)))
+        bench.core.on(CommitFlush, CommitAdvanced(Position(3)))
         bench.group.step(CommitFlush())
         await proposal.committed
 
@@ -164,13 +164,13 @@ def test_events_of_effects_are_queued_and_observers_told_afterwards(bench: Bench
     heard: list[str] = []
 
     class Proposer(Recorder):
-        def committed(self, end: Offset) -> None:
+        def committed(self, end: Position) -> None:
             heard.append(f"committed {end}")
             if end == 1:
                 bench.core.on(
-                    Propose, AppendProposal(WriteSequence(4), 1, Offset(2), Offset(3), Term(3))
+                    Propose, AppendProposal(WriteSequence(4), 1, Position(2), Position(3), Term(3))
                 )
-                bench.core.on(Propose, CommitAdvanced(Offset(9)))
+                bench.core.on(Propose, CommitAdvanced(Position(9)))
                 bench.group.propose(bench.cluster.draft(1, 7, b"x"))
                 heard.append("proposed")
 
@@ -178,13 +178,13 @@ def test_events_of_effects_are_queued_and_observers_told_afterwards(bench: Bench
     bench.step(
         CommitFlush(),
         SendEntries(TWO, ZERO, 1_000),
-        CommitAdvanced(Offset(1)),
-        AppendControl(WriteSequence(3), Offset(1), Term(3), LeaderNoOp()),
+        CommitAdvanced(Position(1)),
+        AppendControl(WriteSequence(3), Position(1), Term(3), LeaderNoOp()),
     )
     assert heard == ["committed 1", "proposed"]
     kinds = [type(event) for event in bench.core.events]
     assert kinds.index(EntriesSent) < kinds.index(Propose)
-    assert bench.group.log.end == LogPosition(Term(3), Offset(3))
+    assert bench.group.log.end == LogPosition(Term(3), Position(3))
     assert bench.group.failed is None
 
 
@@ -201,8 +201,8 @@ def test_effects_that_can_not_be_stop_the_group_and_tell_the_server(bench: Bench
     bench.lead()
     bench.step(
         CommitFlush(),
-        TruncateLog(WriteSequence(9), Offset(0)),
-        CommitAdvanced(Offset(1)),
+        TruncateLog(WriteSequence(9), Position(0)),
+        CommitAdvanced(Position(1)),
     )
     assert bench.group.failed is not None
     assert "numbered without gaps" in str(bench.node.failures.pop())
@@ -225,8 +225,8 @@ def test_a_probe_is_missed_when_its_stream_breaks_after_a_late_refusal(bench: Be
     bench.lead()
     sender, peers = bench.group.sender, bench.node.host._peers
     peers.appends_up = lambda node_id: True  # type: ignore[method-assign]
-    probe = AppendEntries(ONE, TWO, Term(3), ZERO, Offset(0), Offset(0))
-    late = AppendEntriesResponse(TWO, ONE, Term(3), False, refused_end=Offset(9))
+    probe = AppendEntries(ONE, TWO, Term(3), ZERO, Position(0), Position(0))
+    late = AppendEntriesResponse(TWO, ONE, Term(3), False, refused_end=Position(9))
 
     async def on_loop() -> None:
         sender.send_empty(probe, NodeId(2))

@@ -24,11 +24,11 @@ from replication.raft.messages import (
 )
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.raft.replica import RaftReplica
-from replication.types import HardState, LogPosition, Offset, ReplicaId, Term
+from replication.types import HardState, LogPosition, Position, ReplicaId, Term
 from tests.scenarios.raft.raft_cluster import members
 
-START = LogPosition(Term(0), Offset(0))
-END = LogPosition(Term(2), Offset(5))
+START = LogPosition(Term(0), Position(0))
+END = LogPosition(Term(2), Position(5))
 ONE, THREE = ReplicaId(1), ReplicaId(3)
 
 
@@ -40,8 +40,8 @@ def lost() -> RaftReplica:
         HardState(Term(2), None),
         START,
         END,
-        ((Term(2), Offset(0)),),
-        ((Offset(0), members([1, 2, 3])),),
+        ((Term(2), Position(0)),),
+        ((Position(0), members([1, 2, 3])),),
         lost=True,
     )
 
@@ -49,7 +49,7 @@ def lost() -> RaftReplica:
 @pytest.mark.parametrize("pre_vote", [True, False])
 def test_it_gives_no_vote(lost: RaftReplica, pre_vote: bool) -> None:
     """However long the candidate's log is; it learns the term, and nothing more."""
-    last = LogPosition(Term(8), Offset(99))
+    last = LogPosition(Term(8), Position(99))
     effects = lost.step(MessageReceived(VoteRequest(ONE, THREE, Term(9), last, pre_vote, False)))
     answers = [e.message for e in effects if isinstance(e, Send)]
     assert [a.granted for a in answers if isinstance(a, VoteResponse)] == [False]
@@ -65,7 +65,7 @@ def test_it_does_not_campaign(lost: RaftReplica) -> None:
 
 def test_it_acknowledges_and_confirms_nothing(lost: RaftReplica) -> None:
     """Not even entries that connect to what it has."""
-    append = AppendEntries(ONE, THREE, Term(2), END, Offset(5), Offset(0))
+    append = AppendEntries(ONE, THREE, Term(2), END, Position(5), Position(0))
     (answer,) = (e.message for e in lost.step(MessageReceived(append)) if isinstance(e, Send))
     assert isinstance(answer, AppendEntriesResponse)
     assert (answer.accepted, answer.needs_install) == (False, True)
@@ -76,9 +76,9 @@ def test_it_acknowledges_and_confirms_nothing(lost: RaftReplica) -> None:
 def test_a_copy_does_not_bring_it_back(lost: RaftReplica) -> None:
     """The driver refuses copies; one that came would be a defect."""
     lost.step(LeaderHeard(ONE, Term(4)))
-    memberships = ((Offset(0), members([1, 2, 3])),)
+    memberships = ((Position(0), members([1, 2, 3])),)
     with pytest.raises(InvariantViolation, match="a lost replica took a copy"):
-        lost.step(LogInstalled(START, END, ((Term(2), Offset(0)),), memberships))
+        lost.step(LogInstalled(START, END, ((Term(2), Position(0)),), memberships))
 
 
 def test_an_operator_brings_it_back_in_a_new_era(lost: RaftReplica) -> None:
@@ -98,6 +98,6 @@ def test_an_operator_brings_it_back_in_a_new_era(lost: RaftReplica) -> None:
 
 def test_nothing_is_forced_of_which_nothing_is_left() -> None:
     """There is no log to go on with."""
-    memberships = ((Offset(0), members([3])),)
+    memberships = ((Position(0), members([3])),)
     blank = RaftReplica(THREE, HardState(Term(2), None), START, START, (), memberships, lost=True)
     assert blank.force_refusal((THREE,)) == "nothing of its log is left"

@@ -10,7 +10,7 @@ from replication.raft.membership_change import (
     leave_joint,
     refusal,
 )
-from replication.types import DirectoryId, Membership, NodeId, Offset, Replica, ReplicaId
+from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 
 
 def _replicas(*ids: int) -> tuple[Replica, ...]:
@@ -68,17 +68,17 @@ def test_an_older_wish_does_not_undo_a_newer_one() -> None:
 def test_a_truncation_takes_back_what_is_not_committed() -> None:
     """In force from append on, back with the entry, fixed by the commit."""
     joint = Membership(_replicas(1, 2, 4), THREE.voters)
-    history = MembershipHistory([(Offset(0), THREE)])
-    history.append(Offset(7), joint)
+    history = MembershipHistory([(Position(0), THREE)])
+    history.append(Position(7), joint)
     assert history.current == joint
     assert history.before_current == THREE
     assert not history.settled
-    assert not history.truncate(Offset(8))
-    assert history.truncate(Offset(7))
+    assert not history.truncate(Position(8))
+    assert history.truncate(Position(7))
     assert history.current == THREE
-    history.append(Offset(7), joint)
-    assert not history.commit(Offset(7))
-    assert history.commit(Offset(8))
+    history.append(Position(7), joint)
+    assert not history.commit(Position(7))
+    assert history.commit(Position(8))
     assert history.settled
     assert history.committed == history.before_current == joint
-    assert not history.truncate(Offset(0))
+    assert not history.truncate(Position(0))

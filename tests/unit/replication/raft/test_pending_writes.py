@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from replication.errors import InvariantViolation
 from replication.raft.pending_writes import PendingWrites
-from replication.types import Offset, WriteSequence
+from replication.types import Position, WriteSequence
 
 STEPS = st.lists(
     st.tuples(st.sampled_from(["append", "truncate", "other", "complete"]), st.integers(0, 6)),
@@ -45,15 +45,15 @@ class KeepsEveryLog:
 def test_only_bytes_that_are_still_the_logs_are_durable(steps: list[tuple[str, int]]) -> None:
     """The durable end is what disk and log share; `covering` names the first write after which
     an end is on the disk."""
-    writes, duplicate = PendingWrites(Offset(0)), KeepsEveryLog()
+    writes, duplicate = PendingWrites(Position(0)), KeepsEveryLog()
     for what, number in steps:
         length = len(duplicate.logs[-1])
         if what == "append":
-            writes.append(Offset(length + number + 1))
+            writes.append(Position(length + number + 1))
             duplicate.append(number + 1)
         elif what == "truncate":
             cut = min(number, length)
-            writes.truncate(Offset(cut))
+            writes.truncate(Position(cut))
             duplicate.truncate(cut)
         elif what == "other":
             writes.issue()
@@ -68,14 +68,14 @@ def test_only_bytes_that_are_still_the_logs_are_durable(steps: list[tuple[str, i
                 for n in range(duplicate.done, len(duplicate.logs))
                 if duplicate.shared_after(n) >= end
             )
-            assert writes.covering(Offset(end)) == (0 if first == duplicate.done else first)
+            assert writes.covering(Position(end)) == (0 if first == duplicate.done else first)
 
 
 def test_what_was_never_asked_for_can_not_complete() -> None:
     """A completion above every issued number, or an end beyond the log, is a violation."""
-    writes = PendingWrites(Offset(3))
-    writes.append(Offset(5))
+    writes = PendingWrites(Position(3))
+    writes.append(Position(5))
     with pytest.raises(InvariantViolation):
         writes.complete(WriteSequence(2))
     with pytest.raises(InvariantViolation):
-        writes.covering(Offset(6))
+        writes.covering(Position(6))

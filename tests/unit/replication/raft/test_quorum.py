@@ -6,20 +6,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from replication.raft.quorum import has_quorum, joint_end, majority_end
-from replication.types import DirectoryId, Membership, NodeId, Offset, Replica, ReplicaId
+from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 
-ENDS = st.lists(st.integers(0, 9).map(Offset), min_size=1, max_size=7)
+ENDS = st.lists(st.integers(0, 9).map(Position), min_size=1, max_size=7)
 IDS = st.sets(st.integers(1, 7), min_size=1)
 
 
-def counted_end(*configurations: list[Offset]) -> Offset:
+def counted_end(*configurations: list[Position]) -> Position:
     """Try every end, and count who has reached it."""
     reached = [
         end
         for end in range(10)
         if all(2 * sum(e >= end for e in ends) > len(ends) for ends in configurations)
     ]
-    return Offset(max(reached))
+    return Position(max(reached))
 
 
 def _replicas(ids: set[int]) -> tuple[Replica, ...]:
@@ -27,13 +27,13 @@ def _replicas(ids: set[int]) -> tuple[Replica, ...]:
 
 
 @given(ENDS)
-def test_a_majority_has_reached_the_end(ends: list[Offset]) -> None:
+def test_a_majority_has_reached_the_end(ends: list[Position]) -> None:
     """The sorted index is the counted end, for even and odd numbers of voters."""
     assert majority_end(list(ends)) == counted_end(ends)
 
 
 @given(ENDS, ENDS)
-def test_a_joint_end_needs_both_majorities(ends: list[Offset], old_ends: list[Offset]) -> None:
+def test_a_joint_end_needs_both_majorities(ends: list[Position], old_ends: list[Position]) -> None:
     """Neither configuration decides alone; without an old one the new one does."""
     assert joint_end(list(ends), list(old_ends)) == counted_end(ends, old_ends)
     assert joint_end(list(ends), []) == counted_end(ends)

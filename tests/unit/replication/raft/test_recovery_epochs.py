@@ -29,14 +29,14 @@ from replication.types import (
     HardState,
     LogPosition,
     Membership,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     WriteSequence,
 )
 from tests.scenarios.raft.raft_cluster import members
 
-START = LogPosition(Term(0), Offset(0))
+START = LogPosition(Term(0), Position(0))
 ONE, TWO, THREE = ReplicaId(1), ReplicaId(2), ReplicaId(3)
 
 
@@ -44,14 +44,14 @@ def core(
     *, end: int = 5, term: int = 2, start: int = 0, needs_install: bool = False
 ) -> RaftReplica:
     """Replica 3 of 1, 2, 3 with a log of one term."""
-    begin = LogPosition(Term(1 if start else 0), Offset(start))
+    begin = LogPosition(Term(1 if start else 0), Position(start))
     return RaftReplica(
         THREE,
         HardState(Term(term), None),
         begin,
-        LogPosition(Term(2), Offset(end)) if end > start else begin,
-        [(Term(2), Offset(start))],
-        [(Offset(start), members([1, 2, 3]))],
+        LogPosition(Term(2), Position(end)) if end > start else begin,
+        [(Term(2), Position(start))],
+        [(Position(start), members([1, 2, 3]))],
         needs_install,
     )
 
@@ -81,7 +81,7 @@ def test_term_vote_and_entry_are_written_first() -> None:
     entry = next(e for e in effects if isinstance(e, AppendControl))
     assert hard.state == HardState(first_term_after(Term(2), THREE), THREE)
     assert (entry.base, entry.term, entry.body) == (5, hard.state.term, members([3]))
-    assert replica.end == LogPosition(hard.state.term, Offset(6))
+    assert replica.end == LogPosition(hard.state.term, Position(6))
     roles: list[Role] = []
     for write in (hard.write, entry.write):
         replica.step(WriteCompleted(write))
@@ -128,9 +128,9 @@ def test_the_version_of_the_wish_is_kept() -> None:
         THREE,
         HardState(Term(2), None),
         START,
-        LogPosition(Term(2), Offset(5)),
-        [(Term(2), Offset(0))],
-        [(Offset(0), wish)],
+        LogPosition(Term(2), Position(5)),
+        [(Term(2), Position(0))],
+        [(Position(0), wish)],
     )
     replica.step(ForceMembership((THREE,)))
     assert replica.membership == Membership(members([3]).voters, (), (), 7)
@@ -145,9 +145,9 @@ def test_a_change_that_was_under_way_ends_with_the_recovery() -> None:
         THREE,
         HardState(Term(2), None),
         START,
-        LogPosition(Term(2), Offset(5)),
-        [(Term(2), Offset(0))],
-        [(Offset(0), begin), (Offset(3), joint)],
+        LogPosition(Term(2), Position(5)),
+        [(Term(2), Position(0))],
+        [(Position(0), begin), (Position(3), joint)],
     )
     effects = replica.step(ForceMembership((THREE,)))
     while writes := [e.write for e in effects if isinstance(e, PersistHardState | AppendControl)]:
@@ -169,7 +169,9 @@ def test_a_log_that_starts_above_what_the_era_has_asks_for_a_copy() -> None:
     replica = core(start=3, end=5)
     term = first_term_after(Term(2), ONE)
     replica.step(LeaderHeard(ONE, term))
-    probe = AppendEntries(ONE, THREE, term, LogPosition(Term(1), Offset(2)), Offset(0), Offset(0))
+    probe = AppendEntries(
+        ONE, THREE, term, LogPosition(Term(1), Position(2)), Position(0), Position(0)
+    )
     (answer,) = answers(replica, probe)
     assert (answer.accepted, answer.needs_install) == (False, True)
     assert replica.needs_install
@@ -179,7 +181,9 @@ def test_a_match_across_eras_is_what_was_compared() -> None:
     """Not what is committed here: that may be what the survivor never had."""
     replica = core(start=1, end=5)
     term = first_term_after(Term(2), ONE)
-    probe = AppendEntries(ONE, THREE, term, LogPosition(Term(1), Offset(1)), Offset(0), Offset(0))
+    probe = AppendEntries(
+        ONE, THREE, term, LogPosition(Term(1), Position(1)), Position(0), Position(0)
+    )
     (answer,) = answers(replica, probe)
     assert (answer.accepted, answer.match_end) == (True, 1)
 
@@ -189,7 +193,7 @@ def test_those_left_behind_are_not_answered_unless_they_are_members() -> None:
     replica = core()
     replica.step(ForceMembership((TWO, THREE)))
     replica.step(WriteCompleted(WriteSequence(2)))
-    last = LogPosition(Term(2), Offset(9))
+    last = LogPosition(Term(2), Position(9))
     asked = VoteRequest(ONE, THREE, Term(3), last, pre_vote=False)
     assert replica.step(MessageReceived(asked)) == []
     asked = VoteRequest(TWO, THREE, Term(3), last, pre_vote=False)

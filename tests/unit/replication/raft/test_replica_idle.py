@@ -18,7 +18,7 @@ from replication.raft.events import (
     TransferExpired,
 )
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
-from replication.types import LogPosition, Offset, ReplicaId, Term
+from replication.types import LogPosition, Position, ReplicaId, Term
 from tests.scenarios.raft.raft_cluster import EMPTY, Cluster, members
 
 
@@ -52,14 +52,14 @@ def test_events_that_no_longer_fit_are_ignored() -> None:
     cluster = led_by_one()
     leader, follower = cluster.nodes[1], cluster.nodes[2]
     stranger = ReplicaId(9)
-    elsewhere = LogPosition(Term(1), Offset(0))
+    elsewhere = LogPosition(Term(1), Position(0))
     for event in (
         EntriesSent(stranger, EMPTY, EMPTY, 0),
         EntriesSent(ReplicaId(2), elsewhere, elsewhere, 0),
         PeerDisconnected(stranger),
         InstallFailed(ReplicaId(2)),
-        MessageReceived(AppendEntriesResponse(stranger, ReplicaId(1), Term(1), True, Offset(1))),
-        MessageReceived(AppendEntriesResponse(ReplicaId(2), stranger, Term(9), True, Offset(1))),
+        MessageReceived(AppendEntriesResponse(stranger, ReplicaId(1), Term(1), True, Position(1))),
+        MessageReceived(AppendEntriesResponse(ReplicaId(2), stranger, Term(9), True, Position(1))),
     ):
         assert leader.step(event) == []
         assert follower.step(event) == []
@@ -69,11 +69,11 @@ def test_an_impossible_world_stops_the_replica() -> None:
     """Two leaders in one term, a match beyond the log, a committed entry overwritten."""
     with pytest.raises(InvariantViolation, match="two leaders"):
         led_by_one().nodes[2].step(LeaderHeard(ReplicaId(3), Term(1)))
-    beyond = AppendEntriesResponse(ReplicaId(2), ReplicaId(1), Term(1), True, Offset(99))
+    beyond = AppendEntriesResponse(ReplicaId(2), ReplicaId(1), Term(1), True, Position(99))
     with pytest.raises(InvariantViolation, match="beyond its leader's log"):
         led_by_one().nodes[1].step(MessageReceived(beyond))
     follower = led_by_one().nodes[2]
-    before = LogPosition(Term(0), Offset(2))
-    overwrite = AppendEntries(ReplicaId(3), ReplicaId(2), Term(2), before, Offset(0), Offset(0))
+    before = LogPosition(Term(0), Position(2))
+    overwrite = AppendEntries(ReplicaId(3), ReplicaId(2), Term(2), before, Position(0), Position(0))
     with pytest.raises(InvariantViolation, match="below the commit"):
         follower.step(MessageReceived(overwrite))

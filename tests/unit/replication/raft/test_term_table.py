@@ -8,21 +8,21 @@ from hypothesis import strategies as st
 
 from replication.errors import InvariantViolation
 from replication.raft.term_table import TermTable
-from replication.types import LogPosition, Offset, Term
+from replication.types import LogPosition, Position, Term
 
-START = LogPosition(Term(0), Offset(0))
+START = LogPosition(Term(0), Position(0))
 Entries = list[tuple[int, int]]
 """(term, span) of each entry, from offset 0."""
 
 
 def at(term: int, end: int) -> LogPosition:
-    return LogPosition(Term(term), Offset(end))
+    return LogPosition(Term(term), Position(end))
 
 
 def table_of(entries: Entries) -> TermTable:
     table = TermTable(START, START, ())
     for term, span in entries:
-        table.append(Term(term), Offset(table.end.end + span))
+        table.append(Term(term), Position(table.end.end + span))
     return table
 
 
@@ -52,16 +52,16 @@ def test_lookups_truncation_and_release_agree_with_the_twin(
     table, plain = table_of(entries), terms_by_offset(entries)
     for end in range(len(plain) + 2):
         expected = 0 if end == 0 else plain[end - 1] if end <= len(plain) else None
-        assert table.term_at(Offset(end)) == expected
+        assert table.term_at(Position(end)) == expected
     cut = data.draw(st.sampled_from(boundaries(entries)))
     table.truncate(cut.end)
     assert table.end == cut
     start = data.draw(st.integers(0, cut.end))
-    left = table.released(Offset(start))
+    left = table.released(Position(start))
     for end in range(len(plain) + 2):
         inside = start <= end <= cut.end
         expected = None if not inside else 0 if end == 0 else plain[end - 1]
-        assert left.term_at(Offset(end)) == expected
+        assert left.term_at(Position(end)) == expected
     assert TermTable(left.start, left.end, table.runs).runs == left.runs
 
 
@@ -112,7 +112,7 @@ def test_a_leader_finds_the_greatest_common_point(logs: tuple[Entries, Entries])
 
 def test_a_divergence_below_the_start_has_no_common_point() -> None:
     """A leader that trimmed what it shares with a follower must copy its log."""
-    leader = table_of([(1, 5), (3, 5)]).released(Offset(5))
+    leader = table_of([(1, 5), (3, 5)]).released(Position(5))
     assert leader.greatest_common(at(0, 0)) is None
     assert leader.greatest_common(at(1, 4)) is None
     assert leader.greatest_common(at(1, 5)) == at(1, 5)
@@ -125,6 +125,6 @@ def test_terms_that_fall_are_refused() -> None:
     with pytest.raises(InvariantViolation):
         table_of([(2, 1), (1, 1)])
     with pytest.raises(InvariantViolation):
-        TermTable(START, at(2, 4), [(Term(1), Offset(0))])
+        TermTable(START, at(2, 4), [(Term(1), Position(0))])
     with pytest.raises(InvariantViolation):
         TermTable(START, at(1, 4), ())

@@ -34,7 +34,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
@@ -67,7 +67,7 @@ class Counter(StateMachine[Counts, str, str]):
             return Decision((), state.get(key, 0))
         return Decision((key,) if key else (), state.get(key, 0) + 1)
 
-    def replay(self, state: Counts, record: str, offset: Offset) -> Counts:
+    def replay(self, state: Counts, record: str, offset: Position) -> Counts:
         if record == "boom":
             raise ValueError("boom")
         return {**state, record: state.get(record, 0) + 1, "last": offset}
@@ -98,14 +98,14 @@ class Ends:
     """Implements AppliedListener: up to where the state was applied whenever it changed."""
 
     def __init__(self) -> None:
-        self.seen: list[Offset] = []
+        self.seen: list[Position] = []
 
     def records_applied(
-        self, records: Sequence[tuple[Offset, str]], state: Counts, end: Offset
+        self, records: Sequence[tuple[Position, str]], state: Counts, end: Position
     ) -> None:
         self.seen.append(end)
 
-    def state_replaced(self, state: Counts, end: Offset) -> None:
+    def state_replaced(self, state: Counts, end: Position) -> None:
         self.seen.append(end)
 
 
@@ -454,7 +454,7 @@ async def test_snapshots_trim_the_log_and_restart_from_there() -> None:
 async def test_a_damaged_snapshot_is_saved_anew(more: int) -> None:
     """At once, also where nothing was applied since; once for each time that it is asked for."""
     bench = await started(RuntimeLimits(snapshot_records=5))
-    assert not bench.group.ask_for_snapshot(Offset(bench.runtime.applied + 1))
+    assert not bench.group.ask_for_snapshot(Position(bench.runtime.applied + 1))
     for _ in range(5 + more):
         tasks = bench.send("+a")
         await settle()
@@ -473,7 +473,7 @@ async def test_a_damaged_snapshot_is_saved_anew(more: int) -> None:
     await settle()
     assert bench.group.log.snapshot is None
     await bench.runtime.stop()
-    assert not bench.group.ask_for_snapshot(Offset(0))
+    assert not bench.group.ask_for_snapshot(Position(0))
 
 
 async def test_a_full_disk_takes_the_snapshot_when_it_is_asked_for_again(
@@ -486,10 +486,10 @@ async def test_a_full_disk_takes_the_snapshot_when_it_is_asked_for_again(
 
     with monkeypatch.context() as full:
         full.setattr(bench.group.log, "save_snapshot", is_full)
-        assert bench.group.ask_for_snapshot(Offset(0))
+        assert bench.group.ask_for_snapshot(Position(0))
         await settle()
     assert bench.group.log.snapshot is None
-    assert bench.group.ask_for_snapshot(Offset(0))
+    assert bench.group.ask_for_snapshot(Position(0))
     await settle()
     assert bench.group.log.snapshot is not None
     await bench.runtime.stop()
@@ -502,7 +502,7 @@ async def test_a_copied_log_replaces_the_state() -> None:
     bench.group.receive(1, [b"a"])
     bench.group.commit()
     await settle()
-    bench.group.install(LogPosition(Term(4), Offset(100)), b"x=7")
+    bench.group.install(LogPosition(Term(4), Position(100)), b"x=7")
     bench.group.receive(4, [b"x"])
     bench.group.commit()
     await settle()
@@ -522,7 +522,7 @@ async def test_a_copy_is_waited_for_that_is_not_told_of_yet(
     log = bench.group.log
     sound, reads = log._read, 0
 
-    def read(start: Offset, end: Offset, max_bytes: int) -> bytes:
+    def read(start: Position, end: Position, max_bytes: int) -> bytes:
         nonlocal reads
         reads += 1
         if log.start.end == 0:
@@ -533,7 +533,7 @@ async def test_a_copy_is_waited_for_that_is_not_told_of_yet(
     bench.group.receive(1, [b"a"], [b"b"], [b"c"])
     bench.group.commit()
     await until(lambda: reads > 2)
-    through = LogPosition(Term(1), Offset(2))
+    through = LogPosition(Term(1), Position(2))
     log.entries[:] = log.entries[2:]
     log.start, log.snapshot = through, (through, b"x=7")
     for _ in range(20):
@@ -563,7 +563,7 @@ async def test_a_copy_that_has_what_was_applied_leaves_the_state(same: bool) -> 
     ends = Ends()
     bench.runtime.subscribe(ends)
     log.entries[:] = kept[2:] if same else []
-    through = LogPosition(Term(1), Offset(2))
+    through = LogPosition(Term(1), Position(2))
     log.start, log.snapshot = through, (through, b"x=7")
     if not same:
         bench.group.receive(2, [b"x"])
@@ -585,7 +585,7 @@ async def test_a_copy_that_has_what_was_applied_leaves_the_state(same: bool) -> 
 async def test_a_trimmed_log_without_snapshot_is_refused() -> None:
     """Missing metadata stops the replica; it does not begin from nothing."""
     bench = Bench()
-    bench.group.log.start = LogPosition(Term(1), Offset(5))
+    bench.group.log.start = LogPosition(Term(1), Position(5))
     with pytest.raises(StateMachineFailed, match="no snapshot"):
         await bench.runtime.start()
 
@@ -647,7 +647,7 @@ async def test_a_damaged_entry_is_waited_for(
     sound = log._read
     reads = 0
 
-    def damaged(start: Offset, end: Offset, max_bytes: int) -> bytes:
+    def damaged(start: Position, end: Position, max_bytes: int) -> bytes:
         nonlocal reads
         reads += 1
         if reads <= 3:
@@ -676,7 +676,7 @@ def damage_snapshot(monkeypatch: pytest.MonkeyPatch, bench: Bench, *, needs_inst
     log = bench.group.log
     log.needs_install = needs_install
     if not needs_install:
-        log.start = LogPosition(Term(1), Offset(5))
+        log.start = LogPosition(Term(1), Position(5))
     monkeypatch.setattr(log, "load_snapshot", load)
 
 
@@ -694,7 +694,7 @@ async def test_the_copy_of_a_damaged_snapshot_is_not_waited_for(
     assert (bench.runtime.state, bench.runtime.applied) == ({}, 0)
     monkeypatch.undo()
     bench.group.log.needs_install = False
-    bench.group.install(LogPosition(Term(4), Offset(100)), b"x=7")
+    bench.group.install(LogPosition(Term(4), Position(100)), b"x=7")
     await settle()
     assert (bench.runtime.state, bench.runtime.applied) == ({"x": 7}, 100)
     bench.group.receive(4, [b"x"])
@@ -722,7 +722,7 @@ async def test_a_copy_that_comes_while_the_damaged_snapshot_is_read(
     await settle()
     monkeypatch.undo()
     bench.group.log.needs_install = False
-    bench.group.install(LogPosition(Term(4), Offset(100)), b"x=7")
+    bench.group.install(LogPosition(Term(4), Position(100)), b"x=7")
     read.set_exception(LogCorrupt(GroupId(0), "the snapshot", "CRC32C"))
     await starting
     await settle()
@@ -754,12 +754,12 @@ async def test_a_copy_whose_snapshot_is_damaged_in_turn_is_replaced_by_the_next(
     log.needs_install = True
     with monkeypatch.context() as damaged:
         damaged.setattr(log, "load_snapshot", load)
-        bench.group.install(LogPosition(Term(4), Offset(2)), b"?")
+        bench.group.install(LogPosition(Term(4), Position(2)), b"?")
         await settle()
     assert (loads, bench.failures) == (1, [])
     assert (bench.runtime.state, bench.runtime.applied) == before
     log.needs_install = False
-    bench.group.install(LogPosition(Term(4), Offset(100)), b"x=7")
+    bench.group.install(LogPosition(Term(4), Position(100)), b"x=7")
     await settle()
     assert (bench.runtime.state, bench.runtime.applied) == ({"x": 7}, 100)
     await bench.runtime.stop()
@@ -778,18 +778,18 @@ async def test_a_damaged_snapshot_is_waited_for_where_others_have_another(
     with monkeypatch.context() as damaged:
         damage_snapshot(damaged, bench, needs_install=False)
         if running:
-            bench.group.install(LogPosition(Term(4), Offset(50)), b"?")
+            bench.group.install(LogPosition(Term(4), Position(50)), b"?")
         else:
             await bench.runtime.start()
         bench.group.receive(4, [b"x"])
         bench.group.commit()
         await settle()
         assert (bench.runtime.state, bench.runtime.applied, bench.failures) == ({}, 0, [])
-        assert not bench.group.ask_for_snapshot(Offset(0))
-    bench.group.install(LogPosition(Term(4), Offset(100)), b"x=7")
+        assert not bench.group.ask_for_snapshot(Position(0))
+    bench.group.install(LogPosition(Term(4), Position(100)), b"x=7")
     await settle()
     assert (bench.runtime.state, bench.runtime.applied) == ({"x": 7}, 100)
-    assert bench.group.ask_for_snapshot(Offset(100))
+    assert bench.group.ask_for_snapshot(Position(100))
     await bench.runtime.stop()
 
 
@@ -804,7 +804,7 @@ async def test_a_damaged_snapshot_ends_the_machine_of_the_only_replica(
         await bench.runtime.start()
     running = await started()
     damage_snapshot(monkeypatch, running, needs_install=False)
-    running.group.install(LogPosition(Term(4), Offset(100)), b"?")
+    running.group.install(LogPosition(Term(4), Position(100)), b"?")
     await settle()
     assert [type(failure.cause) for failure in running.failures] == [LogCorrupt]
     await running.runtime.stop()

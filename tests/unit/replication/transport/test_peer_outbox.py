@@ -6,11 +6,11 @@ from replication.raft.messages import AppendEntries, TimeoutNow
 from replication.transport import wire
 from replication.transport.messages import Announcement, Heartbeat
 from replication.transport.outbox import AppendOutbox, ControlOutbox
-from replication.types import GroupId, LogPosition, NodeId, Offset, ReplicaId, Term
+from replication.types import GroupId, LogPosition, NodeId, Position, ReplicaId, Term
 from replication.v1 import peer_service_pb2 as pb
 
 A, B = ReplicaId(1), ReplicaId(2)
-APPEND = AppendEntries(A, B, Term(1), LogPosition(Term(0), Offset(0)), Offset(0), Offset(0))
+APPEND = AppendEntries(A, B, Term(1), LogPosition(Term(0), Position(0)), Position(0), Position(0))
 
 
 def _sizes(data: bytes | None) -> list[int]:

@@ -29,7 +29,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
@@ -39,7 +39,7 @@ from replication.v1 import peer_service_pb2 as pb
 
 A, B = ReplicaId(1), ReplicaId(2)
 GROUP = GroupId(2**63 - 1)
-POSITION = LogPosition(Term(4), Offset(2**40))
+POSITION = LogPosition(Term(4), Position(2**40))
 
 
 @pytest.mark.parametrize(
@@ -75,9 +75,13 @@ def test_appends_written_by_hand_are_what_protobuf_reads() -> None:
     """Groups with and without entries, small and larger than any one-byte length, in one
     message."""
     appends = [
-        (GROUP, AppendEntries(A, B, Term(5), POSITION, Offset(9), Offset(3)), b""),
-        (GroupId(0), AppendEntries(A, B, Term(1), POSITION, Offset(0), Offset(0)), b"x"),
-        (GroupId(1), AppendEntries(A, B, Term(2), POSITION, Offset(0), Offset(0)), b"y" * 70_000),
+        (GROUP, AppendEntries(A, B, Term(5), POSITION, Position(9), Position(3)), b""),
+        (GroupId(0), AppendEntries(A, B, Term(1), POSITION, Position(0), Position(0)), b"x"),
+        (
+            GroupId(1),
+            AppendEntries(A, B, Term(2), POSITION, Position(0), Position(0)),
+            b"y" * 70_000,
+        ),
     ]
     read = wire.parse(pb.AppendRequest(), wire.append_request(appends))
     assert [wire.read_append(append) for append in read.appends] == appends
@@ -85,14 +89,14 @@ def test_appends_written_by_hand_are_what_protobuf_reads() -> None:
 
 def test_append_replies() -> None:
     """Accepted and refused answers survive the wire."""
-    accepted = AppendEntriesResponse(B, A, Term(5), True, Offset(12))
+    accepted = AppendEntriesResponse(B, A, Term(5), True, Position(12))
     refused = AppendEntriesResponse(
         B,
         A,
         Term(5),
         False,
         hint=POSITION,
-        refused_end=Offset(8),
+        refused_end=Position(8),
         needs_install=True,
         wants_copy=True,
     )
@@ -134,7 +138,7 @@ def test_bulk_messages(snapshot_bytes: int | None) -> None:
         Term(3),
         9,
         POSITION,
-        Offset(2**41),
+        Position(2**41),
         Membership((replica,)),
         b"state",
         snapshot_bytes,
@@ -143,7 +147,7 @@ def test_bulk_messages(snapshot_bytes: int | None) -> None:
     chunk = InstallChunk(GROUP, B, 9, snapshot=False, data=b"abc", last=True)
     for message in (begin, chunk):
         assert wire.read_bulk_request(wire.bulk_request(message)) == message
-    progress = InstallProgress(GROUP, B, 9, Term(3), 3, done=True, end=Offset(5), failure="why")
+    progress = InstallProgress(GROUP, B, 9, Term(3), 3, done=True, end=Position(5), failure="why")
     assert wire.read_bulk_response(wire.bulk_response(progress)) == progress
 
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from replication.ports import CallFailed
-from replication.types import Offset
+from replication.types import Position
 from streamlog.cluster.metadata import access
 from streamlog.cluster.metadata.records import AlterAccess
 from streamlog.cluster.metadata.replay import replay
@@ -119,5 +119,5 @@ def test_a_late_repetition_does_not_undo_a_revocation(world):
     grant = AlterAccess((right,), request_id=1)
     for command in (grant, AlterAccess(remove=(right,), request_id=2), grant):
         for record in access.alter_access(state, command).records:
-            state = replay(state, record, Offset(0))
+            state = replay(state, record, Position(0))
     assert right.key not in state.access

@@ -13,7 +13,7 @@ from replication.types import (
     GroupId,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
 )
@@ -96,7 +96,7 @@ def state_of(
         group_id=GROUP,
         replicas=replicas,
         leaving=gone,
-        placed_offsets=tuple(Offset(placed[each.replica_id]) for each in (*replicas, *gone)),
+        placed_offsets=tuple(Position(placed[each.replica_id]) for each in (*replicas, *gone)),
         version=version,
         never_settled=never_settled or version == 0,
         next_replica_id=max(placed) + 1,
@@ -139,7 +139,7 @@ class Node:
         running = asyncio.ensure_future(replicas.run())
         missed: dict[GroupId, None] = {}
         for end, state in states:
-            replicas.state_replaced(state, Offset(end))
+            replicas.state_replaced(state, Position(end))
             for _ in range(50):
                 await asyncio.sleep(0)
             missed.update((each.group_id, None) for each in replicas.lost)

@@ -13,7 +13,15 @@ from replication.group import ReplicatedGroup
 from replication.multiraft.group import Group
 from replication.raft.messages import VoteRequest
 from replication.raft.recovery_epochs import recovery_epoch_of
-from replication.types import METADATA_GROUP, GroupId, LogPosition, NodeId, Offset, ReplicaId, Term
+from replication.types import (
+    METADATA_GROUP,
+    GroupId,
+    LogPosition,
+    NodeId,
+    Position,
+    ReplicaId,
+    Term,
+)
 from streamlog.cluster.metadata.records import Assignment
 from streamlog.cluster.metadata.state import Partition, Topic
 from streamlog.storage.entry_codec import BatchEntryCodec
@@ -128,7 +136,7 @@ def test_all_replicas_of_a_damaged_journal_are_replaced(world: World) -> None:
             continue  # it was replaced already
         assert group.log.lost
         request = VoteRequest(
-            ReplicaId(1), ReplicaId(3), Term(99), LogPosition(Term(99), Offset(99)), False, False
+            ReplicaId(1), ReplicaId(3), Term(99), LogPosition(Term(99), Position(99)), False, False
         )
         assert not group.log.hard_state.term > Term(98)
         node.loop.call_soon(group.receive, NodeId(1), request)

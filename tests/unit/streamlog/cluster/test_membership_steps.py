@@ -9,7 +9,16 @@ import pytest
 
 from replication.group import ReplicatedGroup
 from replication.raft.effects import Role
-from replication.types import DirectoryId, Membership, NodeId, Offset, Replica, ReplicaId
+from replication.types import (
+    DirectoryId,
+    GroupCreation,
+    GroupId,
+    Membership,
+    NodeId,
+    Position,
+    Replica,
+    ReplicaId,
+)
 from streamlog.cluster.membership_steps import (
     ROUNDS_REMEMBERED,
     Change,
@@ -93,11 +102,11 @@ def test_what_a_new_replica_must_have() -> None:
     """The end that the log had a second ago: at first, all of it; under steady writing it need not
     have what came in meanwhile; a log that nobody writes to, all of it again."""
     ends = RecentEnds()
-    assert ends.note(Offset(100)) == 100
-    under_load = [ends.note(Offset(100 + 10 * n)) for n in range(1, 10)]
+    assert ends.note(Position(100)) == 100
+    under_load = [ends.note(Position(100 + 10 * n)) for n in range(1, 10)]
     assert under_load == [100] * (ROUNDS_REMEMBERED - 1) + [110, 120, 130, 140, 150]
     for _ in range(ROUNDS_REMEMBERED):
-        last = ends.note(Offset(190))
+        last = ends.note(Position(190))
     assert last == 190
 
 
@@ -125,12 +134,12 @@ class Led:
     """The part of a group that its leader's steps look at; changes are committed at once."""
 
     role, established = Role.LEADER, True
-    creation = SimpleNamespace(local_replica_id=ReplicaId(1))
+    creation = GroupCreation(GroupId(1), Membership(()), ReplicaId(1), "partition")
 
     def __init__(self, membership: Membership, end: int) -> None:
         self.membership = membership
         self.progress: dict[ReplicaId, int] = {}
-        self.log = SimpleNamespace(end=SimpleNamespace(end=Offset(end)))
+        self.log = SimpleNamespace(end=SimpleNamespace(end=Position(end)))
 
     def replica_progress(self) -> dict[ReplicaId, int]:
         return self.progress

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from replication.types import DirectoryId, Membership, NodeId, Offset, Replica, ReplicaId
+from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.cluster.metadata.checks import PARTITIONS_MAX
 from streamlog.cluster.metadata.codec import UnreadableMetadata
 from streamlog.cluster.metadata.machine import MetadataMachine, ProducerIdBlock
@@ -56,7 +56,7 @@ class Bench:
         for record in decision.records:
             read = MACHINE.decode(MACHINE.encode(record))
             assert read == record
-            self.state = MACHINE.replay(self.state, read, Offset(self.offset))
+            self.state = MACHINE.replay(self.state, read, Position(self.offset))
             self.offset += 1
         return decision.response
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from replication.types import DirectoryId, Membership, NodeId, Offset, Replica, ReplicaId
+from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.cluster.metadata import codec
 from streamlog.cluster.metadata.machine import MetadataMachine
 from streamlog.cluster.metadata.moves import ASSIGNMENTS_MAX
@@ -64,7 +64,7 @@ class Bench:
         for record in decision.records:
             again = MACHINE.decode(MACHINE.encode(record))
             assert again == record
-            self.state = MACHINE.replay(self.state, again, Offset(self.records))
+            self.state = MACHINE.replay(self.state, again, Position(self.records))
             self.records += 1
         assert MACHINE.restore(MACHINE.snapshot(self.state)) == self.state
         return decision.response

@@ -16,7 +16,7 @@ from replication.types import (
     DirectoryId,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
 )
@@ -90,7 +90,7 @@ def new_view() -> ClusterView:
 
 
 def remembered(address: str, known_at: int) -> RememberedAddress:
-    return RememberedAddress(address, Offset(known_at))
+    return RememberedAddress(address, Position(known_at))
 
 
 def registered(*node_ids: NodeId) -> MetadataState:
@@ -112,13 +112,13 @@ def test_a_remembered_address_goes_first_until_the_metadata_is_as_new() -> None:
         return [view.address_of(n) for n in (TWO, THREE, FOUR)]
 
     assert addresses() == ["remembered-2:1", "configured-3:1", "remembered-4:1"]
-    view.update(registered(ONE, TWO, THREE, FOUR), Offset(9))
+    view.update(registered(ONE, TWO, THREE, FOUR), Position(9))
     assert addresses() == ["remembered-2:1", "registered-3:1", "remembered-4:1"]
-    view.update(registered(ONE, TWO, THREE, FOUR), Offset(10))
+    view.update(registered(ONE, TWO, THREE, FOUR), Position(10))
     assert addresses() == ["remembered-2:1", "registered-3:1", "registered-4:1"]
-    view.update(registered(ONE, TWO, THREE, FOUR), Offset(19))
+    view.update(registered(ONE, TWO, THREE, FOUR), Position(19))
     assert addresses() == ["remembered-2:1", "registered-3:1", "registered-4:1"]
-    view.update(registered(ONE, TWO, THREE, FOUR), Offset(25))
+    view.update(registered(ONE, TWO, THREE, FOUR), Position(25))
     assert addresses() == ["registered-2:1", "registered-3:1", "registered-4:1"]
 
 
@@ -129,12 +129,12 @@ def test_remembered_nodes_are_among_the_others_until_the_metadata_is_as_new() ->
     view.remember({FOUR: remembered("remembered-4:1", 10), FIVE: remembered("remembered-5:1", 20)})
     assert view.other_nodes() == view.addresses.nodes() == (TWO, THREE, FOUR, FIVE)
     state = registered(ONE, TWO, THREE)
-    view.update(state, Offset(9))
+    view.update(state, Position(9))
     assert view.other_nodes() == (TWO, THREE, FOUR, FIVE)
-    view.update(replace(state, next_producer_id=1), Offset(10))
+    view.update(replace(state, next_producer_id=1), Position(10))
     assert view.other_nodes() == (TWO, THREE, FIVE)
     assert view.address_of(FOUR) is None
-    view.update(registered(ONE, TWO, THREE, FIVE), Offset(20))
+    view.update(registered(ONE, TWO, THREE, FIVE), Position(20))
     assert view.other_nodes() == (TWO, THREE, FIVE)
     assert view.address_of(FIVE) == "registered-5:1"
 
@@ -143,7 +143,7 @@ def test_neither_this_node_nor_a_removed_one_is_among_the_others() -> None:
     """Remembered or not."""
     view = new_view()
     state = replace(registered(ONE, TWO, THREE), removed_nodes=frozenset({FOUR}))
-    view.update(state, Offset(5))
+    view.update(state, Position(5))
     view.remember({n: remembered(f"remembered-{n}:1", 10) for n in (ONE, FOUR, FIVE)})
     assert view.other_nodes() == (TWO, THREE, FIVE)
 
@@ -152,7 +152,7 @@ def test_to_remember_what_is_known_already_changes_nothing() -> None:
     """Where the metadata is applied as far as the log goes, or further, it is what counts; what is
     newer is taken all the same."""
     view = new_view()
-    view.update(registered(ONE, TWO, THREE), Offset(10))
+    view.update(registered(ONE, TWO, THREE), Position(10))
     view.remember({TWO: remembered("remembered-2:1", 10), FOUR: remembered("remembered-4:1", 7)})
     assert view.address_of(TWO) == "registered-2:1"
     assert view.address_of(FOUR) is None
@@ -166,7 +166,7 @@ def test_to_remember_what_is_known_already_changes_nothing() -> None:
 class RottenLog(MemoryLog):
     """It can be read as far as offset 3, an entry at a time."""
 
-    async def read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    async def read(self, start: Position, end: Position, max_bytes: int) -> bytes:
         if start >= 3:
             raise LogCorrupt(self.creation.group_id, f"offset {start}", "bits flipped")
         return await super().read(start, end, 1)
@@ -206,7 +206,7 @@ def test_an_address_is_known_behind_the_record_that_names_it(
     """Not at the end of the entry or of the log, which may be cut and take long to grow again; of a
     node that registers twice the newer record counts. Damage ends the search."""
     log = metadata_log(rotten=rotten)
-    assert run(addresses_in_log(log, MemoryCodec(), Offset(begin))) == found
+    assert run(addresses_in_log(log, MemoryCodec(), Position(begin))) == found
 
 
 def test_remembered_are_the_voters_of_both_configurations() -> None:
@@ -226,8 +226,8 @@ def test_a_configured_address_is_no_registered_one() -> None:
     assert not view.addresses.registered(TWO)
     view.remember({TWO: remembered("remembered-2:1", 10)})
     assert view.addresses.registered(TWO)
-    view.update(registered(ONE, THREE), Offset(5))
+    view.update(registered(ONE, THREE), Position(5))
     assert view.addresses.registered(TWO)
-    view.update(registered(ONE, THREE), Offset(10))
+    view.update(registered(ONE, THREE), Position(10))
     assert not view.addresses.registered(TWO)
     assert view.addresses.registered(THREE)

@@ -23,7 +23,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
@@ -50,7 +50,7 @@ from tests.support.simulated.store_harness import run
 
 TERM = Term(1)
 ENTRIES = 8
-DAMAGED = (Offset(2), Offset(5))
+DAMAGED = (Position(2), Position(5))
 NODES = tuple(map(NodeId, (1, 2, 3)))
 MEMBERS = Membership(tuple(Replica(ReplicaId(n), n, DirectoryId(0xD0 + n)) for n in NODES))
 PARTITION = GroupCreation(GroupId(9), MEMBERS, ReplicaId(1), "partition", topic_id=7, partition=0)
@@ -69,7 +69,7 @@ class RepairedLog(MemoryLog):
         self.repairs = 0
         self.has_let_go = False
 
-    async def repair(self, start: Offset, fetch: FetchCopy) -> bool:
+    async def repair(self, start: Position, fetch: FetchCopy) -> bool:
         """As GroupLog does, from one source."""
         self.repairs += 1
         at, end = DAMAGED
@@ -107,7 +107,7 @@ def fill(group: MemoryGroup) -> None:
         draft = BatchEntryCodec().records(group.creation, [b"%d" % number], 1)
         base = group.log.end.end
         frame = draft.frame(base, TERM)
-        meta = EntryMeta(base, Offset(base + draft.span), TERM, len(frame))
+        meta = EntryMeta(base, Position(base + draft.span), TERM, len(frame))
         group.log.append(WriteSequence(0), [frame], [meta])
     group.commit()
 
@@ -149,7 +149,7 @@ class World:
 
     def repair(self, seconds: float = DUE_S, *, of_snapshot: bool = False) -> None:
         """Report the damage, and let the repairer work for so long."""
-        start, end = (Offset(0), self.log.start.end) if of_snapshot else DAMAGED
+        start, end = (Position(0), self.log.start.end) if of_snapshot else DAMAGED
         group_id = self.group.creation.group_id
         damaged = DamagedRange(group_id, start, end, "a file", "rot", of_snapshot)
 
@@ -173,29 +173,29 @@ class Source:
         self.end = end
         self.asked = 0
 
-    def save_snapshot_soon(self, through: Offset) -> bool:
+    def save_snapshot_soon(self, through: Position) -> bool:
         self.asked += 1
         return self.end >= through
 
 
 def has_let_go(world: World, node_id: NodeId) -> None:
     """Part of it at least: the range is not whole there any more."""
-    run(world.other[node_id].log.save_snapshot(LogPosition(TERM, Offset(3)), b"state"))
+    run(world.other[node_id].log.save_snapshot(LogPosition(TERM, Position(3)), b"state"))
 
 
 def has_let_go_here(world: World) -> None:
-    run(world.log.save_snapshot(LogPosition(TERM, Offset(3)), b"state"))
+    run(world.log.save_snapshot(LogPosition(TERM, Position(3)), b"state"))
 
 
 def is_behind(world: World, node_id: NodeId) -> None:
     """It does not know that the end of the range is committed."""
-    world.other[node_id].commit_end = Offset(4)
+    world.other[node_id].commit_end = Position(4)
 
 
 def is_behind_and_trimmed(world: World, node_id: NodeId) -> None:
     """After a start a replica knows no more to be committed than where its log begins."""
     has_let_go(world, node_id)
-    world.other[node_id].commit_end = Offset(3)
+    world.other[node_id].commit_end = Position(3)
 
 
 def is_unreachable(world: World, node_id: NodeId) -> None:
@@ -212,7 +212,7 @@ def awaits_a_copy(world: World, node_id: NodeId) -> None:
 
 def fails_with(error: Exception) -> Callable[[World, NodeId], None]:
     def fails(world: World, node_id: NodeId) -> None:
-        async def read(start: Offset, end: Offset, max_bytes: int) -> bytes:
+        async def read(start: Position, end: Position, max_bytes: int) -> bytes:
             raise error
 
         world.other[node_id].log.read = read  # type: ignore[method-assign]
@@ -303,7 +303,7 @@ def of_users_topic(log_start: int) -> World:
     world = World(PARTITION)
     for node_id in world.other:
         has_let_go(world, node_id)
-    world.log.start = LogPosition(TERM, Offset(log_start))
+    world.log.start = LogPosition(TERM, Position(log_start))
     return world
 
 
@@ -379,7 +379,7 @@ def test_for_a_damaged_snapshot_a_copy_is_asked(*, leads: bool) -> None:
     assert (world.log.repairs, world.group.copies_asked, world.is_open) == (0, 2, True)
     assert world.handed_over == ([(OFFSETS.group_id, 0)] if leads else [])
     assert source.asked == 2
-    world.damage.close(OFFSETS.group_id, Offset(0), repaired=True, of_snapshot=True)
+    world.damage.close(OFFSETS.group_id, Position(0), repaired=True, of_snapshot=True)
     assert (world.is_open, world.damage.repaired) == (False, 1)
 
 
@@ -444,7 +444,7 @@ def test_what_is_not_known_to_be_committed_is_left_alone() -> None:
     world = World(METADATA)
     for node_id in world.other:
         has_let_go(world, node_id)
-    world.group.commit_end = Offset(DAMAGED[1] - 1)
+    world.group.commit_end = Position(DAMAGED[1] - 1)
     world.repair(3 * RETRY_PAUSE_MS / 1_000)
     assert (world.log.repairs, world.group.copies_asked, world.is_open) == (0, 0, True)
 
@@ -452,7 +452,7 @@ def test_what_is_not_known_to_be_committed_is_left_alone() -> None:
 def test_what_was_cut_away_is_not_waited_for() -> None:
     """The log ends within what was reported, and is committed as far as it goes."""
     world = World(PARTITION)
-    world.log.truncate(WriteSequence(0), Offset(DAMAGED[1] - 1))
+    world.log.truncate(WriteSequence(0), Position(DAMAGED[1] - 1))
     world.group.commit_end = world.log.end.end
     world.repair()
     assert (world.is_open, world.damage.repaired) == (False, 1)
@@ -511,8 +511,8 @@ def test_what_a_replica_answers(
     group = MemoryGroup(METADATA, NodeId(2))
     fill(group)
     if log_start:
-        run(group.log.save_snapshot(LogPosition(TERM, Offset(log_start)), b"state"))
-    group.commit_end = Offset(commit_end)
+        run(group.log.save_snapshot(LogPosition(TERM, Position(log_start)), b"state"))
+    group.commit_end = Position(commit_end)
     assert reason_of(host_of(group), request_of(0, start, end)) == reason
 
 

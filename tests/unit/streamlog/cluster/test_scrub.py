@@ -19,7 +19,7 @@ from replication.types import (
     GroupId,
     LogPosition,
     NodeId,
-    Offset,
+    Position,
     Term,
     WriteSequence,
 )
@@ -57,7 +57,7 @@ class FileLog(MemoryLog):
         """Exclusive end of what the files hold; None: they hold all."""
         self.read_ms = 0.5
 
-    async def read_file(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    async def read_file(self, start: Position, end: Position, max_bytes: int) -> bytes:
         """As GroupLog does: never across the end of a segment."""
         await asyncio.sleep(self.read_ms / 1_000)
         group_id = self.creation.group_id
@@ -66,7 +66,7 @@ class FileLog(MemoryLog):
             self.at_failure()
             raise self.failure
         if self.trims is not None and start == self.trims[0]:
-            through = Offset(self.trims[1])
+            through = Position(self.trims[1])
             self.start = LogPosition(TERM, through)
             self.entries = [entry for entry in self.entries if entry[0].base >= through]
             self.trims = None
@@ -76,8 +76,8 @@ class FileLog(MemoryLog):
                     self.world.report(group_id, first, behind)
                 raise LogCorrupt(group_id, f"offset {start}", "bits flipped")
             if start < first < end:
-                end = Offset(first)
-        limit = end if self.written is None else min(end, Offset(self.written))
+                end = Position(first)
+        limit = end if self.written is None else min(end, Position(self.written))
         frames = self._read(start, limit, 1 if self.world.one_at_a_time else max_bytes)
         self.found += [header.base_offset for _, header in iterate_frames(frames)]
         return frames
@@ -113,11 +113,11 @@ class World:
         draft = BatchEntryCodec().records(group.creation, [self.random.randbytes(entry_bytes)], 1)
         base = group.log.end.end
         frame = draft.frame(base, TERM)
-        meta = EntryMeta(base, Offset(base + draft.span), TERM, len(frame))
+        meta = EntryMeta(base, Position(base + draft.span), TERM, len(frame))
         group.log.append(WriteSequence(0), [frame], [meta])
 
     def report(self, group_id: GroupId, start: int, end: int) -> None:
-        self.damage.report(DamagedRange(group_id, Offset(start), Offset(end), "a file", "rot"))
+        self.damage.report(DamagedRange(group_id, Position(start), Position(end), "a file", "rot"))
 
     def scrub(self) -> float:
         """One round; how many seconds it took."""
@@ -144,7 +144,7 @@ def test_every_log_is_read_as_far_as_it_is_committed() -> None:
     group = world.groups[GroupId(2)]
     world.append(group, 10)
     trimmed = world.logs[3]
-    trimmed.start = LogPosition(TERM, Offset(5))
+    trimmed.start = LogPosition(TERM, Position(5))
     del trimmed.entries[:5]
     world.scrub()
     assert world.found == {1: [*range(8)], 2: [*range(8)], 3: [5, 6, 7]}
@@ -165,7 +165,7 @@ def test_snapshots_are_read_too(monkeypatch: pytest.MonkeyPatch, *, rotten: bool
     world = World()
     for number in (1, 2):
         log = world.logs[number]
-        log.snapshot = (LogPosition(TERM, Offset(2)), bytes(1_000))
+        log.snapshot = (LogPosition(TERM, Position(2)), bytes(1_000))
         world.groups[GroupId(number)].creation = creation_of(number, freed_by_snapshots=number == 1)
     if rotten:
         monkeypatch.setattr(world.logs[1], "load_snapshot", cannot_be_read)
@@ -249,7 +249,7 @@ def test_a_log_that_awaits_a_whole_copy_is_passed_over() -> None:
 @pytest.mark.parametrize(
     "failure",
     [
-        OffsetOutOfRange(Offset(0), Offset(4), Offset(8)),
+        OffsetOutOfRange(Position(0), Position(4), Position(8)),
         LogCorrupt(GroupId(1), "the log", "damaged; waits for a copy from a peer"),
         StorageFailed("writing", "the group was deleted"),
         OSError(errno.EMFILE, "Too many open files"),

@@ -20,7 +20,7 @@ from replication.group import ReplicatedGroup
 from replication.log import EntryCodec
 from replication.ports import Clock
 from replication.runtime.machine import Decision, StateMachine
-from replication.types import Offset
+from replication.types import Position
 from streamlog.coordinators.coordinator import Coordinator
 from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.internal_topic import InternalTopic
@@ -49,7 +49,7 @@ class CounterMachine(StateMachine[Counts, Added, Added]):
             raise StreamlogError(Reason.INVALID_REQUEST, f"{name} would be {total}")
         return Decision((command,), total)
 
-    def replay(self, state: Counts, record: Added, offset: Offset) -> Counts:
+    def replay(self, state: Counts, record: Added, offset: Position) -> Counts:
         return {**state, record[0]: state.get(record[0], 0) + record[1]}
 
     def encode(self, record: Added) -> bytes:

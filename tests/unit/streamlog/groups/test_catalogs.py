@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import replace
 
 from consumer_groups.types import TopicId
-from replication.types import DirectoryId, GroupId, Membership, NodeId, Offset, Replica, ReplicaId
+from replication.types import DirectoryId, GroupId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.cluster.metadata.state import (
     BootstrapRecord,
     MetadataState,
@@ -45,14 +45,14 @@ def test_the_version_moves_and_the_topics_stay() -> None:
     catalogs = Catalogs(view)
     assert catalogs.current().version == 0
     state = with_topic(blank(), 1, "orders")
-    view.update(state, Offset(5))
+    view.update(state, Position(5))
     first = catalogs.current()
     assert (first.version, list(first.by_name)) == (5, ["orders"])
-    view.update(with_topic(state, 2, CONSUMER_OFFSETS), Offset(9))
+    view.update(with_topic(state, 2, CONSUMER_OFFSETS), Position(9))
     later = catalogs.current()
     assert later.version == 9
     assert same_topics(first, later)
-    view.update(with_topic(state, 3, "returns"), Offset(12))
+    view.update(with_topic(state, 3, "returns"), Position(12))
     assert not same_topics(first, catalogs.current())
     assert list(catalogs.current().by_name) == ["orders", "returns"]
 
@@ -61,15 +61,15 @@ def test_partitions_have_their_place_in_the_order_of_all() -> None:
     """Whatever was made in between, and the next one comes after all that are there."""
     view = ClusterView(NodeConfig())
     catalogs = Catalogs(view)
-    view.update(with_topic(blank(), 1, "orders", 1, 2, next_group_id=3), Offset(5))
+    view.update(with_topic(blank(), 1, "orders", 1, 2, next_group_id=3), Position(5))
     first = catalogs.current()
     assert (first.serials, first.next_serial) == ({1: (1, 2)}, 3)
     grown = with_topic(blank(), 1, "orders", 1, 2, 7, next_group_id=8)
-    view.update(grown, Offset(6))
+    view.update(grown, Position(6))
     later = catalogs.current()
     assert (later.serials, later.next_serial) == ({1: (1, 2, 7)}, 8)
     assert later.older_count(TopicId(1), first.next_serial) == 2
-    view.update(with_topic(grown, 2, CONSUMER_OFFSETS, 8, next_group_id=9), Offset(7))
+    view.update(with_topic(grown, 2, CONSUMER_OFFSETS, 8, next_group_id=9), Position(7))
     assert (catalogs.current().serials, catalogs.current().next_serial) == ({1: (1, 2, 7)}, 9)
 
 
@@ -84,7 +84,7 @@ async def test_who_gave_up_waiting_is_forgotten() -> None:
     assert not view._waiting
     others = [asyncio.create_task(view.changed()) for _ in range(2)]
     await asyncio.sleep(0)
-    view.update(blank(), Offset(1))
+    view.update(blank(), Position(1))
     await asyncio.gather(*others)
 
 
@@ -92,25 +92,25 @@ async def test_who_waits_hears_of_topics_only() -> None:
     """A waiting coordinator sleeps through other changes."""
     view = ClusterView(NodeConfig())
     catalogs = Catalogs(view)
-    view.update(with_topic(blank(), 1, "orders"), Offset(1))
+    view.update(with_topic(blank(), 1, "orders"), Position(1))
     before = catalogs.current()
     waiting = asyncio.create_task(catalogs.changed(before))
     await asyncio.sleep(0)
-    view.update(with_topic(blank(), 1, "orders"), Offset(2))
+    view.update(with_topic(blank(), 1, "orders"), Position(2))
     await asyncio.sleep(0)
     await asyncio.sleep(0)
     assert not waiting.done()
-    view.update(blank(), Offset(3))
+    view.update(blank(), Position(3))
     assert (await waiting).by_name == {}
 
 
 def test_a_change_of_one_topic_reuses_the_entries_of_the_others() -> None:
     view = ClusterView(NodeConfig())
     catalogs = Catalogs(view)
-    view.update(state := with_topic(with_topic(blank(), 1, "orders", 1), 2, "old", 2), Offset(5))
+    view.update(state := with_topic(with_topic(blank(), 1, "orders", 1), 2, "old", 2), Position(5))
     first = catalogs.current()
     state = with_topic(replace(state, topics={1: state.topics[1]}), 3, "new", 3)
-    view.update(state, Offset(6))
+    view.update(state, Position(6))
     later = catalogs.current()
     assert later.by_name["orders"] is first.by_name["orders"]
     assert (list(later.by_name), later.serials) == (["new", "orders"], {1: (1,), 3: (3,)})

@@ -16,7 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.scheduler import silence
-from replication.types import NodeId, Offset
+from replication.types import NodeId, Position
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import NotReady
 from streamlog.client.produce.producer import Producer
@@ -198,7 +198,7 @@ def test_damage_is_told_from_when_it_is_found_until_it_is_mended(world: World) -
         world.fabric.block(other, "node3")
     assert {name: world.metrics(3)[name,] for name in DAMAGE} == dict.fromkeys(DAMAGE, 0)
     parts.store.damage.report(
-        DamagedRange(group.group_id, Offset(0), group.log.end.end, "a file", "bits flipped")
+        DamagedRange(group.group_id, Position(0), group.log.end.end, "a file", "bits flipped")
     )
     for _ in range(2):
         metrics = world.metrics(3)

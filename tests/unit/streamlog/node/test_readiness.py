@@ -9,7 +9,7 @@ from typing import Any, cast
 import pytest
 
 from replication.raft.effects import Role
-from replication.types import METADATA_GROUP, NodeId
+from replication.types import METADATA_GROUP, GroupCreation, Membership, NodeId, ReplicaId
 from streamlog.node.metrics.survey import Survey
 from streamlog.node.parts import NodeParts
 from streamlog.node.readiness import Phase, Readiness, judge
@@ -27,6 +27,7 @@ def metadata(**changes: Any) -> SimpleNamespace:
         "commit_end": 50,
         "heard_commit": (3, 50),
         "log": SimpleNamespace(end=SimpleNamespace(end=50)),
+        "creation": GroupCreation(METADATA_GROUP, Membership(()), ReplicaId(1), "metadata"),
     }
     return SimpleNamespace(**(values | changes))
 

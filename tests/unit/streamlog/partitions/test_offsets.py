@@ -14,7 +14,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     Replica,
     ReplicaId,
     Term,
@@ -46,12 +46,12 @@ class TimedLog(MemoryLog):
     """Each record's timestamp is ten times its offset."""
 
     async def offset_for_timestamp(
-        self, timestamp_ms: int, start: Offset
-    ) -> tuple[Offset, int] | None:
-        at = max(start, Offset(-(-timestamp_ms // 10)))
+        self, timestamp_ms: int, start: Position
+    ) -> tuple[Position, int] | None:
+        at = max(start, Position(-(-timestamp_ms // 10)))
         return (at, 10 * at) if at < self.end.end else None
 
-    async def record_at(self, offset: Offset, end: Offset) -> tuple[Offset, int] | None:
+    async def record_at(self, offset: Position, end: Position) -> tuple[Position, int] | None:
         return (offset, 10 * offset) if offset < end else None
 
 
@@ -65,12 +65,12 @@ def created() -> ClusterView:
         CreateTopic("a", 1, 1),
     ):
         for record in machine.decide(state, command).records:
-            state = machine.replay(state, record, Offset(at))
+            state = machine.replay(state, record, Position(at))
             at += 1
     view = ClusterView(
         NodeConfig(node_id=1, bind="n1:1", insecure=True, controllers=((1, "n1:1"),))
     )
-    view.update(state, Offset(at))
+    view.update(state, Position(at))
     return view
 
 
@@ -95,7 +95,7 @@ def establish(group: MemoryGroup) -> None:
     """The first entry of its term is committed, and with it what the old leader did."""
     group.commit()
     group.log.entries = group.log.entries[2:]
-    group.log.start = LogPosition(Term(1), Offset(2))
+    group.log.start = LogPosition(Term(1), Position(2))
 
 
 async def ask(partitions: Partitions, spec: int) -> log_service_pb2.OffsetAnswer:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from replication.types import Offset
+from replication.types import Position
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.open_messages import Lessee
 from streamlog.queues.core.reservation import WINDOW_MS
@@ -18,7 +18,7 @@ NOW, LEASE_MS, STREAM = Now(0, 1_000), 30_000, 7
 def queue():
     """A dispatcher with one expiring message and a backlog, of which 18 messages are reserved."""
     created = QueueChange(head=QueueHead(name="q", revision=1), definition=QueueDefinition())
-    queue = Dispatcher(QueueMachine().replay({}, created, Offset(0))["q"], NOW, lambda: 0.0)
+    queue = Dispatcher(QueueMachine().replay({}, created, Position(0))["q"], NOW, lambda: 0.0)
     queue.admit(Message(1, 0, 0, 10, 0, 0, 0, 0), NOW)
     queue.admit(Message(1, 0, 1, 10, 0, 0, 0, NOW.wall_ms + 10_000), NOW)
     queue.admit(Message(1, 0, 2, 10, 0, 0, 0, 0, run=100), NOW)

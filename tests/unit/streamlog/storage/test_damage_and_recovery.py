@@ -15,7 +15,7 @@ from jepsen_like.sim.ports.disk import NO_LATENCY, DiskOperation, SimDisk
 from jepsen_like.sim.ports.volume import Inode
 from replication.errors import LogCorrupt, StorageFailed
 from replication.log import LogInstaller
-from replication.types import GroupId, LogPosition, Offset, Term, WriteSequence
+from replication.types import GroupId, LogPosition, Position, Term, WriteSequence
 from streamlog.model.batch import iterate_frames
 from streamlog.storage import snapshot_file
 from streamlog.storage.entry_codec import BatchEntryCodec
@@ -60,7 +60,7 @@ def test_a_copy_whose_end_was_interrupted_leaves_the_next_alone() -> None:
 
         async def copied() -> LogInstaller:
             installer = await log.begin_install(
-                log.start, log.creation.membership, log.log_state(Offset(0)), b"snapshot"
+                log.start, log.creation.membership, log.log_state(Position(0)), b"snapshot"
             )
             for *_, frame in written:
                 await installer.write(frame)
@@ -90,7 +90,7 @@ def test_a_copy_is_read_from_its_own_files_after_one_that_could_not_be_read_back
 
         async def copied() -> LogInstaller:
             installer = await log.begin_install(
-                log.start, log.creation.membership, log.log_state(Offset(0)), None
+                log.start, log.creation.membership, log.log_state(Position(0)), None
             )
             for *_, frame in written:
                 await installer.write(frame)
@@ -185,9 +185,9 @@ async def with_snapshot(disk: SimDisk) -> tuple[NodeStore, GroupLog, bytes]:
     for write in range(1, 30):
         append_values(log, write, 1, [[random.Random(write).randbytes(2000)]])
     await log.settled()
-    await log.save_snapshot(LogPosition(Term(1), Offset(2)), b"older")
+    await log.save_snapshot(LogPosition(Term(1), Position(2)), b"older")
     older = disk.content(SNAPSHOT)
-    await log.save_snapshot(LogPosition(Term(1), Offset(20)), b"newer")
+    await log.save_snapshot(LogPosition(Term(1), Position(20)), b"newer")
     assert 2 < log.start.end <= 20
     return store, log, older
 
@@ -200,7 +200,7 @@ async def _spoil(disk: SimDisk, how: str, older: bytes) -> None:
             disk.put(SNAPSHOT, older)
         case "another log's":
             other = SegmentIdentity(0, topic_id=7, partition=2, group_id=GroupId(2))
-            through = LogPosition(Term(1), Offset(20))
+            through = LogPosition(Term(1), Position(20))
             await snapshot_file.save(disk, SNAPSHOT, other, through, b"newer")
         case "gone":
             await disk.remove(SNAPSHOT)
@@ -251,9 +251,9 @@ def test_a_snapshot_that_is_spoilt_while_the_node_runs_is_reported(
         assert (damaged.group_id, damaged.start, damaged.of_snapshot) == (1, 0, True)
         assert (damaged.end, store.damage.found) == (log.start.end, 1)
         if repaired_by == "snapshot":
-            await log.save_snapshot(LogPosition(Term(1), Offset(25)), b"newest")
+            await log.save_snapshot(LogPosition(Term(1), Position(25)), b"newest")
         else:
-            start = LogPosition(Term(1), Offset(25))
+            start = LogPosition(Term(1), Position(25))
             membership = log.creation.membership
             installer = await log.begin_install(start, membership, b"", b"newest")
             await installer.finish()
@@ -275,7 +275,7 @@ def test_a_whole_log_needs_no_snapshot(how: str) -> None:
         store, log = await with_a_log(disk, freed_by_snapshots=True)
         append_values(log, 1, 1, [[b"a"], [b"b"], [b"c"]])
         await log.settled()
-        await log.save_snapshot(LogPosition(Term(1), Offset(2)), b"state")
+        await log.save_snapshot(LogPosition(Term(1), Position(2)), b"state")
         await store.stop()
         await _spoil(disk, how, b"")
         again = new_store(disk)
@@ -332,7 +332,7 @@ def test_what_a_read_can_not_check_is_reported() -> None:
         again.damage.on_report(lambda: told.append(None))
         for _ in range(2):
             with pytest.raises(LogCorrupt):
-                await kept.read(Offset(1), kept.end.end, 1 << 20)
+                await kept.read(Position(1), kept.end.end, 1 << 20)
         assert [each.start for each in again.damage.open.values()] == [0]
         assert len(told) == 1
         await again.stop()
@@ -354,7 +354,7 @@ def test_a_sound_batch_in_the_wrong_place_is_not_served(whose: str) -> None:
         again = new_store(disk)
         await again.start(Recorder())
         kept = again.logs[GroupId(1)]
-        assert await kept.read(Offset(0), Offset(3), 1 << 20) == b"".join(e[3] for e in entries)
+        assert await kept.read(Position(0), Position(3), 1 << 20) == b"".join(e[3] for e in entries)
         creation, base, term, told = {
             "partition": (creation_of(2), 1, 2, "is of topic 7, partition 2"),
             "offset": (kept.creation, 2, 2, "begins at offset 2, not 1"),
@@ -366,9 +366,9 @@ def test_a_sound_batch_in_the_wrong_place_is_not_served(whose: str) -> None:
         for content_ in (segment.content, segment.durable):
             content_.write(SEGMENT_INFO_BYTES + len(entries[0][3]), frame)
         with pytest.raises(LogCorrupt, match=told):
-            await kept.read(Offset(1), Offset(3), 1 << 20)
+            await kept.read(Position(1), Position(3), 1 << 20)
         assert [each.start for each in again.damage.open.values()] == [0]
-        assert await kept.read(Offset(0), Offset(3), 1 << 20) == entries[0][3]
+        assert await kept.read(Position(0), Position(3), 1 << 20) == entries[0][3]
         await again.stop()
 
     run(work())
@@ -395,14 +395,14 @@ def test_what_lies_before_the_damage_is_read(damaged: int) -> None:
         for content_ in (segment.content, segment.durable):
             content_.write(place, b"xyz")
         kept = again.logs[GroupId(1)]
-        read, at = b"", Offset(0)
+        read, at = b"", Position(0)
         while at < damaged:
-            frames = await kept.read(at, Offset(20), 1 << 20)
+            frames = await kept.read(at, Position(20), 1 << 20)
             read += frames
-            at = Offset(at + len(BatchEntryCodec().split(kept.creation, frames)[0]))
+            at = Position(at + len(BatchEntryCodec().split(kept.creation, frames)[0]))
         assert read == b"".join(entry[3] for entry in entries[:damaged])
         with pytest.raises(LogCorrupt):
-            await kept.read(at, Offset(20), 1 << 20)
+            await kept.read(at, Position(20), 1 << 20)
         assert again.damage.open
         await again.stop()
 
@@ -418,7 +418,7 @@ def test_a_batch_that_was_replaced_does_not_come_back() -> None:
         store, log = await with_a_log(disk)
         first, replaced = append_values(log, 1, 1, [[b"a"], [b"b"]])
         await log.settled()
-        log.truncate(WriteSequence(2), Offset(1))
+        log.truncate(WriteSequence(2), Position(1))
         append_values(log, 3, 2, [[b"x"], [b"c"]])
         await log.settled()
         await store.stop()
@@ -464,7 +464,7 @@ def test_an_error_of_the_disk_on_a_read_is_damage(kind: str) -> None:
                 assert store.damage.open
                 continue
             for _, header in iterate_frames(frames):
-                at = Offset(header.end_offset)
+                at = Position(header.end_offset)
         disk.faults.hook = None
         await store.stop()
         return left[0] < 0

@@ -15,7 +15,7 @@ from replication.types import (
     GroupId,
     HardState,
     LogPosition,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     WriteSequence,
@@ -138,7 +138,7 @@ def test_truncation_gives_large_appends_up_without_waiting_for_them() -> None:
         kept = append_values(log, 1, 1, [[b"k" * 6000], [b"gone" * 2000]])
         append_values(log, 2, 1, [[b"gone"]])
         append_values(log, 3, 1, [[random.Random(1).randbytes(9000)]])
-        log.truncate(WriteSequence(4), Offset(1))
+        log.truncate(WriteSequence(4), Position(1))
         kept = kept[:1] + append_values(log, 5, 2, [[b"new"]])
         await log.settled()
         assert recorder.completed[GroupId(1)] == 5
@@ -296,11 +296,11 @@ def test_snapshot_is_kept_and_the_log_below_goes_in_whole_segments() -> None:
             written += append_values(log, write, 1, [[random.Random(write).randbytes(2000)]])
         await log.settled()
         assert await log.load_snapshot() is None
-        through = LogPosition(Term(1), Offset(20))
+        through = LogPosition(Term(1), Position(20))
         await log.save_snapshot(through, b"the state")
         assert 0 < log.start.end <= 20
         with pytest.raises(OffsetOutOfRange):
-            log.read_nowait(Offset(0), Offset(1), 100)
+            log.read_nowait(Position(0), Position(1), 100)
         again = new_store(disk.crash(random.Random(3)))
         await again.start(Recorder())
         found = again.logs[GroupId(1)]
@@ -329,12 +329,12 @@ def test_installed_copy_comes_with_its_snapshot_and_memberships() -> None:
         codec = BatchEntryCodec()
         draft = codec.control(target.creation, membership, 0)
         installer = await target.begin_install(
-            target.start, membership, target.log_state(Offset(0)), b"snapshot"
+            target.start, membership, target.log_state(Position(0)), b"snapshot"
         )
-        frame = draft.frame(Offset(0), Term(5))
+        frame = draft.frame(Position(0), Term(5))
         await installer.write(frame)
         with pytest.raises(LogCorrupt, match="do not connect"):
-            await installer.write(draft.frame(Offset(3), Term(5)))
+            await installer.write(draft.frame(Position(3), Term(5)))
         await installer.finish()
         again = new_store(disk.crash(random.Random(3)))
         await again.start(Recorder())
@@ -342,7 +342,7 @@ def test_installed_copy_comes_with_its_snapshot_and_memberships() -> None:
         assert isinstance(found, GroupLog)
         assert await content(found) == ((0, 1, 5, frame),)
         assert [offset for offset, _ in found.memberships] == [0, 0]
-        assert await found.load_snapshot() == (LogPosition(Term(0), Offset(0)), b"snapshot")
+        assert await found.load_snapshot() == (LogPosition(Term(0), Position(0)), b"snapshot")
         assert not any("0000000000000002/00000001" in path for path in disk.files())
         await again.stop()
 
@@ -370,7 +370,7 @@ def test_memberships_follow_appends_truncations_and_restarts() -> None:
         append_values(log, 1, 1, [[b"x", b"y"]])
         append_membership(2)
         append_membership(3)
-        log.truncate(WriteSequence(4), Offset(3))
+        log.truncate(WriteSequence(4), Position(3))
         expected = ((0, log.creation.membership), (2, changed))
         assert tuple(log.memberships) == expected
         await log.settled()
@@ -515,7 +515,7 @@ def test_a_truncation_cuts_a_file_that_needed_no_cut_before() -> None:
         append_values(log, 1, 1, [[b"kept"], [random.Random(1).randbytes(SMALL.direct_bytes)]])
         await log.settled()
         needed_cut = log.segment_log.needs_cut
-        log.truncate(WriteSequence(2), Offset(1))
+        log.truncate(WriteSequence(2), Position(1))
         assert (needed_cut, log.segment_log.needs_cut) == (False, True)
         await store.stop()
 

@@ -15,7 +15,7 @@ import pytest
 
 from jepsen_like.sim.ports.disk import SimDisk
 from replication.errors import StorageFailed
-from replication.types import GroupId, LogPosition, Offset, Term, WriteSequence
+from replication.types import GroupId, LogPosition, Position, Term, WriteSequence
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_files import REPAIRED_WITHIN_S
 from streamlog.storage.group.group_log import GroupLog
@@ -36,7 +36,7 @@ from tests.support.simulated.store_harness import (
 )
 
 ENTRIES = 12
-CUT = Offset(9)
+CUT = Position(9)
 WIDE = SegmentSettings(segment_bytes=1 << 20)
 """All of it is in one segment."""
 
@@ -77,7 +77,7 @@ class World:
         assert self.recorder.failure is None
         assert [each.start for each in self.store.damage.open.values()] == [0]
 
-    def cut(self, end: Offset) -> None:
+    def cut(self, end: Position) -> None:
         self.write += 1
         self.log.truncate(WriteSequence(self.write), end)
 
@@ -85,7 +85,7 @@ class World:
         self.write += 1
         append_values(self.log, self.write, term, [[value]])
 
-    async def fetch(self, start: Offset, end: Offset) -> Copy:
+    async def fetch(self, start: Position, end: Position) -> Copy:
         """What another replica has of it."""
         entry = next(each for each in self.sound if each[0] == start)
         return tuple(BatchEntryCodec().split(self.log.creation, entry[3])[0]), entry[3]
@@ -106,7 +106,7 @@ class World:
         await self.store.stop()
 
 
-async def fail(start: Offset, end: Offset) -> Copy:
+async def fail(start: Position, end: Position) -> Copy:
     raise ConnectionError("nobody answers")
 
 
@@ -118,8 +118,8 @@ def test_the_cut_waits_until_the_file_is_repaired() -> None:
         await world.begin()
         assert world.recorder.completed[GroupId(1)] == world.write
         with pytest.raises(ConnectionError):
-            await world.log.repair(Offset(0), fail)
-        assert await world.log.repair(Offset(0), world.fetch)
+            await world.log.repair(Position(0), fail)
+        assert await world.log.repair(Position(0), world.fetch)
         await world.check_sound()
 
     run(work())
@@ -131,10 +131,10 @@ def test_another_truncation_comes_while_the_cut_waits() -> None:
     async def work() -> None:
         world = World()
         await world.begin()
-        world.cut(Offset(CUT - 1))
+        world.cut(Position(CUT - 1))
         for number in (CUT - 1, CUT):
             world.append(2, b"%d" % number)
-        assert await world.log.repair(Offset(0), world.fetch)
+        assert await world.log.repair(Position(0), world.fetch)
         await world.store.checkpoint_now()
         found = await content(world.log)
         assert found[: CUT - 1] == world.sound[: CUT - 1]
@@ -150,15 +150,15 @@ def test_a_copy_of_the_whole_log_takes_its_place() -> None:
         world = World()
         await world.begin()
         log = world.log
-        start = LogPosition(Term(0), Offset(0))
+        start = LogPosition(Term(0), Position(0))
         installer = await log.begin_install(
-            start, log.memberships[0][1], log.log_state(Offset(0)), None
+            start, log.memberships[0][1], log.log_state(Position(0)), None
         )
         for each in world.sound[:CUT]:
             await installer.write(each[3])
         await installer.finish()
         world.append(2, b"in its place")
-        world.store.damage.close(GroupId(1), Offset(0), repaired=False)
+        world.store.damage.close(GroupId(1), Position(0), repaired=False)
         await world.check_sound()
 
     run(work())
@@ -191,7 +191,7 @@ def test_the_state_of_the_start_is_remembered() -> None:
         log = log_of(store)
         for write in range(1, 30):
             append_values(log, write, 1, [[random.Random(write).randbytes(2_000)]])
-        log.log_start_committed(Offset(12))
+        log.log_start_committed(Position(12))
         await log.settled()
         await store.checkpoint_now()
         assert log.start.end == 12
@@ -204,7 +204,7 @@ def test_the_state_of_the_start_is_remembered() -> None:
         for path in states:
             disk.flip_bits(path, len(disk.content(path)) - 1)
         again = log_of(store)
-        again.truncate(WriteSequence(1), Offset(14))
+        again.truncate(WriteSequence(1), Position(14))
         append_values(again, 2, 2, [[b"in its place"]])
         await again.settled()
         await store.checkpoint_now()

@@ -15,7 +15,7 @@ import pytest
 
 from jepsen_like.sim.ports.disk import SimDisk
 from replication.raft.effects import LogStartMoved
-from replication.types import Offset, Term, WriteSequence
+from replication.types import Position, Term, WriteSequence
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.segment import Copy
@@ -32,7 +32,7 @@ from tests.support.simulated.store_harness import (
     run,
 )
 
-MOVE = ((Offset(3), Offset(2)),)
+MOVE = ((Position(3), Position(2)),)
 
 
 async def started(disk: SimDisk) -> NodeStore:
@@ -54,7 +54,7 @@ def move_start(log: GroupLog, write: int, start: int, *, large: bytes = b"") -> 
     """An entry that moves the start, alone or beside a large one."""
     codec = BatchEntryCodec()
     base = log.end.end
-    frame = codec.control(log.creation, LogStartMoved(Offset(start)), 0).frame(base, Term(1))
+    frame = codec.control(log.creation, LogStartMoved(Position(start)), 0).frame(base, Term(1))
     metas, _ = codec.split(log.creation, frame)
     frames, entries = [frame], list(metas)
     if large:
@@ -82,7 +82,7 @@ def test_it_is_found_after_a_power_cut(checkpointed: bool, large: bytes) -> None
         again = await started(disk.crash(random.Random(3)))
         log = log_of(again)
         assert tuple(log.log_starts) == MOVE
-        log.log_start_committed(Offset(2))
+        log.log_start_committed(Position(2))
         assert tuple(log.log_starts) == ()
         await again.stop()
         assert again.recovered is not None
@@ -105,7 +105,7 @@ def test_it_is_found_through_many_lives() -> None:
             await store.stop()
         disk = disk.process_killed()
         store = await started(disk)
-        log_of(store).log_start_committed(Offset(2))
+        log_of(store).log_start_committed(Position(2))
         await store.stop()
         store = await started(disk.process_killed())
         assert tuple(log_of(store).log_starts) == ()
@@ -124,7 +124,7 @@ def test_a_truncation_takes_it_back(restarted: bool) -> None:
         store, log = await created(disk)
         move_start(log, 2, 2)
         move_start(log, 3, 3)
-        log.truncate(WriteSequence(4), Offset(4))
+        log.truncate(WriteSequence(4), Position(4))
         await log.settled()
         if restarted:
             store = await started(disk.crash(random.Random(3)))
@@ -142,16 +142,16 @@ def test_an_installed_copy_brings_it() -> None:
         store, log = await created(disk)
         move_start(log, 2, 2)
         await log.settled()
-        frames = await log.read(Offset(0), log.end.end, 1 << 20)
+        frames = await log.read(Position(0), log.end.end, 1 << 20)
         target = await store.create(creation_of(2))
         codec = BatchEntryCodec()
         metas, parts = codec.split(log.creation, frames)
         del parts
         installer = await target.begin_install(
-            target.start, target.creation.membership, target.log_state(Offset(0)), None
+            target.start, target.creation.membership, target.log_state(Position(0)), None
         )
         for meta in metas:
-            draft = codec.control(target.creation, LogStartMoved(Offset(2)), 0)
+            draft = codec.control(target.creation, LogStartMoved(Position(2)), 0)
             if meta.log_start is None:
                 draft = codec.records(target.creation, [b"x"], 0)
             await installer.write(draft.frame(meta.base, meta.term))
@@ -185,8 +185,8 @@ def test_damage_at_the_start_holds_it_back_until_it_is_repaired() -> None:
         log = log_of(store)
         segments = sorted(path for path in disk.files() if path.endswith(".segment"))
         disk.flip_bits(segments[1], 3_000)
-        begin = Offset(int(segments[1].rpartition("/")[2].partition(".")[0]))
-        wanted = Offset(begin + 2)  # within the segment
+        begin = Position(int(segments[1].rpartition("/")[2].partition(".")[0]))
+        wanted = Position(begin + 2)  # within the segment
         log.log_start_committed(wanted)
         await log.settled()
         await store.checkpoint_now()
@@ -195,7 +195,7 @@ def test_damage_at_the_start_holds_it_back_until_it_is_repaired() -> None:
         assert log.start.end == 0
         assert [each.start for each in store.damage.open.values()] == [begin]
 
-        async def fetch(start: Offset, end: Offset) -> Copy:
+        async def fetch(start: Position, end: Position) -> Copy:
             frames = b"".join(each[3] for each in sound if start <= each[0] and each[1] <= end)
             return tuple(BatchEntryCodec().split(log.creation, frames)[0]), frames
 

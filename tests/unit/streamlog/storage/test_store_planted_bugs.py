@@ -10,7 +10,7 @@ from test_store_recovery import cut_power_during_recovery_after_a_kill
 
 from replication.errors import LogCorrupt, OffsetOutOfRange, StorageFailed
 from replication.ports import Disk
-from replication.types import Offset
+from replication.types import Position
 from streamlog.storage import checkpoint, sealed_file
 from streamlog.storage.checkpoint import LoadedCheckpoint
 from streamlog.storage.checkpointer import Checkpointer
@@ -91,7 +91,7 @@ def forget_truncations_in_the_replay(patch: pytest.MonkeyPatch) -> None:
         while self.pieces and self.pieces[-1].begin.end >= end:
             self.pieces.pop()
         if not self.pieces:
-            self.trusted = min(self.trusted, Offset(end))
+            self.trusted = min(self.trusted, Position(end))
 
     patch.setattr(GroupReplay, "_truncate", truncate)
 

@@ -17,7 +17,7 @@ from replication.types import (
     HardState,
     HeardJournal,
     NodeId,
-    Offset,
+    Position,
     ReplicaId,
     Term,
     WriteSequence,
@@ -76,7 +76,7 @@ def cut_power_during_recovery_after_a_kill(seed: int) -> None:
     loop.run_until_complete(store.start(Recorder()))
     disk.latency = STUCK
     written_before = store.journal.last_lsn
-    loop.call_soon(log_of(store).truncate, WriteSequence(1), Offset(keep))
+    loop.call_soon(log_of(store).truncate, WriteSequence(1), Position(keep))
     while store.journal.last_lsn < written_before + 2:
         loop.turn()
     disk = disk.process_killed()
@@ -130,7 +130,7 @@ def test_a_removed_state_does_not_come_back_after_a_kill_and_a_power_cut() -> No
             append_values(log, write, 1, [[rng.randbytes(3_500)]])
         await log.settled()
         await store.checkpoint_now()
-        log.truncate(WriteSequence(8), Offset(2))
+        log.truncate(WriteSequence(8), Position(2))
         for write in range(9, 14):
             append_values(log, write, 2, [[b"new"]])
         await log.settled()
@@ -467,7 +467,7 @@ def test_damaged_newest_checkpoint_falls_back_to_the_one_before(seed: int) -> No
                 )
             write += 1
             cut = rng.choice([e[0] for e in entries])
-            log.truncate(WriteSequence(write), Offset(cut))
+            log.truncate(WriteSequence(write), Position(cut))
             entries = [e for e in entries if e[1] <= cut]
             write += 1
             entries += append_values(log, write, 2 + write, [[rng.randbytes(5000)]])

@@ -21,7 +21,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
-    Offset,
+    Position,
     ReplicaId,
     Term,
 )
@@ -42,21 +42,21 @@ class FakeLog:
     def __init__(self, node_id: int, term: int, entries: list[tuple[int, bytes]]) -> None:
         self.entries = entries
         self.hard_state = HardState(Term(term), None)
-        self.start = LogPosition(Term(0), Offset(0))
+        self.start = LogPosition(Term(0), Position(0))
         self.needs_install = False
         self.creation = GroupCreation(GROUP, Membership(()), ReplicaId(node_id), "partition")
 
     @property
     def end(self) -> LogPosition:
         term = self.entries[-1][0] if self.entries else 0
-        return LogPosition(Term(term), Offset(len(self.entries)))
+        return LogPosition(Term(term), Position(len(self.entries)))
 
-    def term_at(self, end: Offset) -> Term | None:
+    def term_at(self, end: Position) -> Term | None:
         if end > len(self.entries):
             return None
         return Term(self.entries[end - 1][0]) if end else Term(0)
 
-    def read_nowait(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    def read_nowait(self, start: Position, end: Position, max_bytes: int) -> bytes:
         return b"".join(
             frame(at, *self.entries[at]) for at in range(start, min(end, len(self.entries)))
         )
@@ -70,14 +70,14 @@ class FakeGroup:
         self.creation = self.log.creation
         self.role = Role.FOLLOWER
         self.term = Term(term)
-        self.commit_end = Offset(0)
+        self.commit_end = Position(0)
         self.observers: list[GroupObserver] = []
-        self.progress: dict[ReplicaId, Offset] = {}
+        self.progress: dict[ReplicaId, Position] = {}
 
     def add_observer(self, observer: GroupObserver) -> None:
         self.observers.append(observer)
 
-    def replica_progress(self) -> Mapping[ReplicaId, Offset]:
+    def replica_progress(self) -> Mapping[ReplicaId, Position]:
         return self.progress
 
     def become(self, role: Role, term: int) -> None:
@@ -86,9 +86,9 @@ class FakeGroup:
             observer.role_changed(role, Term(term), None)
 
     def commit(self, end: int) -> None:
-        self.commit_end = Offset(end)
+        self.commit_end = Position(end)
         for observer in self.observers:
-            observer.committed(Offset(end))
+            observer.committed(Position(end))
 
 
 class World:
@@ -129,7 +129,7 @@ def test_a_sound_history_is_silent() -> None:
     world.turn()
     two.commit(2)
     two.become(Role.FOLLOWER, 2)
-    one.progress = {ReplicaId(1): Offset(2), ReplicaId(2): Offset(2)}
+    one.progress = {ReplicaId(1): Position(2), ReplicaId(2): Position(2)}
     world.turn()
     world.invariants.process_dies(world.loops[2])
     world.start(2, FakeGroup(2, 2, [(1, b"a"), (1, b"b"), (2, b"c")]))
@@ -194,7 +194,7 @@ def commit_beyond_the_log(world: World) -> None:
 def forgotten_fsync(world: World) -> None:
     world.groups[1].become(Role.LEADER, 2)
     world.groups[2].become(Role.FOLLOWER, 2)
-    world.groups[1].progress = {ReplicaId(1): Offset(2), ReplicaId(2): Offset(2)}
+    world.groups[1].progress = {ReplicaId(1): Position(2), ReplicaId(2): Position(2)}
     world.turn()
     world.invariants.process_dies(world.loops[2])
     world.start(2, FakeGroup(2, 2, [(1, b"a")]))

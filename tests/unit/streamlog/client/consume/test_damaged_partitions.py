@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from replication.errors import LogCorrupt
-from replication.types import GroupId, Offset
+from replication.types import GroupId, Position
 from streamlog.client import DataCorrupt
 from streamlog.partitions.partition import Partition
 from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
@@ -28,7 +28,7 @@ def test_a_reader_is_told_of_damage_that_lasts(
     reader = Reader(world, "r1", no_position="earliest")
     assert reader.get(1)[0].value == b"a"
 
-    def damaged(partition: Partition, offset: Offset, max_bytes: int) -> bytes:
+    def damaged(partition: Partition, offset: Position, max_bytes: int) -> bytes:
         raise LogCorrupt(GroupId(1), "a segment", "CRC32C is wrong")
 
     with monkeypatch.context() as patch:

@@ -9,7 +9,15 @@ import pytest
 
 from replication.multiraft.group import Group
 from replication.raft.effects import Role
-from replication.types import DirectoryId, Membership, NodeId, Replica, ReplicaId
+from replication.types import (
+    DirectoryId,
+    GroupCreation,
+    GroupId,
+    Membership,
+    NodeId,
+    Replica,
+    ReplicaId,
+)
 from streamlog.cluster.membership_steps import LAG_MAX
 from streamlog.node.metrics import survey as module
 from streamlog.node.metrics.survey import WORST_SHOWN, Survey, worst
@@ -26,7 +34,7 @@ def look_at(live: frozenset[NodeId] = LIVE, **changes: Any) -> Survey:
     progress = changes.pop("progress", {ReplicaId(n): 100 for n in (1, 2, 3)})
     end, needs_install = changes.pop("end", 100), changes.pop("needs_install", False)
     values: dict[str, Any] = {
-        "creation": SimpleNamespace(topic_id=KEY[0], partition=KEY[1]),
+        "creation": GroupCreation(GroupId(1), MEMBERS, ReplicaId(1), "partition", *KEY),
         "failed": None,
         "role": Role.FOLLOWER,
         "term": 5,

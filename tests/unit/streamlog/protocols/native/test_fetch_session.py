@@ -21,6 +21,7 @@ from replication.types import (
     Membership,
     NodeId,
     Offset,
+    Position,
     Replica,
     ReplicaId,
 )
@@ -41,7 +42,7 @@ from tests.support.fakes.memory_group import MemoryGroup
 
 TOPIC = 7
 FIRST = 1
-"""Offset 0 holds the entry that begins the leader's term."""
+"""Position 0 holds the entry that begins the leader's term."""
 BIG = 1 << 30
 TIMEOUT_S = 60
 NO_RACKS: Any = None
@@ -154,7 +155,7 @@ class SlowDisk:
         self._read = group.log.read
         group.log.read = self.read  # type: ignore[method-assign]
 
-    async def read(self, start: Offset, end: Offset, max_bytes: int) -> bytes:
+    async def read(self, start: Position, end: Position, max_bytes: int) -> bytes:
         self.under_way += 1
         self.most = max(self.most, self.under_way)
         await self._gate.wait()

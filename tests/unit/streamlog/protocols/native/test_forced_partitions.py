@@ -93,7 +93,11 @@ def test_a_refusal_tells_the_position_of_a_log_that_would_do() -> None:
     with pytest.raises(StreamlogError, match="a majority of its members is alive") as caught:
         asked(cluster, 1, dry_run=True)
     assert caught.value.reason is Reason.RECOVERY_REFUSED
-    assert caught.value.metadata == {"end_term": str(end.term), "end_offset": str(end.end)}
+    assert caught.value.metadata == {
+        "end_term": str(end.term),
+        "end_offset": str(end.end),
+        "end_slot": "0",
+    }
     cluster.close()
     cluster = Cluster(3)
     cluster.boot(3)

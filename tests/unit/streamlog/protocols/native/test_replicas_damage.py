@@ -9,7 +9,7 @@ from typing import cast
 
 from replication.group import GroupHost
 from replication.ports import Disk
-from replication.types import METADATA_GROUP, GroupId, NodeId, Offset
+from replication.types import METADATA_GROUP, GroupId, NodeId, Position
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.view import ClusterView
 from streamlog.protocols.native.admin import replicas
@@ -37,7 +37,7 @@ class Node:
         ]
         groups = {each.group_id: MemoryGroup(each, NodeId(1)) for each in creations}
         for group in groups.values():
-            vars(group)["start"] = Offset(0)
+            vars(group)["start"] = Position(0)
             vars(group.log).update(size_bytes=1, segment_count=1)
         topics = {
             topic_id: SimpleNamespace(name=name, topic_id=topic_id)
@@ -65,7 +65,12 @@ class Node:
     def report(self, group: int, start: int, end: int, *, of_snapshot: bool = False) -> None:
         self.damage.report(
             DamagedRange(
-                GroupId(group), Offset(start), Offset(end), "a file", "rot", of_snapshot=of_snapshot
+                GroupId(group),
+                Position(start),
+                Position(end),
+                "a file",
+                "rot",
+                of_snapshot=of_snapshot,
             )
         )
 
@@ -98,7 +103,7 @@ def test_open_damage_is_told_with_its_partitions() -> None:
     assert answer.damaged_range_count == 4
     of_topic = node.describe("rides")
     assert (named(of_topic), of_topic.damaged_range_count) == (ours, 2)
-    node.damage.close(GroupId(7), Offset(10), repaired=True)
+    node.damage.close(GroupId(7), Position(10), repaired=True)
     assert named(node.describe("rides")) == ours[1:]
 
 

@@ -14,7 +14,7 @@ import pytest
 from jepsen_like.sim.ports.disk import NO_LATENCY, DiskOperation, SimDisk, SimFile
 from replication.errors import LogCorrupt
 from replication.group import GroupHost
-from replication.types import GroupId, Offset
+from replication.types import GroupId, Position
 from streamlog.cluster.scrub import Scrubber
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.store import NodeStore
@@ -76,7 +76,7 @@ async def replace(store: NodeStore, disk: SimDisk) -> None:
     frames = [frame for *_, frame in await content(log_of(source))]
     await source.stop()
     log = log_of(store)
-    membership, state = log.creation.membership, log.log_state(Offset(0))
+    membership, state = log.creation.membership, log.log_state(Position(0))
     installer = await log.begin_install(log.start, membership, state, None)
     for frame in frames:
         await installer.write(frame)
@@ -117,7 +117,7 @@ def test_a_reader_that_finds_the_files_gone_reports_no_damage_of_a_closed_log(
         disk.open = late  # type: ignore[method-assign]
         log = log_of(store)
         read = log.read_file if scrubs else log.read
-        reading = asyncio.create_task(read(Offset(0), log.end.end, 100))
+        reading = asyncio.create_task(read(Position(0), log.end.end, 100))
         await reached.wait()
         await happens(store, disk)
         go.set()

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.batch import payload_crc32c
 from streamlog.model.cluster_version import KAFKA
@@ -335,6 +336,20 @@ def native_batch(value):
     made.record_count, made.last_offset_delta = 1, 0
     made.payload_crc32c = payload_crc32c(made, payload)
     return made
+
+
+def test_dense_offsets_count_records():
+    with silence(), new_topics_with(12):
+        world = World(1)
+        for offset in range(3):
+            assert world.produce(numbered(offset)).base_offset == offset
+            world.restart()
+            assert world.produce(numbered(offset)).base_offset == offset
+        world.trim(1)
+        assert (world.look_up(EARLIEST), world.look_up(LATEST)) == ((1, -1), (3, -1))
+        assert (world.values(1), world.fetch(3, max_wait_ms=0).high_watermark) == ([b"1", b"2"], 3)
+        assert world.fetch(0).error_code == world.fetch(4).error_code == 1
+        world.dispose()
 
 
 def test_control_entries_are_no_lag_and_stop_nobody(world):

@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import replace
 from typing import Any, cast
 
-from replication.types import Offset
+from replication.types import Position
 from streamlog.cluster.view import ClusterView
 from streamlog.model.settings.node import NodeConfig
 from streamlog.protocols.native.records.subscribe import _Subscription
@@ -34,7 +34,7 @@ async def test_partitions_that_came_while_it_began() -> None:
     def grow(offset: int, *group_ids: int) -> None:
         state = with_topic(blank(), 1, "t", *group_ids)
         by_name = {topic.name: topic for topic in state.topics.values()}
-        view.update(replace(state, topics_by_name=by_name), Offset(offset))
+        view.update(replace(state, topics_by_name=by_name), Position(offset))
 
     grow(1, 1, 2)
     reading = Reading(0)

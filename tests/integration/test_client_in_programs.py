@@ -440,3 +440,21 @@ def test_an_unclosed_queue_reports_its_lost_acknowledgements(bootstrap, topic, e
         assert done.stderr == ""
     else:
         assert "was not closed, and 1 of its acknowledgements" in done.stderr
+
+
+def test_a_queue_that_outlives_its_program_reports_its_lost_acknowledgements(bootstrap, topic):
+    """A pending gRPC call can keep the queue alive until the end, as the extra reference does."""
+    code = """
+        import asyncio, ctypes, os
+        from streamlog.client import Admin, Queue
+        A, T = os.environ["A"], os.environ["T"]
+        async def main():
+            async with Admin(A) as admin:
+                await admin.create_queue(T, topic=T)
+            queue = Queue(A, T)
+            ctypes.pythonapi.Py_IncRef(ctypes.py_object(queue))
+            await queue.send(b"x")
+            queue.ack_nowait(await queue.receive())
+        asyncio.run(main())
+    """
+    assert "was not closed, and 1 of its" in program(bootstrap, topic, code).stderr

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import weakref
 from collections.abc import Iterable
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -39,11 +41,27 @@ _LOG = logging.getLogger("streamlog.client")
 Received = Message[Any]
 
 
+@dataclass(slots=True)
+class _Unconfirmed:
+    """Counts the messages given to `ack_nowait` whose outcome is not known yet."""
+
+    queue: str
+    loop: asyncio.AbstractEventLoop
+    count: int = 0
+
+    def report(self) -> None:
+        """Tell the event loop that the queue was never closed, if that has lost anything."""
+        if self.count:
+            message = (
+                f"the Queue {self.queue} was not closed, and {self.count} of its"
+                " acknowledgements were not confirmed, so those messages may be delivered again;"
+                " await queue.close(), or leave its `async with` block"
+            )
+            self.loop.call_exception_handler({"message": message})
+
+
 class Settlements:
     """The settling side of one `Queue`. It owns the stream, which the `Prefetcher` also uses."""
-
-    _loop: asyncio.AbstractEventLoop | None = None
-    """The event loop of `ack_nowait`, from its first call until the queue is closed."""
 
     def __init__(self, metadata: ClusterMetadata, start: pb.ConsumeStart) -> None:
         # A reject can be refused, which must not take other settlements with it.
@@ -51,19 +69,12 @@ class Settlements:
         self.stream = ConsumeStream(metadata, start, self._settler.repeat)
         self._unawaited: list[Received] = []
         """The messages that `ack_nowait` has collected in this turn of the event loop."""
+        self._unawaited_outcomes: dict[Outcome, None] = {}
+        self._repeats: set[bytes] = set()
+        """The receipts of those messages in `_unawaited` that may be acknowledged already."""
         self._queue = start.queue
-        self._unconfirmed = 0
-        """The number of messages given to `ack_nowait` whose outcome is not known yet."""
-
-    def __del__(self) -> None:
-        """Report unconfirmed acknowledgements to the event loop if the queue was never closed."""
-        if self._loop is not None and self._unconfirmed:
-            message = (
-                f"the Queue {self._queue} was not closed, and {self._unconfirmed} of its"
-                " acknowledgements were not confirmed, so those messages may be delivered again;"
-                " await queue.close(), or leave its `async with` block"
-            )
-            self._loop.call_exception_handler({"message": message})
+        self._unconfirmed: _Unconfirmed | None = None
+        """It exists from the first call of `ack_nowait` until the queue is closed."""
 
     async def settle(
         self,
@@ -75,6 +86,12 @@ class Settlements:
         results_wait_ms: int,
     ) -> bool:
         """Settle messages, and return whether all of them were still this worker's. Raises ClientError."""
+        if (self._unawaited or self._unawaited_outcomes) and any(
+            each.may_be_acknowledged for each in messages
+        ):  # The earlier acknowledgement comes first, and its result decides this one.
+            self._send_unawaited()
+            self.stream.hurry_results()
+            await asyncio.wait(list(self._unawaited_outcomes))
         sent_s = asyncio.get_running_loop().time()
         if how == pb.DISPOSITION_EXTEND:
             results = await _results(self._send(messages, how, for_ms, ""))
@@ -114,13 +131,18 @@ class Settlements:
 
     def ack_nowait(self, messages: list[Received]) -> None:
         """Acknowledge messages in the next turn of the event loop, together with any others."""
+        if (unconfirmed := self._unconfirmed) is None:
+            unconfirmed = self._unconfirmed = _Unconfirmed(self._queue, asyncio.get_running_loop())
+            # Unlike __del__, this also runs at exit if a pending call keeps the queue alive.
+            weakref.finalize(self, unconfirmed.report)
         if not self._unawaited:
-            self._loop = asyncio.get_running_loop()
-            self._loop.call_soon(self._send_unawaited)
+            unconfirmed.loop.call_soon(self._send_unawaited)
         for each in messages:
+            if each.may_be_acknowledged:
+                self._repeats.add(each.receipt)
             each.is_settled = each.may_be_acknowledged = True
         self._unawaited += messages
-        self._unconfirmed += len(messages)
+        unconfirmed.count += len(messages)
 
     async def close(self) -> None:
         """Wait up to CLOSE_S for the outstanding settlements, and end the stream."""
@@ -136,27 +158,35 @@ class Settlements:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
-        self._loop = None
+        if self._unconfirmed is not None:
+            self._unconfirmed.count, self._unconfirmed = 0, None
 
     def _send_unawaited(self) -> None:
         messages, self._unawaited = self._unawaited, []
+        repeats, self._repeats = self._repeats, set()
         sent_s, step = asyncio.get_running_loop().time(), SETTLE_RECEIPTS_MAX
         outcomes = self._send(messages, pb.DISPOSITION_ACK, None, "", UNAWAITED_RESULTS_WAIT_MS)
         for number, outcome in enumerate(outcomes):
             part = messages[number * step : (number + 1) * step]
-            outcome.add_done_callback(partial(self._report_unawaited, part, sent_s))
+            self._unawaited_outcomes[outcome] = None
+            outcome.add_done_callback(partial(self._report_unawaited, part, repeats, sent_s))
 
-    def _report_unawaited(self, messages: list[Received], sent_s: float, outcome: Outcome) -> None:
+    def _report_unawaited(
+        self, messages: list[Received], repeats: set[bytes], sent_s: float, outcome: Outcome
+    ) -> None:
+        del self._unawaited_outcomes[outcome]
         if isinstance(results := outcome.result(), ClientError):
             _LOG.warning(
                 "queue_call_failed", extra={**log_fields(messages[0]), "error": str(results)}
             )
-        else:
+        elif results.count(pb.SETTLE_RESULT_OK) < len(results):
             _log_late(messages, results, sent_s)
-        if not isinstance(
-            results, ClientClosed
-        ):  # The end of the event loop causes that error too.
-            self._unconfirmed -= len(messages)
+            for each, result in zip(messages, results, strict=True):
+                if result not in _SUCCESSES and each.receipt not in repeats:
+                    each.may_be_acknowledged = False
+        # The end of the event loop also causes ClientClosed.
+        if self._unconfirmed is not None and not isinstance(results, ClientClosed):
+            self._unconfirmed.count -= len(messages)
 
     def _send(
         self,

@@ -63,6 +63,33 @@ async def test_a_worker_may_acknowledge_a_message_twice(world, first):
 
 
 @ON_BOTH_PATHS
+@pytest.mark.parametrize("how", ["nack", "reject", "release", "extend"])
+@simulated
+async def test_no_settlement_overtakes_an_unawaited_acknowledgement(world, how, on_stream):
+    async with world.client(None, as_node=True) as client:
+        message = await leased(world, client, on_stream=on_stream)
+        message.ack_nowait()
+        assert not await getattr(message, how)()
+        assert (await world.admin.describe_queue("q")).totals.acknowledged == 1
+
+
+@ON_BOTH_PATHS
+@pytest.mark.parametrize("is_purged", [False, True])
+@simulated
+async def test_an_unawaited_acknowledgement_counts_only_if_it_succeeded(
+    world, is_purged, on_stream
+):
+    async with world.client(None, as_node=True) as client:
+        message = await leased(world, client, on_stream=on_stream)
+        if is_purged:
+            await world.admin.purge_queue("q")
+        for _ in range(2):
+            message.ack_nowait()
+            await asyncio.sleep(0)
+        assert await message.ack() != is_purged
+
+
+@ON_BOTH_PATHS
 @simulated
 async def test_an_acknowledgement_whose_answer_was_lost_succeeds(world, monkeypatch, on_stream):
     unary, answers = Connection.unary, []

@@ -5,8 +5,9 @@ Filters have no regular expressions, so the time that a match takes is bounded.
 
 from __future__ import annotations
 
+import re
 from enum import IntEnum
-from math import inf, isnan
+from math import inf
 from typing import Final, NamedTuple
 
 from streamlog.model.errors import Reason, StreamlogError
@@ -19,6 +20,7 @@ WORDS_MAX: Final = 32
 the rest.
 """
 NUMBER_BYTES_MAX: Final = 64
+_DECIMAL: Final = re.compile(rb"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?")
 
 Bounds = tuple[float, float]
 """The least and the greatest number of a range, both inclusive."""
@@ -108,10 +110,7 @@ def conditions_of(wanted: RecordFilter) -> tuple[list[Condition], list[Condition
 
 def number_in(value: bytes) -> float | None:
     """Return the number that a header's value spells, or None if it is not a number."""
-    try:
-        return None if len(value) > NUMBER_BYTES_MAX or isnan(number := float(value)) else number
-    except ValueError:
-        return None
+    return float(value) if len(value) <= NUMBER_BYTES_MAX and _DECIMAL.fullmatch(value) else None
 
 
 def _condition(of: HeaderCondition, *, is_negated: bool = False) -> Condition:

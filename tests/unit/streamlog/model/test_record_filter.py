@@ -58,3 +58,10 @@ def test_conditions(test, holds):
 def test_what_can_not_be_meant_is_refused(wrong):
     with pytest.raises(StreamlogError, match="a filter has"):
         check_filter(RecordFilter(**wrong))
+
+
+def test_only_decimal_numbers_lie_in_a_range():
+    wanted = RecordFilter(all_of=[{"name": "n", "range": {"least": 5}}])
+    decimal, others = [b"7", b"+7.", b".7E1"], [b"inf", b"1_0", b" 7", b"7\n", b"0x10", b".", b""]
+    records = {each: Record(headers=[{"name": "n", "value": each}]) for each in decimal + others}
+    assert [value for value, record in records.items() if passes(wanted, record)] == decimal

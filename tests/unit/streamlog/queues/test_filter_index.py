@@ -76,8 +76,10 @@ def test_the_tables_of_ranges_agree_with_comparisons(numbers):
         outside.add(bounds, None)
     for number in numbers:
         expected = {(a, b) for a, b in ranges if a <= number <= b}
-        assert set(within.find([repr(number).encode()])) == expected
-        assert set(outside.find([repr(number).encode()])) == ranges - expected
+        assert set(within.find([repr(number).replace("inf", "1e999").encode()])) == expected
+        assert (
+            set(outside.find([repr(number).replace("inf", "1e999").encode()])) == ranges - expected
+        )
 
 
 def header(name, **test):

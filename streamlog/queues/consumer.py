@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf
-from typing import Final, NamedTuple
+from typing import Final
 
 from replication.ports import ServerStream
 from replication.wakeup import Wakeup
@@ -56,7 +56,8 @@ class _Delivery:
     credit_epoch: int = -1
 
 
-class _Results(NamedTuple):
+@dataclass(slots=True)
+class _Results:
     """The results of one request that are not sent yet."""
 
     revision: int
@@ -168,20 +169,24 @@ class Consumer(Receiver):
         if settlements := request.settlements:
             results = await self._workers.decide_settlements(settlements)
             self._unsent_results += len(results)
-            due_s = self._loop.time() + request.results_wait_ms / 1_000
-            self._results.append(_Results(self._commits.next_revision, results, due_s))
-            if not request.results_wait_ms or self._unsent_results >= RESULTS_MAX:
-                self._hurry_results()
-            elif self._results_timer is None or due_s < self._results_due_s:
-                self._look_at_results_at(due_s)
+            self._results.append(_Results(self._commits.next_revision, results, inf))
             if self._workers.needs_round():
                 self._commits.soon()
-        elif request.HasField("results_wait_ms") and not request.results_wait_ms:
-            self._hurry_results()
+        if self._results and (settlements or request.HasField("results_wait_ms")):
+            self._send_results_within(request.results_wait_ms)
         if request.withdraw_credit and self.credit:
             self._end_credit()
         if request.credit:
             self._add_credit(request.credit, request.wait_ms)
+
+    def _send_results_within(self, wait_ms: int) -> None:
+        """Set the deadline of all results so far. The newest ones carry it."""
+        newest = self._results[-1]
+        newest.due_s = min(newest.due_s, self._loop.time() + wait_ms / 1_000)
+        if not wait_ms or self._unsent_results >= RESULTS_MAX:
+            self._hurry_results()
+        elif self._results_timer is None or newest.due_s < self._results_due_s:
+            self._look_at_results_at(newest.due_s)
 
     def _look_at_results_at(self, due_s: float) -> None:
         if self._results_timer is not None:

@@ -32,9 +32,9 @@ def receipts_of(queue_id: int, ids: range, lease: int) -> list[bytes]:
 def leases_in(receipts: Sequence[bytes], own_queue_id: int) -> list[Leased]:
     """Decode receipts, and join those of consecutive messages. Raises INVALID_REQUEST."""
     if not {*map(len, receipts)} <= {_RECEIPT.size}:
-        raise StreamlogError(
-            Reason.INVALID_REQUEST, "a receipt was not issued by Receive or Consume"
-        )
+        wrong = next(each for each in receipts if len(each) != _RECEIPT.size)
+        why = f"the receipt {wrong[:32]!r} was not issued by Receive or Consume"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
     found: list[Leased] = []
     first = end = last_lease = NO_ID
     for queue_id, id_, lease in _RECEIPT.iter_unpack(b"".join(receipts)):

@@ -56,7 +56,9 @@ def test_results_that_may_wait_share_commits_and_responses(world):
     assert list(stream.responses[-1].results) == [OK] * 16
 
 
-@pytest.mark.parametrize("later", ["nothing", "a shorter wait", "a request to hurry"])
+@pytest.mark.parametrize(
+    "later", ["nothing", "a shorter wait", "a request to hurry", "only a wait"]
+)
 def test_results_wait_only_as_long_as_the_worker_allows(world, later):
     world.send(b"a", b"b")
     stream = world.consume()
@@ -70,6 +72,8 @@ def test_results_wait_only_as_long_as_the_worker_allows(world, later):
         stream.send(settlements=settlement("ACK", second), results_wait_ms=100)
     elif later == "a request to hurry":
         stream.send(results_wait_ms=0)
+    elif later == "only a wait":
+        stream.send(results_wait_ms=100)
     world.run(0.2)
     assert len(stream.responses) == count + (later != "nothing")
     world.run(1.4)

@@ -27,6 +27,7 @@ from streamlog.model.record_set import (
     decode_payload,
     new_decompressor,
 )
+from streamlog.model.sparse import is_sparse, offset_deltas
 from streamlog.model.varint import zigzag_varint
 from streamlog.v1.record_pb2 import Record, RecordSet
 
@@ -45,12 +46,18 @@ class KafkaRecord(NamedTuple):
 
 
 def records_of(header: BatchHeader, payload: bytes) -> Iterator[Record]:
-    """Return the records of a stored batch in either format. Raises MalformedPayload."""
+    """Return the records of a stored batch in either format, each with its true `offset_delta`.
+
+    Raises MalformedPayload.
+    """
     if header.version == KAFKA_FORMAT_VERSION:
         found = read_kafka_records(decompress(payload, header.codec))
         return (_native(record, record.offset_delta) for record, _ in found)
     size_bytes = header.uncompressed_bytes
-    return iter(decode_payload(payload, header.codec, size_bytes, new_decompressor()).records)
+    records = decode_payload(payload, header.codec, size_bytes, new_decompressor()).records
+    for record, offset_delta in zip(records, offset_deltas(header, records), strict=False):
+        record.offset_delta = offset_delta
+    return iter(records)
 
 
 def deltas_of(header: BatchHeader, payload: bytes) -> Iterator[tuple[int, int]]:
@@ -58,7 +65,7 @@ def deltas_of(header: BatchHeader, payload: bytes) -> Iterator[tuple[int, int]]:
 
     Raises MalformedPayload.
     """
-    if header.version != KAFKA_FORMAT_VERSION:
+    if header.version != KAFKA_FORMAT_VERSION or is_sparse(header):
         for record in records_of(header, payload):
             yield record.offset_delta, record.timestamp_delta_ms
         return
@@ -134,15 +141,16 @@ def kafka_to_native(plain: bytes, start: int) -> tuple[bytes, int, int, int]:
     return RecordSet(records=records).SerializeToString(), len(records), greatest, end
 
 
-def native_to_kafka(serialized: bytes) -> bytes:
+def native_to_kafka(serialized: bytes, header: BatchHeader | None = None) -> bytes:
     """Convert a serialized RecordSet to Kafka's encoding.
 
-    The records are renumbered by position. The leader validated only the first and the last of a
-    native producer's offset deltas, and a wrong one would mislead Kafka's consumers.
+    The records are numbered by their place, unless `header` is that of a sparse batch. The compiled
+    codec always numbers them by their place. Raises MalformedPayload.
     """
     parts: list[bytes] = []
-    record_set = decode_payload(serialized, CODEC_NONE, len(serialized), new_decompressor())
-    for number, record in enumerate(record_set.records):
+    records = decode_payload(serialized, CODEC_NONE, len(serialized), new_decompressor()).records
+    deltas = offset_deltas(header, records) if header else range(len(records))
+    for number, record in zip(deltas, records, strict=False):
         key = record.key if record.HasField("key") else None
         value = record.value if record.HasField("value") else None
         headers = [(h.name, h.value if h.HasField("value") else None) for h in record.headers]

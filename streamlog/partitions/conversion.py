@@ -3,6 +3,7 @@
 A Kafka batch becomes as many native batches as their limits require. They are compressed with zstd
 if the original was compressed. A native batch becomes one uncompressed Kafka batch, because not
 every client supports zstd. Offsets, timestamps and content are kept, but the producer id is not.
+The converted batches cover the same offsets as the original, including the holes of a sparse batch.
 
 Invariant: only one conversion runs at a time. That bounds memory, and a batch that several readers
 want at once is converted only once.
@@ -12,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from replication.ports import Worker
@@ -32,14 +33,18 @@ from streamlog.model.batch import (
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.kafka_compression import decompress
-from streamlog.model.kafka_records import kafka_to_native, native_to_kafka
+from streamlog.model.kafka_records import kafka_to_native, native_to_kafka, read_kafka_records
 from streamlog.model.record_set import MalformedPayload, inflate, new_compressor, new_decompressor
+from streamlog.model.sparse import is_sparse, offset_deltas
+from streamlog.v1.record_pb2 import RecordSet
 
 CACHE_BYTES: Final = 32 * 1024 * 1024
 """The newest conversion is kept even when it is larger."""
 ENTRY_OVERHEAD_BYTES: Final = 700
 BATCHES_MAX: Final = 512
 """The maximum number of stored batches that one call handles."""
+NO_TIMESTAMP: Final = -1
+"""The first timestamp of a Kafka batch without records."""
 
 
 class Conversions:
@@ -130,10 +135,20 @@ def convert(header: BatchHeader, payload: bytes) -> list[bytes]:
 
 def _to_native(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
     plain, at = decompress(payload, header.codec), 0
+    deltas = offset_deltas(header, (record for record, _ in read_kafka_records(plain)))
+    if not deltas:
+        yield _draft(header, FORMAT_VERSION, b"", 0, header.span)
+    done = start = 0  # The records and the offsets that the earlier pieces cover.
     while at < len(plain):
         piece = compiled.codec.kafka_to_native(plain, at) if compiled.codec else None
         records, count, greatest_delta_ms, at = piece or kafka_to_native(plain, at)
-        draft = _draft(header, FORMAT_VERSION, records, count)
+        span = count
+        if is_sparse(header):
+            own = [each - start for each in deltas[done : done + count]]
+            records = _renumbered(records, own)
+            span = own[-1] + 1 if at < len(plain) else header.span - start
+        done, start = done + count, start + span
+        draft = _draft(header, FORMAT_VERSION, records, count, span)
         draft.max_timestamp_ms = header.first_timestamp_ms + greatest_delta_ms
         if header.codec != CODEC_NONE:
             draft.format_and_flags = FORMAT_VERSION | CODEC_ZSTD << CODEC_SHIFT
@@ -141,19 +156,32 @@ def _to_native(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
         yield draft
 
 
+def _renumbered(serialized: bytes, deltas: Sequence[int]) -> bytes:
+    record_set = RecordSet.FromString(serialized)
+    for record, offset_delta in zip(record_set.records, deltas, strict=True):
+        record.offset_delta = offset_delta
+    return record_set.SerializeToString()
+
+
 def _to_kafka(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
     if header.codec != CODEC_NONE:
         payload = inflate(payload, header.codec, header.uncompressed_bytes, new_decompressor())
-    records = compiled.codec.native_to_kafka(payload) if compiled.codec else None
-    yield _draft(header, KAFKA_FORMAT_VERSION, records or native_to_kafka(payload), header.span)
+    codec = None if is_sparse(header) else compiled.codec
+    records = (codec.native_to_kafka(payload) if codec else None) or native_to_kafka(
+        payload, header
+    )
+    draft = _draft(header, KAFKA_FORMAT_VERSION, records, header.record_count, header.span)
+    if not records:
+        draft.first_timestamp_ms = NO_TIMESTAMP
+    yield draft
 
 
-def _draft(header: BatchHeader, version: int, records: bytes, count: int) -> BatchDraft:
+def _draft(header: BatchHeader, version: int, records: bytes, count: int, span: int) -> BatchDraft:
     return BatchDraft(
         topic_id=header.topic_id,
         partition=header.partition,
         format_and_flags=version | CODEC_NONE << CODEC_SHIFT,
-        last_offset_delta=count - 1,
+        last_offset_delta=span - 1,
         record_count=count,
         first_timestamp_ms=header.first_timestamp_ms,
         max_timestamp_ms=header.max_timestamp_ms,

@@ -30,6 +30,7 @@ from streamlog.model.batch import FORMAT_VERSION, ID_BYTES_MAX, IDS_PER_BATCH_MA
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import decode_payload, new_decompressor
 from streamlog.model.shares import Shares, ceiling
+from streamlog.model.sparse import consecutive_end, offset_deltas
 from streamlog.partitions.partition import Partition
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1.record_pb2 import RecordSet
@@ -43,7 +44,7 @@ ROUND_MS: Final = 1_000
 
 
 class StoredIds(NamedTuple):
-    """The record ids of one stored batch."""
+    """The ids of consecutive records of one stored batch."""
 
     ids: Sequence[bytes]
     base_offset: int
@@ -206,8 +207,12 @@ def _stored_ids(frames: bytes, end: Position, holder: str) -> tuple[list[StoredI
         end = Position(header.positions()[1])
         if header.append_time and header.version == FORMAT_VERSION:
             payload, size_bytes = header.payload(frames, position), header.uncompressed_bytes
-            if ids := ids_of(decode_payload(payload, header.codec, size_bytes, decompressor)):
-                batches.append(StoredIds(ids, header.base_offset, header.max_timestamp_ms, holder))
-                if (count := count + len(ids)) >= IDS_PER_BATCH_MAX:
-                    break
+            record_set = decode_payload(payload, header.codec, size_bytes, decompressor)
+            ids, deltas, start = ids_of(record_set), offset_deltas(header, record_set.records), 0
+            while start < len(ids):
+                stop, base = consecutive_end(deltas, start), header.base_offset + deltas[start]
+                batches.append(StoredIds(ids[start:stop], base, header.max_timestamp_ms, holder))
+                start = stop
+            if (count := count + len(ids)) >= IDS_PER_BATCH_MAX:
+                break
     return batches, end

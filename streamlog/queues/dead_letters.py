@@ -116,9 +116,9 @@ class DeadLetters:
         found = await self._topic_access.records([queue.open.messages[id_] for id_ in ids])
         self._check_permissions(topic.name)
         letters = [
-            self._letter(id_, stored.records[0], stored.timestamps_ms[0])
-            for id_, stored in zip(ids, found, strict=True)
-            if stored.records
+            self._letter(id_, parts[0].records[0], parts[0].timestamps_ms[0])
+            for id_, parts in zip(ids, found, strict=True)
+            if parts
         ]
         if letters:
             await self._topic_access.append(queue.head.outbox, letters)

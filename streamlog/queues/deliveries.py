@@ -54,18 +54,23 @@ class Deliveries:
         """Return the messages of these leases. Raises StreamlogError if none can be read."""
         found, delivered = await self._records(leases), list[Delivered]()
         for lease in leases:
-            if (stored := found.get(lease.id)) is None:
+            if (parts := found.get(lease.id)) is None:
                 continue
-            topic = self._topic_access.view.topic_by_id(lease.message.topic_id)
-            if deleted := lease.message.length - len(stored.records if topic else ()):
-                self._drop(range(lease.id, lease.id + deleted), "deleted")
-            if topic is None or not stored.records:
-                continue
-            if lease.message.run or lease.message[:2] not in self._queue.resolved:
-                place = topic.name, lease.message.partition, lease.message.offset + deleted
-                delivered.append(self._delivered(lease, deleted, place, stored))
-            elif redriven := self._redriven(lease, topic.name, stored, only):
-                delivered.append(redriven)
+            message, next_id = lease.message, lease.id
+            topic = self._topic_access.view.topic_by_id(message.topic_id)
+            for stored in parts if topic else ():
+                assert topic is not None
+                if next_id < (first_id := lease.id + stored.skipped):
+                    self._drop(range(next_id, first_id), "deleted")
+                next_id = first_id + len(stored.records)
+                if message.run or message[:2] not in self._queue.resolved:
+                    place = topic.name, message.partition, message.offset + stored.skipped
+                    ids = range(first_id, next_id)
+                    delivered.append(self._delivered(lease, ids, place, stored))
+                elif redriven := self._redriven(lease, topic.name, stored, only):
+                    delivered.append(redriven)
+            if next_id < (end_id := lease.id + message.length):
+                self._drop(range(next_id, end_id), "deleted")
         return delivered
 
     def release(self, leases: Iterable[Lease], delay_ms: int = 0) -> None:
@@ -75,7 +80,7 @@ class Deliveries:
             self._queue.settle(range(id_, id_ + message.length), delivery.lease, how, self._now())
             self._on_change()
 
-    async def _records(self, leases: Iterable[Lease]) -> dict[int, Stored]:
+    async def _records(self, leases: Iterable[Lease]) -> dict[int, list[Stored]]:
         """Return the records by the id of their row.
 
         Leases in an unreadable partition are released, so that they do not delay the others. So are
@@ -84,7 +89,7 @@ class Deliveries:
         by_partition: dict[PartitionId, list[Lease]] = {}
         for each in leases:
             by_partition.setdefault(each.message[:2], []).append(each)
-        found: dict[int, Stored] = {}
+        found: dict[int, list[Stored]] = {}
         failure = None
         for part in by_partition.values():
             held: list[Lease] = []
@@ -117,16 +122,17 @@ class Deliveries:
                 self._queue.open.note_origin(lease.id, origin)
                 self.release([lease])
                 return None
-        place = name, partition, offset
-        return self._delivered(lease, 0, place, Stored([original], stored.timestamps_ms))
+        place, ids = (name, partition, offset), range(lease.id, lease.id + 1)
+        return self._delivered(lease, ids, place, stored._replace(records=[original]))
 
     def _delivered(
-        self, lease: Lease, skipped: int, place: tuple[str, int, int], stored: Stored
+        self, lease: Lease, ids: range, place: tuple[str, int, int], stored: Stored
     ) -> Delivered:
-        delivery, ids = lease.delivery, range(lease.id + skipped, lease.id + lease.message.length)
+        delivery = lease.delivery
         return Delivered(
             *place,
-            *stored,
+            stored.records,
+            stored.timestamps_ms,
             receipts_of(self._queue.head.queue_id, ids, delivery.lease),
             delivery.attempts,
             delivery.first_at_ms,

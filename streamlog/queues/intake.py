@@ -373,13 +373,15 @@ class Intake:
         last = None
         while batch := self._topic_access.cached(partition, offset):
             end = batch.header.end_offset
-            offsets = range(offset, min(stop, end))
             if batch.records:
+                offsets = range(offset, min(stop, end))
                 offset, taken, room = self._gather(partition, level, batch, offsets, rows, room)
                 seen, last = seen + taken, batch
-            else:  # A control entry counts as a record of the lowest priority.
-                offset, self._saw_control_entry = offsets.stop, True
-                seen += len(offsets) if 0 in level and offsets.start >= cursor[0] else 0
+            else:  # The lowest priority accounts for control entries and holes.
+                seen += max(0, end - max(offset, cursor[0])) if 0 in level else 0
+                self._saw_control_entry |= batch.header.control
+                stop += end - offset - 1  # Any number of holes is one step of the turn.
+                offset = end
             if offset < end or offset >= stop:
                 break
         for row in rows:

@@ -15,6 +15,7 @@ from streamlog.queues.core.definition import check_range
 from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher
 from streamlog.queues.core.state import DELAYED, LEASED, READY, Delivery, Message
 from streamlog.queues.redrive import as_delivered
+from streamlog.queues.rows import numbered
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1 import queue_service_pb2 as pb
 
@@ -40,11 +41,10 @@ async def oldest_messages(
         deliveries.append(queue.open.delivery(id_))
         left, room = left - length, room - length * row.size_bytes
     found, response = await topic_access.records(messages), pb.PeekResponse()
-    for row, delivery, stored in zip(messages, deliveries, found, strict=True):
+    for row, delivery, parts in zip(messages, deliveries, found, strict=True):
         if (topic := topic_access.view.topic_by_id(row.topic_id)) is None:
             continue
-        pairs = zip(stored.records, stored.timestamps_ms, strict=True)
-        for skipped, (record, timestamp_ms) in enumerate(pairs, row.length - len(stored.records)):
+        for skipped, (record, timestamp_ms) in numbered(parts):
             message = row.part(skipped, 1)
             name, partition, offset, original = as_delivered(queue, topic.name, message, record)
             if name in topics:

@@ -132,9 +132,11 @@ class Redrive:
 
     def _message(
         self, at: PartitionId, offset: int, request: pb.ResolveDeadLettersRequest
-    ) -> Message:
+    ) -> Message | None:
         batch, place = self._topic_access.cached(at, offset), f"{at[1]}/{offset} of {request.topic}"
         records = batch.records if batch else ()
+        if batch and not records and not batch.header.control:
+            return None  # The dead letter has become a hole.
         record = records[offset - batch.header.base_offset] if batch and records else Record()
         if batch is None or (origin := _origin(record, request.queue)) is None:
             raise _invalid(f"{place} is not a dead letter of queue {request.queue}")

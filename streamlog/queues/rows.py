@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import repeat
 from typing import Final
 
@@ -11,7 +11,7 @@ from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
 from streamlog.queues.core.dispatcher import Dispatcher
 from streamlog.queues.core.state import Message
-from streamlog.queues.topic_access import Batch, TopicAccess
+from streamlog.queues.topic_access import Batch, Stored, TopicAccess
 from streamlog.v1.record_pb2 import Record
 
 RUN_SPAN_MS: Final = 1_000
@@ -69,6 +69,12 @@ def priority_of(record: Record) -> int:
     return 0
 
 
+def numbered(parts: Sequence[Stored]) -> Iterator[tuple[int, tuple[Record, int]]]:
+    """Yield each stored record of a row with its timestamp, after its index in the row."""
+    for skipped, records, timestamps_ms in parts:
+        yield from enumerate(zip(records, timestamps_ms, strict=True), skipped)
+
+
 async def describe_some(queue: Dispatcher, topic_access: TopicAccess) -> None:
     """Turn some runs into single messages with keys and priorities. Raises StreamlogError."""
     rows, left = {}, STEP_MESSAGES
@@ -77,18 +83,15 @@ async def describe_some(queue: Dispatcher, topic_access: TopicAccess) -> None:
         if (left := left - rows[id_].length) <= 0:
             break
     found = await topic_access.records(list(rows.values()))
-    for (first, run), stored in zip(rows.items(), found, strict=True):
-        deleted = run.length - len(stored.records)
+    for (first, run), parts in zip(rows.items(), found, strict=True):
+        stored = dict(numbered(parts))
         for index in range(run.length):
             id_ = first + index
             if (row := queue.open.row_of(id_)) is None or not queue.open.messages[row].run:
                 continue
             queue.open.isolate(row, id_, 1)
             message = queue.open.messages[id_]._replace(run=0)
-            if index >= deleted:
-                record, at_ms = (
-                    stored.records[index - deleted],
-                    stored.timestamps_ms[index - deleted],
-                )
+            if index in stored:
+                record, at_ms = stored[index]
                 message = message_of(run[:2], message.offset, at_ms, record, priority_of(record))
             queue.open.describe(id_, message)

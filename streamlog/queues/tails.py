@@ -8,7 +8,7 @@ A queue that has room reads the record at once, in the tail's task, and its read
 reader is woken only if it has to wait for room or to read elsewhere.
 
 Invariant: no record between a sleeper's offset and its tail's offset passes the sleeper's filters,
-and none of those offsets is a control entry.
+and none of those offsets is a control entry or a hole.
 """
 
 from __future__ import annotations
@@ -114,7 +114,9 @@ class Tails:
                 for sleeper in list(tail.sleepers):
                     self.wake(sleeper, bounds)
             while batch is not None and tail.sleepers:
-                end = min(batch.header.end_offset, tail.offset + TURN_RECORDS)
+                end = batch.header.end_offset
+                if batch.records:
+                    end = min(end, tail.offset + TURN_RECORDS)
                 for sleeper in _concerned(tail, batch, end):
                     if sleeper.offset < end and not sleeper.woken.done():
                         _skip(sleeper, tail.offset)
@@ -133,7 +135,10 @@ def _skip(sleeper: Sleeper, end: int) -> None:
 
 
 def _concerned(tail: _Tail, batch: Batch, end: int) -> list[Sleeper]:
-    """Return the sleepers that must read the batch up to `end`. A control entry concerns all."""
+    """Return the sleepers that must read the batch up to `end`.
+
+    Control entries and holes concern all of them, so that none counts those as filtered records.
+    """
     if not batch.records:
         return list(tail.sleepers)
     base = batch.header.base_offset

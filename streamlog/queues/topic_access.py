@@ -3,6 +3,9 @@
 Decoded batches are cached, so a record is normally read only once between its arrival and its
 delivery, even if several queues deliver it.
 
+The cache hands out a sparse batch in pieces, each of which is either consecutive records or
+consecutive holes. Its callers can therefore always find a record at `offset - base_offset`.
+
 Every write is a *fenced append*. The caller commits a producer id and a new epoch to its own log
 before it sends the batch, so the partition can recognize a repeated batch. The protobuf message
 that describes a fenced append is named `Outbox`.
@@ -14,6 +17,7 @@ recovery epoch. The `on_recovery` callbacks run before any data of a newer epoch
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_left
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
@@ -31,6 +35,7 @@ from streamlog.model.record_set import (
     decode_payload,
     new_decompressor,
 )
+from streamlog.model.sparse import consecutive_end, offset_deltas
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.partitions.partition import Partition
@@ -51,15 +56,35 @@ DECODED_BYTES: Final = 1 << 20
 """The most bytes that one read decodes. Its first batch may exceed this."""
 BATCH_OVERHEAD_BYTES: Final = 1_500
 RECORD_OVERHEAD_BYTES: Final = 100
+PIECE_RECORDS: Final = 250
+"""The most records in one piece of a sparse batch."""
 FENCED_PRODUCERS_MAX: Final = 10_000
 _STORED_BEFORE: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
 
 
 class Batch(NamedTuple):
-    """A decoded batch. A control batch has no records."""
+    """A decoded batch. It has no records if it is a control batch or consists of holes."""
 
     header: format_.BatchHeader
     records: Sequence[Record]
+    deltas: Sequence[int] = ()
+    """The records' offset deltas if there are holes between or around them."""
+
+    def piece_at(self, offset: int) -> Batch:
+        """Return the consecutive records, or else the holes, from this offset of a sparse batch."""
+        header, deltas, delta = self.header, self.deltas, offset - self.header.base_offset
+        start = stop = bisect_left(deltas, delta)
+        span = (deltas[start] if start < len(deltas) else header.span) - delta
+        if not span:
+            stop = min(consecutive_end(deltas, start), start + PIECE_RECORDS)
+            span = stop - start
+        header = header._replace(
+            base_offset=offset,
+            last_offset_delta=span - 1,
+            record_count=stop - start,
+            uncompressed_bytes=header.uncompressed_bytes * (stop - start) // len(deltas),
+        )
+        return Batch(header, self.records[start:stop])
 
     def timestamp_ms(self, record: Record) -> int:
         """Return the timestamp of one of this batch's records."""
@@ -84,8 +109,10 @@ class Batch(NamedTuple):
 
 
 class Stored(NamedTuple):
-    """The records of a row that its topic still has. Deleted records are missing at the start."""
+    """Consecutive records of a row that its topic still has."""
 
+    skipped: int
+    """The number of the row's messages that come before the first of these records."""
     records: list[Record]
     timestamps_ms: list[int]
 
@@ -135,12 +162,14 @@ class TopicAccess:
             self._evict(place)
 
     def cached(self, partition: PartitionId, offset: int) -> Batch | None:
-        """Return the cached batch that contains the offset, if there is one."""
+        """Return the cached batch, or piece of a sparse batch, that contains the offset, if there is one."""
         index = self._places.bisect_right((*partition, offset))
         if not index or (place := self._places[index - 1])[:2] != partition:
             return None
         batch = self._cache[place]
-        return batch if offset < batch.header.end_offset else None
+        if offset >= batch.header.end_offset:
+            return None
+        return batch.piece_at(offset) if batch.deltas else batch
 
     async def load(self, partition: PartitionId, offset: int) -> tuple[int, int]:
         """Wait until the log reaches the offset, and return the log's start and end.
@@ -158,35 +187,46 @@ class TopicAccess:
         for position, header in format_.iterate_frames(frames):
             if (room := room - header.uncompressed_bytes) < 0 and position:
                 break
-            if (place := (*partition, header.base_offset)) not in self._cache:
+            place = (*partition, header.base_offset)
+            is_changed = place in self._cache and self._cache[place].header != header
+            if is_changed or header.base_offset < offset:
+                self._evict_replaced(partition, header)
+            if place not in self._cache:
                 batch = self._cache[place] = self._decoded(header, header.payload(frames, position))
                 self._places.add(place)
                 self._cached_bytes += batch.size_bytes
         return read.start, read.end
 
-    async def records(self, messages: Sequence[Message]) -> list[Stored]:
-        """Return the records of each row."""
-        found: list[Stored] = []
+    async def records(self, messages: Sequence[Message]) -> list[list[Stored]]:
+        """Return the records of each row. Deleted records and holes are left out."""
+        found: list[list[Stored]] = []
         starts: dict[PartitionId, int] = {}
         for message in messages:
-            partition, offset, stored = message[:2], message.offset, Stored([], [])
+            partition, offset = message[:2], message.offset
             end = offset if self.is_deleted(message.topic_id) else offset + message.length
+            parts: list[Stored] = []
+            part_end = -1
             while offset < end:
                 batch = self.cached(partition, offset)
                 if batch is None and offset >= starts.get(partition, 0):
                     starts[partition], _ = await self.load(partition, offset)
                     batch = self.cached(partition, offset)
-                if batch is None or not batch.records or offset < starts.get(partition, 0):
-                    offset, stored = max(offset + 1, starts.get(partition, 0)), Stored([], [])
+                if batch is None or offset < starts.get(partition, 0):
+                    offset, parts = max(offset + 1, starts.get(partition, 0)), []
                     continue
+                if not batch.records:
+                    offset = batch.header.end_offset
+                    continue
+                if offset != part_end:
+                    parts += [Stored(offset - message.offset, [], [])]
                 base = batch.header.base_offset
                 records = batch.records[offset - base : end - base]
-                stored.records.extend(records)
-                stored.timestamps_ms.extend(batch.timestamps_ms(records))
-                offset += len(records)
-            if stored.records and not message.run:  # A redriven message keeps its first timestamp.
-                stored.timestamps_ms[0] = message.timestamp_ms
-            found.append(stored)
+                parts[-1].records.extend(records)
+                parts[-1].timestamps_ms.extend(batch.timestamps_ms(records))
+                offset = part_end = offset + len(records)
+            if parts and not message.run:  # A redriven message keeps its first timestamp.
+                parts[0].timestamps_ms[0] = message.timestamp_ms
+            found.append(parts)
         return found
 
     async def next_fenced_append(self, before: Outbox, to: PartitionId) -> Outbox:
@@ -227,6 +267,13 @@ class TopicAccess:
                 tell(partition)
         return read
 
+    def _evict_replaced(self, partition: PartitionId, header: format_.BatchHeader) -> None:
+        """Evict the other batches that begin within this one, because they would hide it."""
+        first, last = (*partition, header.base_offset), (*partition, header.end_offset - 1)
+        for place in list(self._places.irange(first, last)):
+            if self._cache[place].header != header:
+                self._evict(place)
+
     def _evict(self, place: tuple[int, int, int]) -> None:
         self._places.remove(place)
         self._cached_bytes -= self._cache.pop(place).size_bytes
@@ -235,9 +282,10 @@ class TopicAccess:
         if header.control:
             return Batch(header, _NO_RECORDS)
         size_bytes = header.uncompressed_bytes
-        return Batch(
-            header, decode_payload(payload, header.codec, size_bytes, self._decompressor).records
-        )
+        records = decode_payload(payload, header.codec, size_bytes, self._decompressor).records
+        if header.record_count > header.last_offset_delta:  # This saves the usual batch two calls.
+            return Batch(header, records)
+        return Batch(header, records, offset_deltas(header, records))
 
     # At the leader of a partition.
 

@@ -15,6 +15,7 @@ from replication.types import Offset, Position
 from streamlog.model.batch import KAFKA_FORMAT_VERSION, BatchHeader, iterate_frames
 from streamlog.model.kafka_records import deltas_of
 from streamlog.model.record_set import MalformedPayload
+from streamlog.model.sparse import is_sparse
 from streamlog.storage.segments.segment_log import SegmentLog
 
 LOOKUP_BYTES: Final = 64 * 1024
@@ -57,8 +58,8 @@ async def find_record(
 ) -> tuple[Offset, int] | None:
     """Return the offset and timestamp of the first record in [start, end), or None.
 
-    With `timestamp_ms`, only records at or after that time count. Control entries never count.
-    Raises LogCorrupt.
+    With `timestamp_ms`, only records at or after that time count. Control entries and holes
+    never count. Raises LogCorrupt.
 
     If there is a record at `start`, this takes one read and decodes only that record's batch.
     Without `timestamp_ms`, nothing is decoded if the batch begins at `start`.
@@ -71,7 +72,7 @@ async def find_record(
         for position, header in iterate_frames(frames):
             first = Offset(max(at >> header.slot_bits, header.base_offset))
             at = Position(header.positions()[1])
-            if header.control:
+            if header.control or not header.record_count:
                 continue
             if timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms:
                 continue
@@ -86,9 +87,9 @@ async def _find_in_batch(
     log: SegmentLog, header: BatchHeader, payload: bytes, first: Offset, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:
     base = header.base_offset
-    if header.append_time or header.encrypted:
+    if header.encrypted or (header.append_time and not is_sparse(header)):
         return first, header.max_timestamp_ms
-    if timestamp_ms is None and first == base and header.record_count == header.span:
+    if timestamp_ms is None and first == base and not is_sparse(header):
         return first, header.first_timestamp_ms
     search = partial(_search, header, payload, first, timestamp_ms)
     try:
@@ -105,6 +106,8 @@ def _search(
     base = header.base_offset
     for offset_delta, delta_ms in deltas_of(header, payload):
         found_ms = header.first_timestamp_ms + delta_ms
+        if header.append_time:
+            found_ms = header.max_timestamp_ms
         late_enough = timestamp_ms is None or found_ms >= timestamp_ms
         if late_enough and base + offset_delta >= first:
             # The deltas of individual records are not validated, so clamp the result to 64 bits.

@@ -144,6 +144,7 @@ class FetchedBatch(NamedTuple):
     """The facts that are needed to read the records of a batch that this node made for an answer."""
 
     base_offset: int
+    end_offset: int
     codec: int
     first_timestamp_ms: int
     append_time_ms: int | None
@@ -160,7 +161,12 @@ def fetched_batches(batches: bytes) -> Iterator[FetchedBatch]:
         appended_ms = fields.max_timestamp_ms if fields.attributes & _LOG_APPEND_TIME else None
         codec = CODECS[fields.attributes & ~_LOG_APPEND_TIME]
         yield FetchedBatch(
-            base_offset, codec, fields.first_timestamp_ms, appended_ms, batches[start:at]
+            base_offset,
+            base_offset + fields.last_offset_delta + 1,
+            codec,
+            fields.first_timestamp_ms,
+            appended_ms,
+            batches[start:at],
         )
 
 

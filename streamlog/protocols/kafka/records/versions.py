@@ -40,20 +40,27 @@ async def fetch_any_version(
     request: Request[FetchRequest],
 ) -> FetchResponse:
     """Call `fetch`, and convert its batches if the client cannot read them."""
-    response = await fetch(request)
-    has_records = (each.records for topic in response.responses for each in topic.partitions)
-    if request.version < FETCH_BATCHES_SINCE and any(has_records):
+    while True:
+        response = await fetch(request)
+        has_records = (each.records for topic in response.responses for each in topic.partitions)
+        if request.version >= FETCH_BATCHES_SINCE or not any(has_records):
+            return response
         magic = int(request.version >= FETCH_TIMESTAMPS_SINCE)
-        await parts.worker.run(partial(_convert_batches, request.body, response, magic))
-    return response
+        if not await parts.worker.run(partial(_convert_batches, request.body, response, magic)):
+            return response
 
 
-def _convert_batches(request: FetchRequest, response: FetchResponse, magic: int) -> None:
-    """Convert batches to message sets, up to the size limit. The client asks again for the rest."""
+def _convert_batches(request: FetchRequest, response: FetchResponse, magic: int) -> bool:
+    """Convert batches to message sets, up to the size limit. The client asks again for the rest.
+
+    A message set cannot express holes, so a client that got only holes would ask for them forever.
+    In that case, move the request's offset past them, and return True to have it fetched again.
+    """
+    has_moved = False
     room = max(1, min(request.max_bytes, RESPONSE_BYTES_MAX))
     for topic, answers in zip(request.topics, response.responses, strict=True):
         for wanted, answer in zip(topic.partitions, answers.partitions, strict=True):
-            messages = bytearray()
+            messages, asked = bytearray(), wanted.fetch_offset
             limit = min(wanted.partition_max_bytes, room)
             for batch in fetched_batches(answer.records or b""):
                 if room <= 0:
@@ -64,7 +71,11 @@ def _convert_batches(request: FetchRequest, response: FetchResponse, magic: int)
                         limit = -1
                         break
                     messages += message
+                if not messages and wanted.fetch_offset < batch.end_offset:
+                    wanted.fetch_offset = batch.end_offset
                 room -= max(len(plain), len(messages) - before)
                 if limit < 0:
                     break
             answer.records = bytes(messages)
+            has_moved |= not messages and wanted.fetch_offset > asked
+    return has_moved

@@ -3,7 +3,8 @@
 A stored payload is a serialized RecordSet, and SubscribeResponse uses the same field number for its
 records. So a batch is checked, decompressed and forwarded in three C calls, with its offsets and
 times appended as a few fields. Work per record is needed only to split a batch that begins before
-the requested offset or exceeds one message (`record_runs`).
+the requested offset or exceeds one message (`record_runs`). A sparse batch is then also
+decoded once, to learn its records' offsets.
 
 Invariants:
 - A message has at most RECORDS_BYTES of records, or a single record that is larger.
@@ -15,7 +16,8 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from bisect import bisect_left
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from typing import Final
 
@@ -26,9 +28,12 @@ from streamlog.client.consume.consumer import StoredBatch
 from streamlog.client.consume.decoding import checked_payload, codec_of, corrupt, stored_records
 from streamlog.model.batch import APPEND_TIME, CONTROL, RECORDS_PER_BATCH_MAX
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.record_set import MalformedPayload
+from streamlog.model.record_set import MalformedPayload, decode_payload
+from streamlog.model.sparse import offset_deltas
 from streamlog.protocols.native.records.record_runs import RecordRuns
 from streamlog.serving.budget import ByteBudget
+from streamlog.v1.batch_pb2 import RecordBatch
+from streamlog.v1.record_pb2 import Record
 from streamlog.v1.record_service_pb2 import SubscribeResponse
 
 RECORDS_BYTES: Final = 1024 * 1024
@@ -56,12 +61,12 @@ class Responses:
         self._records_bytes = min(RECORDS_BYTES, message_bytes_max - FIELDS_BYTES)
 
     async def send(self, stored: StoredBatch) -> None:
-        """Send a batch's records from the requested offset on. Control batches are skipped.
+        """Send a batch's records from the requested offset on. Control and empty batches are skipped.
 
         Raises DataCorrupt, or StreamlogError with MESSAGE_TOO_LARGE or OVERLOADED.
         """
         batch = stored.batch
-        if batch.format_and_flags & CONTROL:
+        if batch.format_and_flags & CONTROL or not batch.record_count:
             return
         if batch.uncompressed_bytes > self._records_bytes or batch.base_offset < stored.from_offset:
             try:
@@ -76,21 +81,29 @@ class Responses:
         batch = stored.batch
         payload = checked_payload(batch, stored.topic)
         runs = RecordRuns(payload, codec_of(batch), batch.uncompressed_bytes, self._records_bytes)
-        unwanted = stored.from_offset - batch.base_offset
+        base, deltas = batch.base_offset, offset_deltas(batch, self._records(batch, payload))
+        unwanted = bisect_left(deltas, stored.from_offset - base)
         while runs.passed < unwanted and (run := runs.next(unwanted - runs.passed)):
             async for _ in runs.read(run):
                 pass
         while run := runs.next(RECORDS_PER_BATCH_MAX):
             size_bytes = run.size_bytes + FIELDS_BYTES
             if size_bytes > self._message_bytes_max:
-                raise self._too_large(stored, batch.base_offset + runs.passed, size_bytes)
+                raise self._too_large(stored, base + deltas[runs.passed], size_bytes)
             async with self._room(size_bytes):
                 parts = [part async for part in runs.read(run)]
-                parts.append(_fields(stored, batch.base_offset + runs.passed))
+                is_last = runs.passed >= len(deltas)
+                end = stored.end_offset if is_last else base + deltas[runs.passed - 1] + 1
+                parts.append(_fields(stored, end))
                 message = b"".join(parts)
                 del parts
                 await self._stream.send(message)
                 del message
+
+    def _records(self, batch: RecordBatch, payload: bytes) -> Iterator[Record]:
+        """Yield the batch's records. Nothing is decoded until the first one is asked for."""
+        codec, size_bytes = codec_of(batch), batch.uncompressed_bytes
+        yield from decode_payload(payload, codec, size_bytes, self._decompressor).records
 
     @asynccontextmanager
     async def _room(self, size_bytes: int) -> AsyncIterator[None]:

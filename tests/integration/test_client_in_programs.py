@@ -442,6 +442,19 @@ def test_an_unclosed_queue_reports_its_lost_acknowledgements(bootstrap, topic, e
         assert "was not closed, and 1 of its acknowledgements" in done.stderr
 
 
+def test_a_producer_that_outlives_its_program_reports_its_lost_records(topic):
+    code = """
+        import asyncio, ctypes, os
+        from streamlog.client import Producer
+        async def main():
+            producer = Producer("127.0.0.1:1")
+            ctypes.pythonapi.Py_IncRef(ctypes.py_object(producer))
+            producer.send_nowait(os.environ["T"], b"x")
+        asyncio.run(main())
+    """
+    assert program("", topic, code).stderr.count("was not closed, and 1 of its records") == 1
+
+
 def test_a_queue_that_outlives_its_program_reports_its_lost_acknowledgements(bootstrap, topic):
     """A pending gRPC call can keep the queue alive until the end, as the extra reference does."""
     code = """

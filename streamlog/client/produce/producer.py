@@ -11,6 +11,7 @@ error reported to its callback.
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -237,6 +238,8 @@ class Producer:
         if not self._started:
             self._started = True
             self._loop = asyncio.get_running_loop()
+            # A pending call can keep the producer alive beyond the end of the program.
+            weakref.finalize(self, _report_at_exit, weakref.ref(self), self._loop)
             self._metadata.on_change(self._on_metadata)
             self._sender.start()
 
@@ -287,7 +290,8 @@ class Producer:
 
     def __del__(self) -> None:
         """Report unacknowledged records to the event loop if the producer was never closed."""
-        if self._loop is None or self._closed:
+        loop, self._loop = self._loop, None
+        if loop is None or self._closed:
             return
         lost = self.unacknowledged_records + self._sender.losses.records
         if lost:
@@ -295,7 +299,7 @@ class Producer:
                 f"a Producer was not closed, and {lost} of its records were not acknowledged;"
                 " await producer.flush(), or leave its `async with` block"
             )
-            self._loop.call_exception_handler({"message": message})
+            loop.call_exception_handler({"message": message})
 
     # Sending ---------------------------------------------------------------------------------
 
@@ -820,3 +824,9 @@ def _deliver(
     else:
         assert metadata is not None
         future.set_result(metadata)
+
+
+def _report_at_exit(reference: weakref.ref[Producer], loop: asyncio.AbstractEventLoop) -> None:
+    """Report a producer's losses, unless its loop still runs and may yet send the records."""
+    if (producer := reference()) is not None and not loop.is_running():
+        producer.__del__()

@@ -49,9 +49,12 @@ class _Unconfirmed:
     loop: asyncio.AbstractEventLoop
     count: int = 0
 
-    def report(self) -> None:
-        """Tell the event loop that the queue was never closed, if that has lost anything."""
-        if self.count:
+    def report(self, owner: weakref.ref[Settlements]) -> None:
+        """Tell the event loop that the queue was never closed, if that has lost anything.
+
+        A live queue whose loop still runs at exit is a blocking one, which is about to be closed.
+        """
+        if self.count and (owner() is None or not self.loop.is_running()):
             message = (
                 f"the Queue {self.queue} was not closed, and {self.count} of its"
                 " acknowledgements were not confirmed, so those messages may be delivered again;"
@@ -134,7 +137,7 @@ class Settlements:
         if (unconfirmed := self._unconfirmed) is None:
             unconfirmed = self._unconfirmed = _Unconfirmed(self._queue, asyncio.get_running_loop())
             # Unlike __del__, this also runs at exit if a pending call keeps the queue alive.
-            weakref.finalize(self, unconfirmed.report)
+            weakref.finalize(self, unconfirmed.report, weakref.ref(self))
         if not self._unawaited:
             unconfirmed.loop.call_soon(self._send_unawaited)
         for each in messages:

@@ -11,7 +11,6 @@ error reported to its callback.
 from __future__ import annotations
 
 import asyncio
-import weakref
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -61,6 +60,7 @@ from streamlog.client.produce.topic_writers import TopicWriters
 from streamlog.client.produce.unloaded_topic import YIELD_EVERY_RECORDS, UnloadedTopic
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
+from streamlog.client.unclosed import report_at_exit
 from streamlog.model.partitioning import default_partitioner
 from streamlog.model.time_units import USUAL_FROM_MS, USUAL_UNTIL_MS, check_timestamp
 
@@ -238,8 +238,7 @@ class Producer:
         if not self._started:
             self._started = True
             self._loop = asyncio.get_running_loop()
-            # A pending call can keep the producer alive beyond the end of the program.
-            weakref.finalize(self, _report_at_exit, weakref.ref(self), self._loop)
+            report_at_exit(self.__del__, self._loop)
             self._metadata.on_change(self._on_metadata)
             self._sender.start()
 
@@ -824,9 +823,3 @@ def _deliver(
     else:
         assert metadata is not None
         future.set_result(metadata)
-
-
-def _report_at_exit(reference: weakref.ref[Producer], loop: asyncio.AbstractEventLoop) -> None:
-    """Report a producer's losses, unless its loop still runs and may yet send the records."""
-    if (producer := reference()) is not None and not loop.is_running():
-        producer.__del__()

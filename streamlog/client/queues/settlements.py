@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import weakref
 from collections.abc import Iterable
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -23,6 +21,7 @@ from streamlog.client.queues.message import (
     log_lost_lease,
 )
 from streamlog.client.queues.settler import GONE_WHEN_REPEATED, Settler
+from streamlog.client.unclosed import report_at_exit
 from streamlog.model.settings.queue import (
     SETTLE_RECEIPTS_MAX,
 )
@@ -41,30 +40,11 @@ _LOG = logging.getLogger("streamlog.client")
 Received = Message[Any]
 
 
-@dataclass(slots=True)
-class _Unconfirmed:
-    """Counts the messages given to `ack_nowait` whose outcome is not known yet."""
-
-    queue: str
-    loop: asyncio.AbstractEventLoop
-    count: int = 0
-
-    def report(self, owner: weakref.ref[Settlements]) -> None:
-        """Tell the event loop that the queue was never closed, if that has lost anything.
-
-        A live queue whose loop still runs at exit is a blocking one, which is about to be closed.
-        """
-        if self.count and (owner() is None or not self.loop.is_running()):
-            message = (
-                f"the Queue {self.queue} was not closed, and {self.count} of its"
-                " acknowledgements were not confirmed, so those messages may be delivered again;"
-                " await queue.close(), or leave its `async with` block"
-            )
-            self.loop.call_exception_handler({"message": message})
-
-
 class Settlements:
     """The settling side of one `Queue`. It owns the stream, which the `Prefetcher` also uses."""
+
+    _loop: asyncio.AbstractEventLoop | None = None
+    """It is set from the first call of `ack_nowait` until the queue is closed."""
 
     def __init__(self, metadata: ClusterMetadata, start: pb.ConsumeStart) -> None:
         # A reject can be refused, which must not take other settlements with it.
@@ -76,8 +56,19 @@ class Settlements:
         self._repeats: set[bytes] = set()
         """The receipts of those messages in `_unawaited` that may be acknowledged already."""
         self._queue = start.queue
-        self._unconfirmed: _Unconfirmed | None = None
-        """It exists from the first call of `ack_nowait` until the queue is closed."""
+        self._unconfirmed = 0
+        """The number of messages given to `ack_nowait` whose outcome is not known yet."""
+
+    def __del__(self) -> None:
+        """Tell the event loop that the queue was never closed, if that has lost anything."""
+        loop, self._loop = self._loop, None
+        if loop is not None and self._unconfirmed:
+            message = (
+                f"the Queue {self._queue} was not closed, and {self._unconfirmed} of its"
+                " acknowledgements were not confirmed, so those messages may be delivered again;"
+                " await queue.close(), or leave its `async with` block"
+            )
+            loop.call_exception_handler({"message": message})
 
     async def settle(
         self,
@@ -134,18 +125,17 @@ class Settlements:
 
     def ack_nowait(self, messages: list[Received]) -> None:
         """Acknowledge messages in the next turn of the event loop, together with any others."""
-        if (unconfirmed := self._unconfirmed) is None:
-            unconfirmed = self._unconfirmed = _Unconfirmed(self._queue, asyncio.get_running_loop())
-            # Unlike __del__, this also runs at exit if a pending call keeps the queue alive.
-            weakref.finalize(self, unconfirmed.report, weakref.ref(self))
+        if self._loop is None:
+            self._loop = asyncio.get_running_loop()
+            report_at_exit(self.__del__, self._loop)
         if not self._unawaited:
-            unconfirmed.loop.call_soon(self._send_unawaited)
+            self._loop.call_soon(self._send_unawaited)
         for each in messages:
             if each.may_be_acknowledged:
                 self._repeats.add(each.receipt)
             each.is_settled = each.may_be_acknowledged = True
         self._unawaited += messages
-        unconfirmed.count += len(messages)
+        self._unconfirmed += len(messages)
 
     async def close(self) -> None:
         """Wait up to CLOSE_S for the outstanding settlements, and end the stream."""
@@ -161,8 +151,7 @@ class Settlements:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
-        if self._unconfirmed is not None:
-            self._unconfirmed.count, self._unconfirmed = 0, None
+        self._loop, self._unconfirmed = None, 0
 
     def _send_unawaited(self) -> None:
         messages, self._unawaited = self._unawaited, []
@@ -188,8 +177,8 @@ class Settlements:
                 if result not in _SUCCESSES and each.receipt not in repeats:
                     each.may_be_acknowledged = False
         # The end of the event loop also causes ClientClosed.
-        if self._unconfirmed is not None and not isinstance(results, ClientClosed):
-            self._unconfirmed.count -= len(messages)
+        if self._loop is not None and not isinstance(results, ClientClosed):
+            self._unconfirmed -= len(messages)
 
     def _send(
         self,

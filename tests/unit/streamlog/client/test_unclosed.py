@@ -1,0 +1,26 @@
+"""These tests cover the report that an unclosed client makes when the program exits."""
+
+import asyncio
+import gc
+import weakref
+
+from streamlog.client.unclosed import report_at_exit
+
+
+class Client:
+    def __init__(self):
+        self.loop = asyncio.new_event_loop()
+        self.loop.close()
+        self.loop.client = self  # A timer or a task refers to a client in the same way.
+        report_at_exit(self.report, self.loop)
+
+    def report(self):
+        raise AssertionError("The program has not exited.")
+
+
+def test_the_report_keeps_neither_a_client_nor_its_event_loop_alive():
+    client = Client()
+    references = weakref.ref(client), weakref.ref(client.loop)
+    del client
+    gc.collect()
+    assert [reference() for reference in references] == [None, None]

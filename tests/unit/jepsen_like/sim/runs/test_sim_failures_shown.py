@@ -12,7 +12,9 @@ from jepsen_like.sim.options import (
     COUNTED,
     EIO,
     FAULTS,
+    GROUP_FAULTS,
     OPERATORS,
+    QUEUES_FROM,
     WITNESSED,
     SimOptions,
     draw_options,
@@ -135,6 +137,15 @@ def test_a_fault_that_never_took_effect_fails_a_long_run() -> None:
         assert f"NEVER TRIED: {missing}" in str(totals)
         totals.add(_sound(COVERAGE_SEEDS))
         assert totals.green
+
+
+def test_faults_of_consumer_groups_are_expected_only_from_seeds_without_a_queue() -> None:
+    struck, totals = {**STRUCK, **dict.fromkeys(GROUP_FAULTS, 0)}, Totals()
+    for seed in range(QUEUES_FROM, QUEUES_FROM + COVERAGE_SEEDS):
+        totals.add(Summary(seed, [], 1, 1.0, 0.1, struck))
+    assert totals.green
+    totals.add(Summary(0, [], 1, 1.0, 0.1, struck))
+    assert set(totals.never_struck) == set(GROUP_FAULTS)
 
 
 def test_counts_of_many_processes_are_added(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ class Client:
     def __init__(self):
         self.loop = asyncio.new_event_loop()
         self.loop.close()
-        self.loop.client = self  # A timer or a task refers to a client in the same way.
+        vars(self.loop)["client"] = self  # A timer or a task also refers to its client.
         report_at_exit(self.report, self.loop)
 
     def report(self):

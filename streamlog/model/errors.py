@@ -556,8 +556,8 @@ class Reason(Enum):
         " damaged, empty or not a member.",
         "Read the cause in the message, and follow [the recovery"
         " procedure](../operators/troubleshooting.md). If the node's replica is usable,"
-        " `end_term` and `end_offset` say where its log ends.",
-        metadata=("end_term", "end_offset"),
+        " `end_term`, `end_offset` and `end_slot` say where its log ends.",
+        metadata=("end_term", "end_offset", "end_slot"),
     )
     # Changing a cluster.
     UNKNOWN_NODE = ReasonInfo(

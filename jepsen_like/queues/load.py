@@ -50,6 +50,10 @@ class QueueLoad:
     """The fraction of deliveries that are not simply acknowledged."""
     drift: float = 0.0
     """The largest fraction by which the nodes' clocks run fast."""
+    disturb: Callable[[Received], bool] | None = None
+    """This may cause a fault when a message arrives. If it did, the worker keeps the message for
+    half of its lease, so that a second delivery would show.
+    """
 
     async def create(self, partitions: int, replicas: int, order: str) -> None:
         """Create the topics and the queue."""
@@ -175,7 +179,9 @@ class QueueLoad:
         note("got", message.leased_at_s - self.drift * 2 * POLL_MS / 1_000, lease_s)
         how = "ack"
         with _faults():
-            if rng.random() < self.trouble:
+            if self.disturb and self.disturb(message):
+                await asyncio.sleep(lease_s / 2)
+            elif rng.random() < self.trouble:
                 how = rng.choice(["ack", "release", "forget", *["nack", "reject"] * 5])
                 await asyncio.sleep(lease_s * rng.choice([*[0, 0.02] * 8, 0.5, 1.1]))
                 began_s = _now()

@@ -6,7 +6,7 @@ import asyncio
 from collections import Counter
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from jepsen_like.queues.checks import Event, violations
 from jepsen_like.queues.load import BRAKES, CHANGES, QueueLoad
@@ -16,14 +16,36 @@ from jepsen_like.sim.cluster import SimCluster
 from replication.errors import ReplicationError
 from replication.group import ReplicatedGroup
 from streamlog.client import Client
+from streamlog.client.queues.queue import Received
+from streamlog.queues.core.state import EARLY_LEASE
 
 MESSAGES_PER_RECORD: Final = 4
 """The ratio of messages to `records_per_producer`, so that shrinking also reduces messages."""
 BURST: Final = 4
-TROUBLE: Final = 0.6
-LIFE_S_MAX: Final = 8.0
 DEPOSE_AFTER: Final = {"reject": 0.15, "got": 0.02}
 """The probability that the coordinators change just after an event of this kind."""
+DEPOSE_AT_EARLY_LEASE: Final = 0.3
+"""The probability that they change at once when a worker gets a message before its commit."""
+
+
+class _Scenario(NamedTuple):
+    """The kind of queue that a seed has, and how badly its workers behave."""
+
+    order: str
+    changes: dict[str, tuple[str | int, ...]]
+    """The settings that the operator changes, with their possible values."""
+    trouble: float
+    life_s_max: float
+    """The longest time until a worker is killed or frozen."""
+
+
+SCENARIOS: Final = (
+    # Early leases need a queue that keeps up. A new coordinator releases reserved messages early
+    # only if all workers report to it, so these workers seldom die.
+    _Scenario("none", CHANGES | {"priority.levels": (1,)}, trouble=0.1, life_s_max=120.0),
+    _Scenario("none", CHANGES | BRAKES, trouble=0.6, life_s_max=8.0),
+    _Scenario("key", CHANGES | BRAKES, trouble=0.6, life_s_max=8.0),
+)
 
 
 class QueueClients:
@@ -33,6 +55,7 @@ class QueueClients:
         self._cluster, self._workload, self._options = cluster, workload, workload.options
         self._scheduler, self._fabric = workload.scheduler, workload.fabric
         self._rng = self._scheduler.random("queues")
+        self._scenario = self._rng.choice(SCENARIOS)
         self._events: list[Event] = []
         self._workers: dict[str, Process] = {}
         self._loads: list[QueueLoad] = []
@@ -43,7 +66,7 @@ class QueueClients:
 
     def create(self) -> asyncio.Task[None]:
         """Start a task that creates the topics and the queue."""
-        options, order = self._options, self._rng.choice(["none", "key"])
+        options, order = self._options, self._scenario.order
         creating = self._load.create(options.partitions, options.replication_factor, order)
         return self._operator.loop.create_task(creating)
 
@@ -80,7 +103,7 @@ class QueueClients:
 
     async def _alter(self) -> None:
         while not self._is_calm:
-            await self._load.alter(CHANGES | BRAKES)
+            await self._load.alter(self._scenario.changes)
             await asyncio.sleep(self._rng.random())
 
     def _process(self, name: str) -> tuple[Process, QueueLoad]:
@@ -94,7 +117,16 @@ class QueueClients:
         process = self._workload.client(name, "worker")
         client = Client(self._workload.addresses, environment=process.environment)
         rng = self._scheduler.random(f"{name} load")
-        return process, QueueLoad(client, note, rng, TROUBLE, self._options.drift)
+        trouble, drift = self._scenario.trouble, self._options.drift
+        return process, QueueLoad(client, note, rng, trouble, drift, self._disturb)
+
+    def _disturb(self, message: Received) -> bool:
+        is_early = message.receipt.endswith(EARLY_LEASE.to_bytes(8))
+        may_strike = is_early and self._options.faults and not self._is_calm
+        if not may_strike or self._rng.random() >= DEPOSE_AT_EARLY_LEASE:
+            return False
+        self._scheduler.call_later(0, self._depose)
+        return True
 
     def _depose(self) -> None:
         """Transfer the coordinators' leaderships, as other faults rarely hit a dead letter in
@@ -123,7 +155,8 @@ class QueueClients:
         self._strike_later(worker)
 
     def _strike_later(self, worker: Process) -> None:
-        self._scheduler.call_later(LIFE_S_MAX * self._rng.random(), partial(self._strike, worker))
+        life_s = self._scenario.life_s_max * self._rng.random()
+        self._scheduler.call_later(life_s, partial(self._strike, worker))
 
     def _strike(self, worker: Process) -> None:
         if self._is_calm:

@@ -142,13 +142,17 @@ class KafkaClient:
 
     async def watch_metadata(self, changed: Callable[[], None] = lambda: None) -> None:
         """Refresh the metadata until cancelled. A response may be older than the previous one."""
+        tolerated = [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
+        if "add partitions" in self.options.faults:
+            # A whole topic may have this error only while a new partition elects its first leader.
+            tolerated.append(ErrorCode.LEADER_NOT_AVAILABLE)
         while True:
             answer = await self.ask_any(MetadataRequest([MetadataRequestTopic(name=TOPIC)]))
             self.stale.clear()
             (topic,) = answer.topics
             brokers = {each.node_id: f"{each.host}:{each.port}" for each in answer.brokers}
             self.addresses |= brokers
-            if expect(topic.error_code, "Metadata", [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]):
+            if expect(topic.error_code, "Metadata", tolerated):
                 self.topic_id = topic.topic_id
                 self.leaders = {each.partition_index: each.leader_id for each in topic.partitions}
                 if not {*self.leaders.values()} <= {*brokers, NO_NODE}:

@@ -43,7 +43,7 @@ class NodeBudget:
     @property
     def has_room(self) -> bool:
         """Whether the node may receive more entries."""
-        return self.unsynced_bytes <= self.unsynced_max
+        return self._room.is_set()
 
     async def room(self) -> None:
         """Wait until the node may receive more entries."""

@@ -35,7 +35,7 @@ from streamlog.model.record_set import (
     decode_payload,
     new_decompressor,
 )
-from streamlog.model.sparse import consecutive_end, offset_deltas
+from streamlog.model.sparse import consecutive_end, is_sparse, offset_deltas
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.partitions.partition import Partition
@@ -283,9 +283,7 @@ class TopicAccess:
             return Batch(header, _NO_RECORDS)
         size_bytes = header.uncompressed_bytes
         records = decode_payload(payload, header.codec, size_bytes, self._decompressor).records
-        if header.record_count > header.last_offset_delta:  # This saves the usual batch two calls.
-            return Batch(header, records)
-        return Batch(header, records, offset_deltas(header, records))
+        return Batch(header, records, offset_deltas(header, records) if is_sparse(header) else ())
 
     # At the leader of a partition.
 

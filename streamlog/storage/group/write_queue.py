@@ -44,6 +44,7 @@ from streamlog.storage.storage_codec import (
     MembershipsAt,
     encode_log_starts,
     encode_memberships,
+    log_starts_of,
 )
 from streamlog.storage.v1 import storage_pb2
 from streamlog.storage.v1.storage_mapping import log_position_to_proto
@@ -127,12 +128,11 @@ def reference_frame(group_id: GroupId, direct: DirectAppend) -> PendingFrame:
         crc32c=crc,
         begin=log_position_to_proto(direct.begin),
         end=log_position_to_proto(LogPosition(last.term, last.end)),
+        memberships=encode_memberships(
+            [(e.base, e.membership) for e in direct.entries if e.membership is not None]
+        ),
+        log_starts=encode_log_starts(log_starts_of(direct.entries)),
     )
-    for entry in direct.entries:
-        if entry.membership is not None:
-            message.memberships.extend(encode_memberships([(entry.base, entry.membership)]))
-        if entry.log_start is not None:
-            message.log_starts.extend(encode_log_starts(((entry.base, entry.log_start),)))
     return PendingFrame(FrameKind.REFERENCE, group_id, (message.SerializeToString(),))
 
 

@@ -8,22 +8,24 @@ from __future__ import annotations
 
 import weakref
 from asyncio import AbstractEventLoop
-from collections.abc import Callable
+from typing import Protocol
 
 
-def report_at_exit(report: Callable[[], None], loop: AbstractEventLoop) -> None:
-    """Call the bound method `report` when the program exits, if its object still exists.
+class _Client(Protocol):
+    def __del__(self) -> None: ...
+
+
+def report_at_exit(client: _Client, loop: AbstractEventLoop) -> None:
+    """Call the client's `__del__` when the program exits, if the client still exists.
 
     Both arguments are held weakly. The event loop refers to its clients, so a strong reference to
     it would keep an abandoned loop and all of its clients in memory.
     """
-    method = weakref.WeakMethod(report)
-    weakref.finalize(report.__self__, _report, method, weakref.ref(loop))  # type: ignore[attr-defined]
+    weakref.finalize(client, _report, weakref.ref(client), weakref.ref(loop))
 
 
-def _report(
-    method: weakref.WeakMethod[Callable[[], None]], loop: weakref.ref[AbstractEventLoop]
-) -> None:
+def _report(client: weakref.ref[_Client], loop: weakref.ref[AbstractEventLoop]) -> None:
+    unclosed, event_loop = client(), loop()
     # A loop that still runs belongs to the blocking client, whose exit handler closes its objects.
-    if (report := method()) and (event_loop := loop()) and not event_loop.is_running():
-        report()
+    if unclosed is not None and event_loop is not None and not event_loop.is_running():
+        unclosed.__del__()

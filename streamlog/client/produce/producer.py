@@ -238,7 +238,7 @@ class Producer:
         if not self._started:
             self._started = True
             self._loop = asyncio.get_running_loop()
-            report_at_exit(self.__del__, self._loop)
+            report_at_exit(self, self._loop)
             self._metadata.on_change(self._on_metadata)
             self._sender.start()
 

@@ -127,7 +127,7 @@ class Settlements:
         """Acknowledge messages in the next turn of the event loop, together with any others."""
         if self._loop is None:
             self._loop = asyncio.get_running_loop()
-            report_at_exit(self.__del__, self._loop)
+            report_at_exit(self, self._loop)
         if not self._unawaited:
             self._loop.call_soon(self._send_unawaited)
         for each in messages:

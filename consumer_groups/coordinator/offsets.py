@@ -119,7 +119,7 @@ def commit_classic(
 
 def commit_gathered(
     state: CoordinatorState, command: GatheredCommits
-) -> tuple[list[Record], CommitsDecided]:
+) -> tuple[list[OffsetsCommitted], CommitsDecided]:
     """Decide a GatheredCommits, with the same outcomes as if its commits were decided one by one.
 
     An accepted commit matters to the next one only through COMMITS_MAX, so the state is updated
@@ -148,7 +148,7 @@ def commit_gathered(
         if is_near_limit:
             state = replay_all(state, records)
     merged = [_merged(records) for records in accepted.values()]
-    return [*merged], CommitsDecided(
+    return merged, CommitsDecided(
         tuple(refusals),
         refusals.count(None) - len(merged),
         offset_count - sum(len(record.offsets) for record in merged),

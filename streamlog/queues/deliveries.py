@@ -57,9 +57,11 @@ class Deliveries:
             if (parts := found.get(lease.id)) is None:
                 continue
             message, next_id = lease.message, lease.id
-            topic = self._topic_access.view.topic_by_id(message.topic_id)
-            for stored in parts if topic else ():
-                assert topic is not None
+            end_id = lease.id + message.length
+            if (topic := self._topic_access.view.topic_by_id(message.topic_id)) is None:
+                self._drop(range(next_id, end_id), "deleted")
+                continue
+            for stored in parts:
                 if next_id < (first_id := lease.id + stored.skipped):
                     self._drop(range(next_id, first_id), "deleted")
                 next_id = first_id + len(stored.records)
@@ -69,7 +71,7 @@ class Deliveries:
                     delivered.append(self._delivered(lease, ids, place, stored))
                 elif redriven := self._redriven(lease, topic.name, stored, only):
                     delivered.append(redriven)
-            if next_id < (end_id := lease.id + message.length):
+            if next_id < end_id:
                 self._drop(range(next_id, end_id), "deleted")
         return delivered
 

@@ -7,6 +7,7 @@ depends on the conditions that it finds, and not on the others. A condition may 
 from __future__ import annotations
 
 import struct
+from abc import ABC, abstractmethod
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -24,7 +25,7 @@ _MOST: Final = itemgetter(1)
 _SIGN: Final = 1 << 63
 
 
-class Table(Generic[Operand, Target]):
+class Table(ABC, Generic[Operand, Target]):
     """Maps the operand of each condition to a target. Subclasses define the kind of condition."""
 
     __slots__ = ("targets",)
@@ -40,9 +41,9 @@ class Table(Generic[Operand, Target]):
         """Remove a condition that is in the table."""
         del self.targets[operand]
 
+    @abstractmethod
     def find(self, values: Sequence[bytes]) -> Iterable[Operand]:
         """Return the operands of the conditions that hold for these values."""
-        raise NotImplementedError
 
 
 class Equal(Table[bytes, Target]):

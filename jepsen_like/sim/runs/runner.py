@@ -122,13 +122,12 @@ class Totals:
     cpu_s: float = 0.0
     elapsed_s: float = 0.0
     slowest: tuple[float, int] = (0.0, 0)
-    has_only_queues: bool = False
-    """Whether all seeds so far had a queue. Such seeds have no consumer groups."""
+    may_have_groups: bool = False
+    """Whether a seed without a queue has run. Only such seeds have consumer groups."""
 
     def add(self, summary: Summary) -> None:
         """Add the result of one seed."""
-        is_first = not self.seeds
-        self.has_only_queues = summary.seed >= QUEUES_FROM and (is_first or self.has_only_queues)
+        self.may_have_groups |= summary.seed < QUEUES_FROM
         self.seeds += 1
         self.strikes.update(summary.strikes)
         self.counts.update(summary.counts)
@@ -143,7 +142,7 @@ class Totals:
         """The faults that never took effect, if enough seeds ran to expect all of them."""
         if self.seeds < COVERAGE_SEEDS:
             return []
-        impossible = GROUP_FAULTS if self.has_only_queues else ()
+        impossible = () if self.may_have_groups else GROUP_FAULTS
         return [name for name in never_struck(self.strikes) if name not in impossible]
 
     @property

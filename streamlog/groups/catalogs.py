@@ -47,7 +47,7 @@ class Catalogs:
         """Return a catalog of these topics, which reuses the entries of those that are unchanged."""
         before = self._topics
         views, serials = dict(self._catalog.by_id), dict(self._catalog.serials)
-        for topic_id in views.keys() - topics.keys():
+        for topic_id in [each for each in views if each not in topics]:
             del views[topic_id], serials[topic_id]
         for topic in [each for id_, each in topics.items() if before.get(id_) is not each]:
             if not is_internal(topic.name):

@@ -4,7 +4,7 @@ This runs on every replica, including learners. One task reads committed entries
 their records and takes snapshots. It yields to the event loop after each chunk.
 
 The leader replays each record a second time here, having replayed it once when it decided the
-command. For a commit of one consumer position, that costs 20 µs, while replicating it costs 1,000 µs.
+command. For a commit of one consumer offset, that costs 20 µs, while replicating it costs 1,000 µs.
 In return, the leader serves state that was read from its log, as on every follower. A record that
 does not read back as it was written is thus detected immediately, and not by the next leader.
 

@@ -26,7 +26,7 @@ WAITING_MAX: Final = 10_000
 COMMAND_SIZE_MAX: Final = 128 << 10
 """The most characters of metadata in one command, unless its only commit has more."""
 OFFSET_SIZE: Final = 64
-"""What each offset counts against COMMAND_SIZE_MAX, in addition to its metadata."""
+"""Each offset adds this much to the size of a command, in addition to its metadata."""
 
 _Waiting = tuple[MemberCommit, "asyncio.Future[None]"]
 

@@ -25,8 +25,9 @@ _DECIMAL: Final = re.compile(rb"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?")
 Bounds = tuple[float, float]
 """The least and the greatest number of a range, both inclusive."""
 Subject = str | int | None
-"""What a condition tests: the headers with this name, the key's word at this index (which counts
-from the end if it is negative), or with None all words of the key.
+"""A subject is the part of a record that a condition tests. A string selects the headers with that
+name. An integer selects a word of the key, and counts from the end if it is negative. None selects
+all words of the key.
 """
 
 

@@ -4,8 +4,8 @@ The event loop calls this code when bytes arrive or leave, and it has no thread 
 When too many messages are unread, the transport pauses, so the sender's kernel and then its `send`
 wait. When too much is unsent, `send` waits.
 
-Messages are not batched here, because their senders do that. `BufferedProtocol` is not used: messages are `bytes`, so it would save no copy, and
-small frames would need more calls.
+Messages are not batched here, because their senders do that. `BufferedProtocol` is not used:
+messages are `bytes`, so it would save no copy, and small frames would need more calls.
 
 Invariant: once the call has ended, nothing waits in `send` or `receive`.
 """

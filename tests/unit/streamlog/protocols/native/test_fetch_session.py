@@ -42,7 +42,7 @@ from tests.support.fakes.memory_group import MemoryGroup
 
 TOPIC = 7
 FIRST = 1
-"""Position 0 holds the entry that begins the leader's term."""
+"""Offset 0 holds the entry that begins the leader's term."""
 BIG = 1 << 30
 TIMEOUT_S = 60
 NO_RACKS: Any = None

@@ -33,6 +33,8 @@ NEWEST: Final = 7
 """
 DENSE_OFFSETS: Final = 8
 """The version from which new topics will have dense offsets (ADR 56). No cluster can reach it yet."""
+COMPACTION: Final = 9
+"""The version from which topics may be compacted, or have their batches merged."""
 
 
 def version_needed(what: str, needed: int, has: int) -> str:

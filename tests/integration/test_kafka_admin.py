@@ -26,8 +26,8 @@ def one(futures):
 @pytest.mark.quick
 def test_a_topics_life_with_librdkafka(kafka_node, client):
     name = "by-librdkafka"
-    with pytest.raises(KafkaException, match=r"INVALID_CONFIG.*cleanup\.policy = 'compact'"):
-        one(client.create_topics([rd.NewTopic(name, config={"cleanup.policy": "compact"})]))
+    with pytest.raises(KafkaException, match=r"INVALID_CONFIG.*cleanup\.policy = 'shred'"):
+        one(client.create_topics([rd.NewTopic(name, config={"cleanup.policy": "shred"})]))
     one(client.create_topics([rd.NewTopic(name, 2, config={"max.message.bytes": "5000"})]))
     one(client.create_partitions([rd.NewPartitions(name, 3, [[1]])]))
     found = one(client.describe_topics(TopicCollection([name]), include_authorized_operations=True))

@@ -5,10 +5,17 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
+from streamlog.model.cluster_version import COMPACTION, version_needed
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.settings.kafka_topic import check_declaration, is_declaration
+from streamlog.model.settings.kafka_topic import (
+    CLEANER_SETTINGS,
+    DECLARED,
+    check_declaration,
+    cleaner_overrides,
+    is_declaration,
+)
 from streamlog.model.settings.setting import readable, unknown_key
-from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
+from streamlog.model.settings.topic import MAX_LAG, MIN_LAG, POLICY, TOPIC_SETTINGS, TopicConfig
 
 TOPIC_NAME_CHARACTERS_MAX = 249
 PARTITIONS_PER_TOPIC_MAX = 10_000
@@ -66,7 +73,10 @@ def check_replication_factor(wanted: int, nodes: int) -> None:
 
 
 def changed_overrides(
-    before: Sequence[tuple[str, str]], set_: Mapping[str, str], unset: Sequence[str]
+    before: Sequence[tuple[str, str]],
+    set_: Mapping[str, str],
+    unset: Sequence[str],
+    cluster_version: int,
 ) -> tuple[tuple[tuple[str, str], ...], TopicConfig]:
     """Apply a change to a topic's overrides, and return them and the effective settings.
 
@@ -88,7 +98,32 @@ def changed_overrides(
         check_declaration(key, set_[key])
     merged = {key: value for key, value in before if key not in unset}
     merged.update(set_)
+    changed = {*set_, *unset}
+    for name in CLEANER_SETTINGS:
+        # The latest change wins, whether a Kafka client or a native one made it.
+        if name in changed and DECLARED + name not in changed:
+            merged.pop(DECLARED + name, None)
+        elif name not in changed and DECLARED + name in changed:
+            merged.pop(name, None)
+    if cluster_version >= COMPACTION:
+        # Declarations from before this version take effect here, so no later than compaction does.
+        merged |= cleaner_overrides(merged)
     config = TopicConfig.from_stored(merged)
+    if config.compacts or {MIN_LAG, MAX_LAG} & {key.removeprefix(DECLARED) for key in changed}:
+        TopicConfig.from_overrides({key: merged[key] for key in merged.keys() & {MIN_LAG, MAX_LAG}})
+    _check_version(config, cluster_version)
     kept = {key: value for key, value in merged.items() if key not in TOPIC_SETTINGS}
     kept.update(config.overrides())
     return tuple(sorted(kept.items())), config
+
+
+def _check_version(config: TopicConfig, cluster_version: int) -> None:
+    """Raise INVALID_CONFIG if the topic needs the cleaner while a node may not have one.
+
+    Such a node would ignore the policy, and delete a compacted topic's records by their age.
+    """
+    if cluster_version < COMPACTION and (config.compacts or config.merge_batches):
+        key = POLICY if config.compacts else "merge.batches"
+        value = config.value_text(key)
+        why = version_needed(f"topics with {key}={value}", COMPACTION, cluster_version)
+        raise StreamlogError(Reason.INVALID_CONFIG, why, {"key": key, "value": value})

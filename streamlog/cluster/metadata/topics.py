@@ -79,7 +79,7 @@ def create_topic(state: MetadataState, command: CreateTopic) -> Decision[Record]
         _check_room_for_topic(state, command.user)
         _check_room_for_partitions(state, command.user, command.partition_count, 0)
     _check_nodes(state, command.replication_factor, command.avoided_nodes)
-    overrides, _ = changed_overrides((), command.overrides, ())
+    overrides, _ = changed_overrides((), command.overrides, (), state.cluster_version)
     record = TopicCreated(
         state.next_topic_id,
         command.name,
@@ -100,7 +100,9 @@ def alter_topic(state: MetadataState, command: AlterTopic) -> Decision[Record]:
     topic = find_topic(state, command.name, command.request_id)
     if was_done(state, command.request_id):
         return Decision((), topic)
-    overrides, config = changed_overrides(topic.overrides, command.overrides, command.unset)
+    overrides, config = changed_overrides(
+        topic.overrides, command.overrides, command.unset, state.cluster_version
+    )
     altered = replace(topic, overrides=overrides, config=config)
     if command.validate_only or overrides == topic.overrides:
         return Decision((), altered)

@@ -4,10 +4,14 @@ Each of Kafka's settings is of one of three kinds:
 
 - It has a native counterpart, and is translated.
 - It tunes a mechanism that does not exist here, and has no effect.
-- It asks for behaviour that a topic cannot have, such as compaction, and is refused.
+- It asks for behaviour that a topic cannot have, such as tiered storage, and is refused.
 
 A topic also stores each accepted value as it was declared, under the key `kafka.NAME`. DescribeConfigs
 reports that value, so tools that compare a topic with its declaration find no drift (ADR 45).
+
+The cleaner's four settings are a special case, because earlier releases accepted them without
+effect. They travel only as declarations, which every metadata leader accepts, and the leader
+derives the native settings with `cleaner_overrides`.
 """
 
 from __future__ import annotations
@@ -27,7 +31,14 @@ from streamlog.model.settings.setting import (
     refusal,
     unknown_key,
 )
-from streamlog.model.settings.topic import TOPIC_SETTINGS, UNLIMITED, TopicConfig
+from streamlog.model.settings.topic import (
+    MAX_LAG,
+    MIN_LAG,
+    POLICY,
+    TOPIC_SETTINGS,
+    UNLIMITED,
+    TopicConfig,
+)
 
 DECLARED: Final = "kafka."
 """The prefix of the keys under which declared values are stored."""
@@ -58,12 +69,25 @@ _RENAMED: Final = {
     "max.batch.bytes": "max.message.bytes",
     "compression.level": "compression.zstd.level",
 }
-_NATIVE_ONLY: Final = ("deduplication.window.ms",)
-"""The settings that are hidden from Kafka's clients. Kafka's records have no ids, and tools that
-copy settings to Kafka would fail on this key.
+_NATIVE_ONLY: Final = ("deduplication.window.ms", "merge.batches")
+"""The settings that are hidden from Kafka's clients. Kafka has nothing like them, so tools that
+copy settings to Kafka would fail on these keys.
 """
-KEYS: Final = {_RENAMED.get(key, key): key for key in TOPIC_SETTINGS if key not in _NATIVE_ONLY}
-"""The native keys, by Kafka's names."""
+CLEANER_SETTINGS: Final[Mapping[str, Setting[Any]]] = {
+    "delete.retention.ms": IntegerSetting(86_400_000, 0, _LONG_MAX),
+    MAX_LAG: IntegerSetting(_LONG_MAX, 1, _LONG_MAX),
+    "min.cleanable.dirty.ratio": _PatternSetting(
+        "0.5", r"0\.?|0?\.\d+|1(\.0*)?|\d(\.\d+)?[eE]-0*[1-9]\d?", "a number from 0 to 1"
+    ),
+    MIN_LAG: IntegerSetting(0, 0, _LONG_MAX),
+}
+"""The settings that tune compaction, with Kafka's ranges. Their native keys equal Kafka's names."""
+KEYS: Final = {
+    _RENAMED.get(key, key): key
+    for key in TOPIC_SETTINGS
+    if key not in _NATIVE_ONLY and key not in CLEANER_SETTINGS
+}
+"""The native keys of the other settings that have one, by Kafka's names."""
 _WORDS: Final = {"create": "CreateTime", "append": "LogAppendTime", "none": "uncompressed"}
 _OTHER_CODECS: Final = ("gzip", "snappy", "lz4")
 """With these, batches are stored as they come. Recoding to zstd would lock out clients that lack it."""
@@ -82,7 +106,6 @@ _REPLICAS: Final = _PatternSetting("", r"(\*|\d+:\d+( *, *\d+:\d+)*)?", "* or PA
 _WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
     "compression.gzip.level": IntegerSetting(-1, -1, 9),
     "compression.lz4.level": IntegerSetting(9, 1, 17),
-    "delete.retention.ms": IntegerSetting(86_400_000, 0, _LONG_MAX),
     "file.delete.delay.ms": IntegerSetting(60_000, 0, _LONG_MAX),
     "flush.messages": IntegerSetting(1, 0, _LONG_MAX),
     "flush.ms": IntegerSetting(0, 0, _LONG_MAX),
@@ -91,13 +114,8 @@ _WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
     "leader.replication.throttled.replicas": _REPLICAS,
     "local.retention.bytes": IntegerSetting(-2, -2, _LONG_MAX),
     "local.retention.ms": IntegerSetting(-2, -2, _LONG_MAX),
-    "max.compaction.lag.ms": IntegerSetting(_LONG_MAX, 1, _LONG_MAX),
     "message.downconversion.enable": BooleanSetting(True),
     "message.format.version": _PatternSetting("3.0-IV1", r"\d[-.\w]{2,30}", "a Kafka version"),
-    "min.cleanable.dirty.ratio": _PatternSetting(
-        "0.5", r"0\.?|0?\.\d+|1(\.0*)?|\d(\.\d+)?[eE]-0*[1-9]\d?", "a number from 0 to 1"
-    ),
-    "min.compaction.lag.ms": IntegerSetting(0, 0, _LONG_MAX),
     _MIN_IN_SYNC: IntegerSetting(1, 1, _INT_MAX),
     "preallocate": BooleanSetting(False),
     "remote.log.copy.disable": BooleanSetting(False),
@@ -120,7 +138,7 @@ _ALWAYS_MET: Final = (_MIN_IN_SYNC, "flush.messages", "flush.ms")
 """Every accepted value of these holds, because a majority fsyncs each write."""
 _REMOVED_IN_KAFKA_4: Final = ("message.downconversion.enable", "message.format.version")
 """These are reported only if they were declared, because a tool could not copy them to Kafka 4."""
-NAMES: Final = (*KEYS, *_WITHOUT_EFFECT, _DIFFERENCE)
+NAMES: Final = (*KEYS, *CLEANER_SETTINGS, *_WITHOUT_EFFECT, _DIFFERENCE)
 
 
 def keys_of(name: str) -> tuple[str, ...]:
@@ -154,6 +172,18 @@ def declarations(values: Mapping[str, str | None]) -> dict[str, str]:
     return {DECLARED + name: _parsed(name, text)[0] for name, text in values.items()}
 
 
+def cleaner_overrides(overrides: Mapping[str, str]) -> dict[str, str]:
+    """Return the native overrides for the cleaner's settings that are declared in `overrides`."""
+    native = {}
+    for name in CLEANER_SETTINGS:
+        if (text := overrides.get(DECLARED + name)) is not None:
+            setting = TOPIC_SETTINGS[name]
+            if isinstance(setting, IntegerSetting) and int(text) > setting.maximum:
+                text = str(setting.unlimited or setting.maximum)
+            native[name] = text
+    return native
+
+
 def is_declaration(key: str) -> bool:
     """Return whether a topic's override of this key remembers one of Kafka's settings."""
     return key.startswith(DECLARED) and key.removeprefix(DECLARED) in NAMES
@@ -179,9 +209,9 @@ def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
         name: _default_of(name) for name in _WITHOUT_EFFECT if name not in _REMOVED_IN_KAFKA_4
     }
     values[_MIN_IN_SYNC] = str(replication_factor // 2 + 1)
-    for name, key in KEYS.items():
-        text = config.value_text(key)
-        is_endless = name.endswith(".max.ms") and text == str(UNLIMITED)
+    for name in (*KEYS, *CLEANER_SETTINGS):
+        text = config.value_text(KEYS.get(name, name))
+        is_endless = name.endswith((".max.ms", MAX_LAG)) and text == str(UNLIMITED)
         values[name] = str(_LONG_MAX) if is_endless else _WORDS.get(text, text)
     return dict(sorted(values.items()))
 
@@ -201,6 +231,11 @@ def declared_values(
     return values
 
 
+def policy_words(text: str) -> list[str]:
+    """Return the distinct words of a cleanup policy, in the order in which they are written."""
+    return list(dict.fromkeys(word.strip() for word in text.split(",")))
+
+
 def _default_of(name: str) -> str:
     return _WITHOUT_EFFECT[name].format(_WITHOUT_EFFECT[name].default)
 
@@ -211,11 +246,14 @@ def _parsed(name: str, given: str | None) -> tuple[str, str]:
     if given is None:
         raise refusal(name, "null", "give a value, or leave the setting out")
     text = given.strip()
-    setting = replace(TOPIC_SETTINGS[keys[0]] if keys else _WITHOUT_EFFECT[name], key=name)
+    known = TOPIC_SETTINGS[keys[0]] if keys else CLEANER_SETTINGS.get(name) or _WITHOUT_EFFECT[name]
+    setting = replace(known, key=name)
     if not keys:
         if (value := setting.parse(text)) is True and name in _NEVER_TRUE:
             raise refusal(name, text, f"{_NEVER_TRUE[name]}; leave it out, or set it to false")
         return setting.format(value), ""
+    if name == POLICY:
+        return ",".join(policy_words(text)), setting.parse(text)
     if isinstance(setting, ChoiceSetting):
         return text, _chosen(setting, text)
     assert isinstance(setting, IntegerSetting)
@@ -234,9 +272,4 @@ def _chosen(setting: ChoiceSetting, text: str) -> str:
     native = {_WORDS.get(word, word): word for word in setting.choices}
     if setting.key == "compression.type":
         native |= dict.fromkeys(_OTHER_CODECS, "producer")
-    if setting.key == "cleanup.policy" and "compact" in text:
-        why = (
-            "compaction is not supported yet; use delete, with retention.ms=-1 to keep every record"
-        )
-        raise refusal(setting.key, text, why)
     return native[replace(setting, choices=tuple(native)).parse(text)]

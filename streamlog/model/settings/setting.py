@@ -9,6 +9,7 @@ Invariant: a value that `parse` or `check` returns is within the setting's range
 
 from __future__ import annotations
 
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
@@ -160,6 +161,27 @@ class IntegerSetting(Setting[int]):
 
     def _is_allowed(self, value: int) -> bool:
         return value == self.unlimited or self.minimum <= value <= self.maximum
+
+
+@dataclass(frozen=True, slots=True)
+class RatioSetting(Setting[float]):
+    """A setting that holds a number from 0 to 1."""
+
+    @property
+    def allowed(self) -> str:
+        return "a number from 0 to 1"
+
+    def parse(self, text: str) -> float:
+        # float() alone would take "nan", "0_1" and digits of other scripts.
+        is_number = re.fullmatch(r"([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]+)?", text)
+        if not is_number or float(text) > 1:
+            raise refusal(self.key, text, self.allowed)
+        return float(text)
+
+    def check(self, value: object) -> float:
+        if not isinstance(value, int | float) or isinstance(value, bool) or not 0 <= value <= 1:
+            raise refusal(self.key, value, self.allowed)
+        return float(value)
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,10 +9,13 @@ from typing import Any, Final
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.quantity import GIB, KIB, MIB
 from streamlog.model.settings.setting import (
+    BooleanSetting,
     ChoiceSetting,
     IntegerSetting,
+    RatioSetting,
     field_of,
     parse_settings,
+    refusal,
     setting,
     settings_of,
 )
@@ -24,6 +27,24 @@ YEAR_MS = 365 * DAY_MS
 UNLIMITED = -1
 BATCH_BYTES_MAX = 16 * MIB
 """The largest allowed value of max.batch.bytes."""
+POLICY: Final = "cleanup.policy"
+MIN_LAG: Final = "min.compaction.lag.ms"
+MAX_LAG: Final = "max.compaction.lag.ms"
+
+
+@dataclass(frozen=True, slots=True)
+class _PolicySetting(ChoiceSetting):
+    """The cleanup policy, which is written as a list of words in any order."""
+
+    @property
+    def allowed(self) -> str:
+        return "delete, compact, or both as compact,delete"
+
+    def parse(self, text: str) -> str:
+        policy = ",".join(sorted({word.strip() for word in text.split(",")}))
+        if policy not in self.choices:
+            raise refusal(self.key, text, self.allowed)
+        return policy
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,12 +55,13 @@ class TopicConfig:
         IntegerSetting(7 * DAY_MS, 1, 100 * YEAR_MS, unlimited=UNLIMITED),
         "How long records are kept. The node deletes whole segments, so a record stays until all"
         " records of its segment are older than this. Set it to unlimited to delete nothing by"
-        " age.",
+        " age. It does not apply if cleanup.policy is compact alone.",
     )
     retention_bytes: int = setting(
         IntegerSetting(UNLIMITED, 1, 2**62, unlimited=UNLIMITED),
         "How much data each partition keeps. While a partition holds more, the node may delete"
-        " its oldest segments. Set it to bound the topic's disk space.",
+        " its oldest segments. Set it to bound the topic's disk space. It does not apply if"
+        " cleanup.policy is compact alone.",
     )
     segment_bytes: int = setting(
         IntegerSetting(256 * MIB, 16 * KIB, GIB),
@@ -74,9 +96,39 @@ class TopicConfig:
         " space and costs the leader more CPU time.",
     )
     cleanup_policy: str = setting(
-        ChoiceSetting("delete", ("delete",)),
-        "How old records are removed. The only policy is delete, which deletes whole segments"
-        " that are beyond the retention. Compaction is not supported.",
+        _PolicySetting("delete", ("delete", "compact", "compact,delete")),
+        "How old records are removed. With delete, the node deletes whole segments that are beyond"
+        " the retention. With compact, it keeps the latest record of each key forever and removes"
+        " the earlier ones, and the topic refuses records without a key. With compact,delete, it"
+        " does both.",
+    )
+    delete_retention_ms: int = setting(
+        IntegerSetting(DAY_MS, 0, 100 * YEAR_MS),
+        "How long a compacted topic keeps a tombstone, which is a record with a key and a null"
+        " value. A tombstone stays for at least this long after it was first compacted. A reader"
+        " that takes longer to read the whole topic may miss a deletion.",
+    )
+    min_compaction_lag_ms: int = setting(
+        IntegerSetting(0, 0, 100 * YEAR_MS),
+        "How old a record must be before compaction may remove it. Raise it if consumers that"
+        " keep up must see every change of a key.",
+    )
+    max_compaction_lag_ms: int = setting(
+        IntegerSetting(UNLIMITED, 1, 100 * YEAR_MS, unlimited=UNLIMITED),
+        "How old the oldest uncompacted record may get before a cleaning begins, whatever the"
+        " dirty ratio. Set it to remove old values from a topic with little traffic. It cannot be"
+        " lower than min.compaction.lag.ms.",
+    )
+    min_cleanable_dirty_ratio: float = setting(
+        RatioSetting(0.5),
+        "The share of a partition's bytes that its closed, uncompacted segments must reach before"
+        " a cleaning begins. A lower value saves disk space and rewrites the data more often.",
+    )
+    merge_batches: bool = setting(
+        BooleanSetting(False),
+        "Whether the cleaner merges the small batches of closed segments into large compressed"
+        " ones although the topic is not compacted. Merging removes no record. Set it to save disk"
+        " space if producers send few records at a time.",
     )
     message_timestamp_before_max_ms: int = setting(
         IntegerSetting(UNLIMITED, 0, 100 * YEAR_MS, unlimited=UNLIMITED),
@@ -100,6 +152,19 @@ class TopicConfig:
         """Raise StreamlogError(INVALID_CONFIG) if a value is out of range."""
         for key, each in TOPIC_SETTINGS.items():
             each.check(getattr(self, field_of(key)))
+        if UNLIMITED != self.max_compaction_lag_ms < self.min_compaction_lag_ms:
+            allowed = f"at least {MIN_LAG}, which is {self.min_compaction_lag_ms}, or unlimited"
+            raise refusal(MAX_LAG, self.max_compaction_lag_ms, allowed)
+
+    @property
+    def compacts(self) -> bool:
+        """Whether the cleaner keeps only the latest record of each key."""
+        return self.cleanup_policy != "delete"
+
+    @property
+    def deletes(self) -> bool:
+        """Whether `retention_ms` and `retention_bytes` apply."""
+        return self.cleanup_policy != "compact"
 
     @classmethod
     def from_overrides(cls, overrides: Mapping[str, str]) -> TopicConfig:
@@ -126,7 +191,11 @@ class TopicConfig:
             except StreamlogError:
                 continue
             taken[key] = text
-        return cls.from_overrides(taken)
+        try:
+            return cls.from_overrides(taken)
+        except StreamlogError:  # The two lags contradict each other. The minimum is a promise.
+            del taken[MAX_LAG]
+            return cls.from_overrides(taken)
 
     def overrides(self) -> dict[str, str]:
         """Return the text of every setting that differs from its default, by key."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from streamlog.model.errors import StreamlogError
-from streamlog.model.settings.kafka_topic import KEYS, from_kafka, is_ignored
+from streamlog.model.settings.kafka_topic import CLEANER_SETTINGS, KEYS, from_kafka, is_ignored
 from streamlog.model.settings.topic import BATCH_BYTES_MAX, YEAR_MS, TopicConfig
 
 _KEEP_ALL: Final = {"retention.ms": str(100 * YEAR_MS), "retention.bytes": str(2**62)}
@@ -55,7 +55,9 @@ def carried(
     final |= {"retention.ms": "-1", "max.batch.bytes": str(BATCH_BYTES_MAX)}
     refused = []
     for name, text in sorted(values.items()):
-        if name in changed or (name in KEYS and not name.startswith(_TUNING)):
+        if name == "cleanup.policy" or name in CLEANER_SETTINGS:
+            refused += [f"{name}={text}"] if name in changed and text != "delete" else []
+        elif name in changed or (name in KEYS and not name.startswith(_TUNING)):
             try:
                 final |= from_kafka({name: text}, replication_factor)
             except StreamlogError:

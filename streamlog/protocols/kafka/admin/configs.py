@@ -16,11 +16,12 @@ from streamlog.model.settings.kafka_topic import (
     from_kafka,
     is_declaration,
     keys_of,
+    policy_words,
     to_kafka,
 )
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import field_of, refusal
-from streamlog.model.settings.topic import TopicConfig
+from streamlog.model.settings.topic import POLICY, TopicConfig
 from streamlog.protocols.kafka.admin.entries import grouped, invalid, only, refusing
 from streamlog.protocols.kafka.api import Parts, Request
 from streamlog.protocols.kafka.messages import alter_configs as whole
@@ -45,7 +46,6 @@ _TYPES: Final = {
     7: (".policy", ".throttled.replicas"),  # List.
 }
 """Kafka's value types, each with the suffixes of the setting names that have that type."""
-_POLICY: Final = "cleanup.policy"
 _NODE_KEYS: Final = {
     "auto.create.topics.enable": "auto.create.topics",
     "broker.id": "node.id",
@@ -59,7 +59,7 @@ _NODE_KEYS: Final = {
     "socket.request.max.bytes": "message.bytes",
 }
 _TOPIC_DEFAULTS: Final = {
-    "log.cleanup.policy": _POLICY,
+    "log.cleanup.policy": POLICY,
     "log.retention.bytes": "retention.bytes",
     "log.retention.ms": "retention.ms",
     "log.segment.bytes": "segment.bytes",
@@ -74,7 +74,9 @@ def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list
     native = config.overrides()
     return [
         _config(
-            name, value, _OF_TOPIC if name in declared or KEYS.get(name) in native else _DEFAULT
+            name,
+            value,
+            _OF_TOPIC if name in declared or KEYS.get(name, name) in native else _DEFAULT,
         )
         for name, value in sorted((to_kafka(config, replication_factor) | declared).items())
     ]
@@ -173,8 +175,11 @@ async def _alter(
                 raise refusal(each.name[:255], each.value and "…", how)
         return
     topic = find_topic(parts, request.call, name)
-    values, deleted = _values_and_deletions(changes)
-    native = from_kafka(values, len(topic.partitions[0].replicas))
+    factor = len(topic.partitions[0].replicas)
+    declared = declared_values(topic.overrides, topic.config, factor)
+    policy = declared.get(POLICY, topic.config.cleanup_policy)
+    values, deleted = _values_and_deletions(changes, policy)
+    native = from_kafka(values, factor)
     stored = dict(topic.overrides)
     # A setting of Kafka 3.x shares its native keys with two others, which may be declared themselves.
     kept = {key for each, key in KEYS.items() if DECLARED + each in stored and each not in deleted}
@@ -195,8 +200,9 @@ async def _alter(
 
 
 def _values_and_deletions(
-    changes: Sequence[incremental.AlterableConfig],
+    changes: Sequence[incremental.AlterableConfig], policy: str
 ) -> tuple[dict[str, str], list[str]]:
+    """Return the settings to set and to delete. APPEND and SUBTRACT change the present `policy`."""
     values, deleted = {}, []
     for setting, entries in grouped(changes, lambda each: each.name).items():
         keys_of(setting)  # Raises for an unknown name.
@@ -206,9 +212,14 @@ def _values_and_deletions(
             deleted.append(setting)
         elif change.value is None:
             raise invalid(f"{setting} has no value: give one, or delete the setting")
-        elif operation == SET or (operation, setting) == (APPEND, _POLICY):
+        elif operation == SET:
             values[setting] = change.value
-        elif (operation, setting, change.value) != (SUBTRACT, _POLICY, "compact"):
+        elif (operation, setting) == (APPEND, POLICY):
+            values[setting] = f"{policy},{change.value}"
+        elif (operation, setting) == (SUBTRACT, POLICY):
+            removed = policy_words(change.value)
+            values[setting] = ",".join(w for w in policy_words(policy) if w not in removed)
+        else:
             raise refusal(setting, change.value, f"use SET or DELETE, not operation {operation}")
     return values, deleted
 

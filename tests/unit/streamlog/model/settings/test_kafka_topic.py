@@ -18,6 +18,7 @@ from streamlog.model.settings.topic import TopicConfig
         ("compression.type=uncompressed", {"compression.type": "none"}),
         ("compression.type=snappy", {"compression.type": "producer"}),
         ("compression.zstd.level=-5", {"compression.level": "1"}),
+        ("cleanup.policy=delete, compact", {"cleanup.policy": "compact,delete"}),
         ("min.insync.replicas=2", {}),
         ("flush.ms=9223372036854775807", {}),
         ("unclean.leader.election.enable=False", {}),
@@ -32,7 +33,8 @@ def test_what_is_accepted_is_described_so_that_it_can_be_given_again(given, stor
 @pytest.mark.parametrize(
     ("name", "value", "hint"),
     [
-        ("cleanup.policy", "compact,delete", "compaction is not supported"),
+        ("cleanup.policy", "compact,shred", "both as compact,delete"),
+        ("merge.batches", "true", "not a setting"),
         ("compression.type", "brotli", "producer, zstd, uncompressed, gzip"),
         ("max.message.bytes", "100000000", "16777216"),
         ("max.batch.bytes", "2000", "did you mean max.message.bytes"),

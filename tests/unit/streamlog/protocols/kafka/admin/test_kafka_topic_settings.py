@@ -4,9 +4,11 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.cluster.metadata import checks
-from streamlog.protocols.kafka.admin.configs import DELETE, SET, TOPIC
+from streamlog.model.cluster_version import COMPACTION
+from streamlog.protocols.kafka.admin.configs import APPEND, DELETE, SET, SUBTRACT, TOPIC
 from streamlog.protocols.kafka.messages import alter_configs as whole
 from streamlog.protocols.kafka.messages import create_topics as create
+from tests.support.cluster_versions import release_with
 from tests.support.kafka_administration import altering, describing, errors
 from tests.support.simulated.kafka_world import ClosedKafkaWorld
 
@@ -72,7 +74,8 @@ def set_for_the_topic(configs):
 
 
 @pytest.fixture
-def world():
+def world(monkeypatch):
+    release_with(monkeypatch, COMPACTION)
     with silence():
         world = World()
         yield world
@@ -83,6 +86,10 @@ def test_what_is_declared_is_described_and_only_what_has_a_meaning_acts(world):
     assert world.create(DECLARED) == world.described() == DECLARED
     assert world.native() == {
         "compression.level": "6",
+        "delete.retention.ms": "3600000",
+        "max.compaction.lag.ms": "86400000",
+        "min.cleanable.dirty.ratio": "0.1",
+        "min.compaction.lag.ms": "1000",
         "max.batch.bytes": "1048588",
         "segment.bytes": str(1 << 30),
         "segment.ms": "1000",
@@ -107,6 +114,29 @@ def test_a_native_change_overrides_what_was_declared(world):
         assert (
             world.outcome("AlterTopic", world.admin, name="t", set={key: value}) == "INVALID_CONFIG"
         )
+
+
+def test_the_policy_is_a_list_that_keeps_its_declared_order(world):
+    policy = "cleanup.policy"
+    world.create({})
+    for operation, value, described, native in (
+        (APPEND, "compact", "delete,compact", "compact,delete"),
+        (SUBTRACT, "delete", "compact", "compact"),
+        (APPEND, "compact", "compact", "compact"),
+        (SET, "compact , delete", "compact,delete", "compact,delete"),
+    ):
+        assert not errors(world.ask(altering((policy, operation, value))))
+        assert (world.described(), world.native()) == ({policy: described}, {policy: native})
+
+
+def test_the_cleaners_native_settings_are_described_with_kafkas_values(world):
+    lag = "max.compaction.lag.ms"
+    world.create({lag: "5"})
+    changes = {"set": {"delete.retention.ms": "1h", "merge.batches": "true"}, "unset": [lag]}
+    world.call("AlterTopic", world.admin, name="t", **changes)
+    assert world.described() == {"delete.retention.ms": "3600000"}
+    configs = world.ask(describing(TOPIC, "t")).results[0].configs
+    assert {each.name: each.value for each in configs}[lag] == str(2**63 - 1)
 
 
 def test_the_timestamp_limit_of_kafka_3_sets_both_limits(world):

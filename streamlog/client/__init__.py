@@ -1,4 +1,4 @@
-"""The asyncio client for streamlog: producers, consumers, queues and administration.
+"""The asyncio client for streamlog: producers, consumers, tables, queues and administration.
 
 Start with `Client`, which creates the other objects and shares its connections with them.
 `streamlog.client.sync` has blocking classes with the same names, for scripts and threads.
@@ -45,6 +45,7 @@ if TYPE_CHECKING:
         RecordUndecodable,
         RequestFailed,
         SequenceBroken,
+        TableFull,
         TimeLimitExceeded,
         TlsFailed,
         TopicExists,
@@ -105,6 +106,8 @@ if TYPE_CHECKING:
     from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
     from streamlog.client.security import Security
     from streamlog.client.splits import Split
+    from streamlog.client.tables.table import Table
+    from streamlog.client.tables.watch import TableChange, TableWatch
     from streamlog.model.access.entries import (
         AccessDecision,
         Acl,
@@ -208,6 +211,10 @@ __all__ = [
     "SequenceBroken",
     "Series",
     "Split",
+    "Table",
+    "TableChange",
+    "TableFull",
+    "TableWatch",
     "TimeLimitExceeded",
     "TlsFailed",
     "TopicDescription",
@@ -249,6 +256,8 @@ _LOADED_LATE: Final = (
     ".queues.schedule",
     ".splits",
     ".reading",
+    ".tables.watch",
+    ".tables.table",
     ".client",
 )
 """These modules are imported when a name is first used, in this order, until one of them has it."""

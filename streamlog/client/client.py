@@ -32,16 +32,17 @@ from streamlog.client.reading import Place, Range, Reading, what_to_read
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.security import Security
 from streamlog.client.splits import Split, checked_splits
+from streamlog.client.tables.table import Table
 from streamlog.client.transport import Environment
 
-MadeT = TypeVar("MadeT", Producer, Consumer, Admin, Queue)
+MadeT = TypeVar("MadeT", Producer, Consumer, Admin, Queue, Table)
 
 
 class Client(ScheduleOperations):
     """The entry point to a cluster, with one set of connections and settings.
 
-    A client creates producers, consumers, queues, admins and readings. It also schedules records
-    and sends requests. Use it as an asynchronous context manager: leaving the block closes
+    A client creates producers, consumers, tables, queues, admins and readings. It also schedules
+    records and sends requests. Use it as an asynchronous context manager: leaving the block closes
     everything that it created. You can also construct those classes directly, and then each has its
     own connections.
 
@@ -90,7 +91,7 @@ class Client(ScheduleOperations):
         }
         """The keyword arguments that this client passes to every object that it creates."""
         self._clock = environment.clock
-        self._made: WeakSet[Producer | Consumer | Admin | Queue] = WeakSet()
+        self._made: WeakSet[Producer | Consumer | Admin | Queue | Table] = WeakSet()
         self._requests = Requests(proxy(self), environment)
         self._jobs = Jobs(self.settings)
         self._metadata: ClusterMetadata | None = None
@@ -118,6 +119,24 @@ class Client(ScheduleOperations):
             A new consumer. Enter it as a context manager before you read from it.
         """
         return self._make(Consumer, options)
+
+    def table(self, topic: str, **options: Any) -> Table:
+        """Create a local, read-only view of a compacted topic that follows its changes.
+
+        Args:
+            topic: The name of the topic.
+            **options: Keyword arguments of `Table`, such as `value_deserializer`.
+
+        Returns:
+            A new `Table`. Use it as a context manager. Closing the client closes it.
+
+        Example:
+            ```python
+            async with client.table("accounts") as accounts:
+                print(accounts.get(b"alice"))
+            ```
+        """
+        return self._make(Table, {"topic": topic, **options})
 
     def queue(self, name: str, **options: Any) -> Queue:
         """Create an object that sends to and receives from an existing queue.

@@ -222,7 +222,8 @@ class PositionUnknown(ClientError):
 class RecordUndecodable(ClientError):
     """A record could not be deserialized. The deserializer's exception is the `__cause__`.
 
-    The consumer's position stays at the record. Seek to `offset + 1` to skip it.
+    The consumer's position stays at the record. Seek to `offset + 1` to skip it. A table raises the
+    error for one key, until that key gets another value.
 
     Attributes:
         topic: The name of the topic.
@@ -230,13 +231,21 @@ class RecordUndecodable(ClientError):
         offset: The offset of the record.
     """
 
-    def __init__(self, topic: str, partition: int, offset: int, part: str) -> None:
+    def __init__(
+        self, topic: str, partition: int, offset: int, part: str, remedy: str = ""
+    ) -> None:
         self.topic, self.partition, self.offset = topic, partition, offset
         super().__init__(
             f"the {part} of {topic}/{partition} at offset {offset} could not be deserialized;"
-            f" seek to {offset + 1} to skip it",
+            f" {remedy or f'seek to {offset + 1} to skip it'}",
             code=INVALID_ARGUMENT,
         )
+
+
+class TableFull(ClientError):
+    """A table needs more memory than its `max_bytes` allows. This error is fatal."""
+
+    fatal = True
 
 
 class QueueUnknown(ClientError):

@@ -159,13 +159,17 @@ class LoopCalls:
         finally:
             self.close()
 
-    def check(self) -> None:
-        """Raise WrongUse, ClientClosed or a callback's pending exit if the object cannot be used."""
+    def check_process(self) -> None:
+        """Raise WrongUse in a fork of the process that made the object."""
         if os.getpid() != self._pid:
             raise WrongUse(
                 f"the {self._what} was made in process {self._pid} and is used in its fork"
                 f" {os.getpid()}; make it after the fork"
             )
+
+    def check(self) -> None:
+        """Raise WrongUse, ClientClosed or a callback's pending exit if the object cannot be used."""
+        self.check_process()
         self._raise_exit()
         if self.is_closed:
             raise closed(self._what)

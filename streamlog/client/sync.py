@@ -30,9 +30,19 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Hashable,
+    ItemsView,
+    Iterable,
+    Iterator,
+    Mapping,
+    ValuesView,
+)
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import Context
 from datetime import datetime
 from functools import partial, wraps
@@ -46,7 +56,7 @@ from streamlog.client.arguments import Milliseconds, as_ms, check_functions
 from streamlog.client.blocking_docs import class_docstring, documented_as
 from streamlog.client.callbacks import call_plain
 from streamlog.client.consume import consumer as aio_consumer
-from streamlog.client.errors import ClientError, WrongUse
+from streamlog.client.errors import ClientClosed, ClientError, WrongUse
 from streamlog.client.groups import worker as aio_worker
 from streamlog.client.groups.options import MembershipView
 from streamlog.client.groups.worker import Key, Verdict
@@ -64,11 +74,25 @@ from streamlog.client.queues.message import Duration, Message
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.shared_loop import EXIT_TIMEOUT_S, LoopCalls
 from streamlog.client.signals import exit_on_sigterm
+from streamlog.client.tables import table as aio_table
+from streamlog.client.tables import watch as aio_watch
+from streamlog.client.tables.contents import EVERY_KEY
+from streamlog.client.tables.watch import TableChange
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-__all__ = ["Admin", "Client", "Consumer", "Producer", "Queue", "Reading", "Worker"]
+__all__ = [
+    "Admin",
+    "Client",
+    "Consumer",
+    "Producer",
+    "Queue",
+    "Reading",
+    "Table",
+    "TableWatch",
+    "Worker",
+]
 
 CHUNK_RECORDS: Final = 1_000
 """The number of records that `send_many` passes to the event loop at a time."""
@@ -716,6 +740,134 @@ class Reading:
                 self._worker.run(end())
 
 
+class Table(_Blocking, Mapping[Any, Any], aio=aio_table.Table):
+    """A read-only mapping with the latest value of each key of a compacted topic.
+
+    The table keeps all keys and values in memory, and follows the topic in the background. A record
+    with a null value deletes its key. Reads never wait for the cluster, so they can be slightly
+    behind it. Call `catch_up` first if a read must see an earlier write.
+
+    Creating the table waits until the topic is loaded, and raises the same errors as `catch_up`.
+    Use it as a context manager. Any thread may read it. The deserializers run in the shared
+    background thread and must not block.
+    """
+
+    _what = "table"
+    _aio: aio_table.Table
+    __hash__ = object.__hash__  # A client keeps the objects that it has created in a set.
+
+    @_as(aio_table.Table)
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__()
+        self._aio = self._make(partial(aio_table.Table, *args, **kwargs))
+        self._worker.ends_by(self, self._aio.close)
+        try:
+            self.catch_up()
+        except BaseException:
+            self._close(None)
+            raise
+
+    catch_up = _waits(aio_table.Table.catch_up)
+
+    @property
+    def _local(self) -> aio_table.Table:
+        """The counterpart, for reads in the caller's thread. A fork's copy would never change."""
+        self._worker.check_process()
+        return self._aio
+
+    def __getitem__(self, key: Any) -> Any:
+        return self._local[key]
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._local
+
+    def __len__(self) -> int:
+        return len(self._local)
+
+    def __iter__(self) -> Iterator[Any]:
+        """Return an iterator over the keys that the table has now."""
+        return iter(self._local)
+
+    def __repr__(self) -> str:
+        return repr(self._aio)
+
+    @documented_as(aio_table.Table.copy)
+    def copy(self) -> dict[Any, Any]:
+        return self._local.copy()
+
+    @documented_as(aio_table.Table.items)
+    def items(self) -> ItemsView[Any, Any]:
+        return self._local.items()
+
+    @documented_as(aio_table.Table.values)
+    def values(self) -> ValuesView[Any]:
+        return self._local.values()
+
+    @documented_as(aio_table.Table.watch)
+    def watch(self, key: Hashable = EVERY_KEY) -> TableWatch:
+        return TableWatch(self._worker.call(partial(self._aio.watch, key)), self)
+
+    @property
+    def staleness_ms(self) -> float:
+        """The table reflects every record that was acknowledged more than this long ago."""
+        return self._worker.call(lambda: self._aio.staleness_ms)
+
+    @property
+    def last_error(self) -> ClientError | None:
+        """The error that keeps the table from catching up, or None if none is known."""
+        return self._local.last_error
+
+    @property
+    def size_bytes(self) -> int:
+        """The size that counts towards `max_bytes`."""
+        return self._local.size_bytes
+
+    @property
+    def ignored_records(self) -> int:
+        """The number of records that had no key, or a key that the deserializer refused."""
+        return self._local.ignored_records
+
+
+class TableWatch:
+    """An iterator over the changes of a table, from the moment when `Table.watch` returned it.
+
+    The iteration ends when any thread closes the watch or its table. If more than 1,000 changes
+    wait, the further changes of each key are merged into one, so a slow watcher still ends up with
+    the latest values. A watch that the application drops closes itself.
+
+    Example:
+        ```python
+        for change in table.watch():
+            print(change.key, "was deleted" if change.deleted else change.value)
+        ```
+    """
+
+    def __init__(self, aio: aio_watch.TableWatch, table: Table) -> None:
+        self._aio, self._table = aio, table
+        self._worker = table._worker  # noqa: SLF001  # of this module
+
+    @documented_as(aio_watch.TableWatch.get)
+    def get(self, *, timeout_ms: Milliseconds | None = None) -> TableChange | None:
+        try:
+            return self._worker.run(self._aio.get(timeout_ms=timeout_ms))
+        except ClientClosed:
+            return None
+
+    @documented_as(aio_watch.TableWatch.close)
+    def close(self) -> None:
+        with suppress(ClientClosed):
+            self._worker.call(self._aio.close)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> TableChange:
+        change = self.get()
+        if change is None:
+            raise StopIteration
+        return change
+
+
 class Server:
     """A running server, which the context manager of `Client.serve` returns."""
 
@@ -728,9 +880,9 @@ class Server:
 class Client(_Blocking, aio=aio_client.Client):
     """The blocking entry point to a cluster, with one set of connections and settings.
 
-    A client creates producers, consumers, queues, admins and readings. It also schedules records
-    and sends requests. Use it as a context manager: leaving the block closes everything that it
-    created. Several threads may share it.
+    A client creates producers, consumers, tables, queues, admins and readings. It also schedules
+    records and sends requests. Use it as a context manager: leaving the block closes everything
+    that it created. Several threads may share it.
     """
 
     _what = "client"
@@ -755,6 +907,10 @@ class Client(_Blocking, aio=aio_client.Client):
     @documented_as(aio_client.Client.consumer)
     def consumer(self, **options: Any) -> Consumer:
         return self._own(Consumer, options)
+
+    @documented_as(aio_client.Client.table)
+    def table(self, topic: str, **options: Any) -> Table:
+        return self._own(Table, {"topic": topic, **options})
 
     @documented_as(aio_client.Client.queue)
     def queue(self, name: str, **options: Any) -> Queue:

@@ -14,11 +14,15 @@ PAGE = Path(__file__).parents[4] / "docs" / "developers" / "client.md"
 WITHOUT = {
     "Admin": set[str](),
     "Producer": {"refresh_soon", "room", "writer"},
+    "Table": set[str](),
+    "TableWatch": set[str](),
     "Consumer": {"batches", "next_records", "stored_batches"},
 }
 OF_PARTS = {
     "Admin": set[str](),
     "Producer": {"start", "unacknowledged_records"},  # entering does it; for its own end
+    "Table": set[str](),
+    "TableWatch": set[str](),
     # For the worker and the blocking face.
     "Consumer": {
         "deserialize",

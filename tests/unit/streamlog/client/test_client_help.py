@@ -17,6 +17,8 @@ PUBLIC = {
     for module in (client, sync)
     for name in module.__all__
 }
+ONLY_RETURNED = ("Reading", "TableWatch")
+"""Applications do not construct these classes."""
 
 
 def entries(documented: Any, section: str) -> list[str]:
@@ -50,7 +52,7 @@ def test_every_class_documents_its_arguments_or_fields() -> None:
             continue
         if dataclasses.is_dataclass(kind) or issubclass(kind, tuple):
             assert entries(kind, "Args") + entries(kind, "Attributes") == arguments(kind), name
-        elif not issubclass(kind, BaseException | str) and kind.__name__ != "Reading":
+        elif not issubclass(kind, BaseException | str) and kind.__name__ not in ONLY_RETURNED:
             assert entries(kind, "Args") == arguments(kind), name
 
 

@@ -1,0 +1,200 @@
+"""The keys and values of a table, which records and removals change.
+
+Only the event loop changes the contents. Other threads may read `entries`, with operations of a dict
+that are atomic.
+
+Invariant: `size_bytes` is the sum of the sizes of all entries and remembered tombstones, and never
+exceeds the limit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+from weakref import WeakSet, WeakValueDictionary
+
+from streamlog.client.consume.record_source import Deserializer
+from streamlog.client.errors import ClientError, RecordUndecodable, TableFull, WrongUse
+from streamlog.client.records import ConsumerRecord
+from streamlog.client.tables.watch import ABSENT, TableWatch, Undecoded
+from streamlog.model.errors import RESOURCE_EXHAUSTED
+
+_LOG = logging.getLogger("streamlog.client")
+
+ENTRY_BYTES: Final = 300
+"""About how much memory a key takes in addition to its bytes and those of its value."""
+ENTRIES_AT_ONCE: Final = 10_000
+"""The number of entries that a removal looks at before it lets other tasks run."""
+
+EVERY_KEY: Final = object()
+"""The key under which the watches of the whole table are kept."""
+
+
+@dataclass(slots=True)
+class Entry:
+    """The latest record of a key."""
+
+    value: Any
+    partition: int
+    offset: int
+    timestamp_ms: int
+    size_bytes: int
+    generation: int
+    """The `Contents.generation` in which the record was last seen in the topic."""
+
+
+class Contents:
+    """Applies records to a dict, and reports the changes to the watches."""
+
+    def __init__(
+        self, max_bytes: int, of_key: Deserializer | None, of_value: Deserializer | None
+    ) -> None:
+        self._max_bytes, self._of_key, self._of_value = max_bytes, of_key, of_value
+        self.entries: dict[Any, Entry] = {}
+        self._tombstones: dict[Any, Entry] = {}
+        """The recent deletions. An older record of the key may still come from another partition."""
+        self._watches: WeakValueDictionary[Any, WeakSet[TableWatch]] = WeakValueDictionary()
+        self.size_bytes = 0
+        self.ignored_records = 0
+        self.generation = 0
+
+    def apply(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
+        """Apply records of a topic with this many partitions. Raises TableFull or WrongUse."""
+        entries, tombstones, is_watched = self.entries, self._tombstones, bool(self._watches)
+        for record in records:
+            _, partition, offset, timestamp_ms, stored_key, stored_value, _ = record
+            key = self._key(record)
+            if key is ABSENT:
+                self._ignore(record)
+                continue
+            old = entries.get(key) or tombstones.get(key)
+            if (
+                old is not None
+                and old.partition != partition
+                and (old.timestamp_ms, old.partition) > (timestamp_ms, partition)
+            ):
+                continue  # Offsets cannot order the records of two partitions.
+            is_kept = stored_value is not None or partitions > 1
+            size = ENTRY_BYTES + len(stored_key) + len(stored_value or b"") if is_kept else 0
+            size_bytes = self.size_bytes + size - (0 if old is None else old.size_bytes)
+            if size_bytes > self._max_bytes:
+                raise self._full(record.topic)
+            self.size_bytes = size_bytes
+            value = ABSENT if stored_value is None else self._value(record)
+            new = Entry(value, partition, offset, timestamp_ms, size, self.generation)
+            if value is not ABSENT:
+                entries[key] = new
+                tombstones.pop(key, None)
+            else:
+                entries.pop(key, None)
+                if is_kept:
+                    tombstones[key] = new
+            if is_watched:
+                self._report(key, ABSENT if old is None else old.value, value)
+
+    def mark(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
+        """Move the entries whose records these are to the current generation."""
+        del partitions
+        for record in records:
+            entry = self.entries.get(self._key(record))
+            if entry and (entry.partition, entry.offset) == (record.partition, record.offset):
+                entry.generation = self.generation
+
+    async def remove(self, is_gone: Callable[[Entry], bool]) -> int:
+        """Delete the keys whose records have left the topic, and return their number."""
+        removed = 0
+        for number, key in enumerate(list(self.entries), start=1):
+            entry = self.entries.get(key)
+            if entry is not None and is_gone(entry):
+                del self.entries[key]
+                self.size_bytes -= entry.size_bytes
+                self._report(key, entry.value, ABSENT)
+                removed += 1
+            if number % ENTRIES_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        return removed
+
+    def forget_tombstones(self, ends: dict[int, int]) -> None:
+        """Forget the deletions below these offsets, which all partitions have been read up to."""
+        kept = {}
+        for key, entry in self._tombstones.items():
+            if entry.offset < ends.get(entry.partition, 0):
+                self.size_bytes -= entry.size_bytes
+            else:
+                kept[key] = entry
+        self._tombstones = kept
+
+    # Watches.
+
+    def watch(self, key: Hashable) -> TableWatch:
+        """Return a new watch of a key, or of EVERY_KEY."""
+        return TableWatch(self._watches.setdefault(key, WeakSet()))
+
+    def end_watches(self, error: ClientError | None) -> None:
+        """End all watches, because the table has failed or is closed."""
+        for watches in list(self._watches.values()):
+            for watch in list(watches):
+                watch._end(error)  # noqa: SLF001 - a watch is a part of the table
+
+    def _report(self, key: Any, previous: Any, value: Any) -> None:
+        if previous is not ABSENT or value is not ABSENT:
+            for watched in (key, EVERY_KEY):
+                for watch in self._watches.get(watched, ()):
+                    watch._add(key, previous, value)  # noqa: SLF001 - as above
+
+    # Deserializing.
+
+    def _key(self, record: ConsumerRecord) -> Any:
+        """Return the record's key, or ABSENT if it has none or the deserializer refuses it."""
+        if record.key is None:
+            return ABSENT
+        if self._of_key is None:
+            return record.key
+        try:
+            key = self._of_key(record.key)
+        except Exception:
+            return ABSENT
+        try:
+            hash(key)
+        except TypeError as error:
+            raise WrongUse(
+                f"the key_deserializer returned a key that is not hashable ({error}); return a"
+                " string, a number or a tuple"
+            ) from None
+        return key
+
+    def _value(self, record: ConsumerRecord) -> Any:
+        if self._of_value is None:
+            return record.value
+        try:
+            return self._of_value(record.value)
+        except Exception:
+            # The exception is not kept, because its traceback would keep the whole batch alive.
+            return Undecoded(partial(_decode, self._of_value, record._replace(headers=())))
+
+    def _ignore(self, record: ConsumerRecord) -> None:
+        self.ignored_records += 1
+        if self.ignored_records == 1:
+            why = "it has no key" if record.key is None else "the key_deserializer refused its key"
+            place = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
+            _LOG.warning("table_record_ignored", extra={**place, "why": why})
+
+    def _full(self, topic: str) -> TableFull:
+        return TableFull(
+            f"the table of topic {topic} needs more than max_bytes = {self._max_bytes:,} after"
+            f" {len(self.entries):,} keys and {len(self._tombstones):,} deletions; raise"
+            " max_bytes, or read the topic with a consumer",
+            code=RESOURCE_EXHAUSTED,
+        )
+
+
+def _decode(deserializer: Deserializer, record: ConsumerRecord) -> Any:
+    try:
+        return deserializer(record.value)
+    except Exception as error:
+        remedy = f"write another value for the key {record.key!r:.100}, or delete it"
+        raise RecordUndecodable(*record[:3], "value", remedy) from error

@@ -1,0 +1,230 @@
+"""A consumer that follows all partitions of one topic, and can wait until it has reached their ends.
+
+Fetching runs in the background, and survives failovers and outages as any consumer does. It cannot
+tell an idle topic from a dead cluster, so `reach_end` asks the leaders, which confirm their ends with
+a majority.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from streamlog.client.consume.consumer import Consumer
+from streamlog.client.errors import (
+    ClientError,
+    OffsetOutOfRange,
+    TopicUnknown,
+    WrongUse,
+    defect,
+    is_denial,
+    rejected,
+)
+from streamlog.client.records import ConsumerRecord, TopicPartition
+from streamlog.client.tasks import Tasks
+from streamlog.model.errors import Reason
+from streamlog.v1.admin_service_pb2 import DescribeTopicRequest, DescribeTopicResponse
+
+RECORDS_AT_ONCE: Final = 2_000
+"""The number of records that are applied before other tasks run."""
+PROBE_MS: Final = 1_000
+"""How often a reader that has not reached the ends asks whether the leaders are still there."""
+PAUSE_MS: Final = 100
+"""The pause before a failed step is repeated."""
+
+OnRecords = Callable[[Sequence[ConsumerRecord], int], None]
+"""Receives consecutive records of one partition, and the number of the topic's partitions."""
+
+
+@dataclass(frozen=True, slots=True)
+class Bounds:
+    """The start and the exclusive end of each partition, by its number."""
+
+    asked_ms: float
+    """A time before the lookup. Every record that was acknowledged by then is below its end."""
+    starts: dict[int, int]
+    ends: dict[int, int]
+
+
+def is_temporary(error: ClientError) -> bool:
+    """Return whether a table outlasts this error. Permissions and credentials can come back."""
+    return error.retriable or is_denial(error)
+
+
+class TopicReader(Consumer):
+    """Passes the records of a topic to a function, as bytes and from the start."""
+
+    def __init__(
+        self,
+        topic: str,
+        on_records: OnRecords,
+        on_error: Callable[[], None],
+        *,
+        require_compaction: bool = False,
+        topic_id: int | None = None,
+        **settings: Any,
+    ) -> None:
+        """`on_error` is called when `reach_end` has an error to raise."""
+        super().__init__(below_start="earliest", **settings)
+        # The leader of an added partition may not know it yet. `_describe` notices a deletion.
+        self._fetcher.follows_group = True
+        self._topic, self._on_records, self._on_error = topic, on_records, on_error
+        self._require_compaction = require_compaction
+        self._tasks = Tasks(lambda error: self._fail(defect("table", error)))
+        self._stopping: asyncio.Future[None] | None = None
+        self._error: ClientError | None = None
+        self._progress = asyncio.Event()
+        self._next_offsets: dict[int, int] = {}
+        """The offset of each partition's next record, unless a gap comes first."""
+        self.now_ms = self._metadata.environment.session_clock.monotonic_ms
+        self.topic_id = topic_id
+        self.gaps = 0
+        """The number of times that the reader has stepped over offsets without a record."""
+        self.tombstone_ms = math.inf
+        """The topic's `delete.retention.ms` at the last lookup."""
+
+    def start(self) -> None:
+        """Begin to read in the background."""
+        self._enter()
+        self._fetcher.start()
+        self._tasks.start(self._follow())
+
+    async def stop(self) -> None:
+        """Stop reading, and disconnect. If the call is cancelled, another one awaits the rest."""
+        self._stopping = self._stopping or asyncio.ensure_future(self._stop())
+        await asyncio.shield(self._stopping)
+
+    async def _stop(self) -> None:
+        await self._tasks.close()
+        await self.close()
+
+    async def reach_end(self) -> Bounds:
+        """Look up the ends, and wait until all records below them have been passed on.
+
+        Raises ClientError, also if the leaders do not answer within the policy's total timeout.
+        """
+        bounds = await self._look_up()
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(PROBE_MS / 1_000):
+                    for number, end in bounds.ends.items():
+                        while not self._has_reached(number, end):
+                            self._progress.clear()
+                            await self._progress.wait()
+                return bounds
+            await self._look_up()
+
+    def _has_reached(self, number: int, end: int) -> bool:
+        self._raise_error()
+        position = self._source.position_of(TopicPartition(self._topic, number))
+        if position is None or position < end:
+            return False
+        if position > self._next_offsets[number]:
+            self._next_offsets[number] = position
+            self.gaps += 1
+        return True
+
+    async def _follow(self) -> None:
+        while True:
+            try:
+                await self._prepare()
+                batch = self._source.take(RECORDS_AT_ONCE)
+                if batch is not None:
+                    end = batch.records[-1].offset + 1
+                    self.gaps += end - self._next_offsets[batch.partition] > len(batch.records)
+                    self._next_offsets[batch.partition] = end
+                    self._on_records(batch.records, len(self._next_offsets))
+            except ClientError as error:
+                self._fail(error)
+                if not is_temporary(error):
+                    return
+                await asyncio.sleep(PAUSE_MS / 1_000)
+            else:
+                self._progress.set()  # Empty batches move a position too.
+                await (self._fetcher.arrival() if batch is None else asyncio.sleep(0))
+
+    def _fail(self, error: ClientError) -> None:
+        self._error = error
+        self._progress.set()
+        self._on_error()
+
+    def _raise_error(self) -> None:
+        error, self._error = self._error, None
+        if error is not None:
+            raise error
+
+    # Looking up.
+
+    async def _look_up(self) -> Bounds:
+        """Return the topic's bounds. A node that lags may not know a new topic or partition yet."""
+        deadline_ms = self.now_ms() + self._metadata.policy.unknown_topic_wait_ms
+        attempts = 0
+        while True:
+            self._raise_error()
+            try:
+                return await self._bounds()
+            except TopicUnknown:
+                attempts += 1
+                if self.now_ms() >= deadline_ms and attempts > 1:
+                    if not self._next_offsets:
+                        raise
+                    raise self._deleted() from None
+            await asyncio.sleep(PAUSE_MS / 1_000)
+
+    async def _bounds(self) -> Bounds:
+        asked_ms, read_up_to = self.now_ms(), dict(self._next_offsets)
+        count = max(await self._describe(), len(read_up_to))
+        pairs = [TopicPartition(self._topic, number) for number in range(count)]
+        starts = {at.partition: n for at, n in (await self.beginning_offsets(pairs)).items()}
+        ends = {at.partition: n for at, n in (await self.end_offsets(pairs)).items()}
+        if (await self._metadata.topic(self._topic)).topic_id != self.topic_id:
+            raise self._deleted()
+        for number, offset in read_up_to.items():
+            if offset > ends[number]:
+                raise self._lost(number, offset, ends[number])
+        if count > len(read_up_to):
+            self._next_offsets = starts | self._next_offsets
+            self.assign(pairs, start="earliest")
+        self._fetcher.wake()
+        return Bounds(asked_ms, starts, ends)
+
+    async def _describe(self) -> int:
+        """Check the topic's identity and settings, and return its number of partitions."""
+        if self.topic_id is None:
+            self.topic_id = (await self._metadata.topic(self._topic)).topic_id
+        answer = await self._metadata.call_any(
+            DescribeTopicRequest(name=self._topic), DescribeTopicResponse, idempotent=True
+        )
+        if answer.topic.topic_id != self.topic_id:
+            raise self._deleted()
+        config = {entry.key: entry.value for entry in answer.config}
+        policy = config.get("cleanup.policy", "delete")
+        if self._require_compaction and "compact" not in policy:
+            raise WrongUse(
+                f"topic {self._topic} is not compacted (cleanup.policy is {policy}), so retention"
+                " would delete keys from its table; set cleanup.policy=compact, or pass"
+                " require_compaction=False"
+            )
+        self._require_compaction = False  # A later change of the policy does not end the table.
+        self.tombstone_ms = float(config.get("delete.retention.ms", math.inf))
+        return len(answer.topic.partitions)
+
+    def _deleted(self) -> ClientError:
+        return rejected(
+            Reason.UNKNOWN_TOPIC,
+            f"topic {self._topic} was deleted; if it has been created again, open a new table",
+            {"topic": self._topic},
+        )
+
+    def _lost(self, number: int, offset: int, end: int) -> OffsetOutOfRange:
+        return OffsetOutOfRange(
+            f"the table has read {self._topic}/{number} up to offset {offset}, but the partition"
+            f" ends at {end}, as after a forced recovery; open a new table",
+            reason=Reason.OFFSET_OUT_OF_RANGE.name,
+            code=Reason.OFFSET_OUT_OF_RANGE.info.code,
+            metadata={"topic": self._topic, "partition": str(number), "high_watermark": str(end)},
+        )

@@ -1,0 +1,388 @@
+"""`Table`, a read-only mapping that follows a compacted topic.
+
+One reader applies the records as they arrive. A second task *checks* the table, periodically and for
+`catch_up`: it waits until the reader has reached the topic's end, and removes the keys whose records
+have left the topic without a tombstone that the reader saw. There are two ways for that to happen:
+
+- Retention or a trim moved a partition's start. Each entry knows its offset, so nothing is read.
+- The cleaner removed a tombstone before the reader came to it. A tombstone that was unread at one
+  check stays for `delete.retention.ms`, so this needs a late check and a gap in the offsets. A second
+  reader then reads the topic again, and the keys whose records it does not find are removed.
+
+The first reader keeps following during such a rebuild. Loading a second copy in its place would
+double the memory, and would never finish for a topic that takes longer to read than its tombstones
+are kept.
+
+Invariant: the contents reflect every record that was acknowledged before `_complete_ms`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Hashable, ItemsView, Iterator, Mapping, Sequence, ValuesView
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, Self
+
+from streamlog.client.arguments import (
+    Milliseconds,
+    as_ms,
+    check_functions,
+    check_range,
+    topic_name,
+    whole_number,
+)
+from streamlog.client.connections.cluster_metadata import CallPolicy
+from streamlog.client.consume.record_source import Deserializer
+from streamlog.client.errors import ClientError, WrongUse, closed, copy_of, defect
+from streamlog.client.home import Home
+from streamlog.client.security import Security
+from streamlog.client.tables.contents import EVERY_KEY, Contents
+from streamlog.client.tables.reader import PAUSE_MS, Bounds, TopicReader, is_temporary
+from streamlog.client.tables.watch import TIMEOUT_MS_MAX, TableWatch, decoded
+from streamlog.client.tasks import Tasks
+from streamlog.client.transport import Environment
+
+_LOG = logging.getLogger("streamlog.client")
+
+CHECK_MS: Final = 5_000
+"""The pause between checks while nobody calls `catch_up`."""
+TRUSTED_SHARE: Final = 0.5
+"""The share of `delete.retention.ms` that a table relies on. The rest allows for wrong clocks."""
+
+
+class Table(Mapping[Any, Any]):
+    """A read-only mapping with the latest value of each key of a compacted topic.
+
+    The table keeps all keys and values in memory, and follows the topic in the background. A record
+    with a null value deletes its key. Reads never wait for the cluster, so they can be slightly
+    behind it. Call `catch_up` first if a read must see an earlier write.
+
+    Use the table as an asynchronous context manager. Entering it waits until the topic is loaded,
+    and raises the same errors as `catch_up`.
+
+    Args:
+        bootstrap: The addresses of one or more nodes, as "host:port,host:port" or as a list. The
+            client discovers the other nodes through them.
+        topic: The name of the topic.
+        key_deserializer: A function that converts a key from bytes to something hashable, such as
+            `bytes.decode`. Records whose keys it refuses are ignored.
+        value_deserializer: A function that converts a value from bytes. If it refuses a key's
+            latest value, reading that key raises RecordUndecodable.
+        max_bytes: The limit on the table's size (default 1 GiB), beyond which it fails with
+            TableFull. Each key counts as its stored key and value, plus 300 bytes.
+        require_compaction: If True (the default), a topic that is not compacted is refused. If
+            False, the table has the keys of the records that retention has left.
+        client_id: A name for this client in the nodes' logs.
+        policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
+        security: The TLS and login settings. By default they are read from environment variables
+            such as `STREAMLOG_CA_FILE`.
+        environment: A replacement for the network, the clock and the random numbers, for tests and
+            simulations. Applications leave it out.
+
+    Raises:
+        TypeError: An argument has the wrong type.
+        ValueError: An argument is out of range.
+
+    Example:
+        ```python
+        from streamlog.client import Table
+
+        async with Table("127.0.0.1:9092", "accounts", key_deserializer=bytes.decode) as accounts:
+            print(len(accounts), accounts.get("alice"))
+        ```
+    """
+
+    __hash__ = object.__hash__  # A client keeps the objects that it has created in a set.
+
+    def __init__(
+        self,
+        bootstrap: str | Sequence[str],
+        topic: str,
+        *,
+        key_deserializer: Deserializer | None = None,
+        value_deserializer: Deserializer | None = None,
+        max_bytes: int = 1024**3,
+        require_compaction: bool = True,
+        client_id: str = "",
+        policy: CallPolicy | None = None,
+        security: Security | None = None,
+        environment: Environment | None = None,
+    ) -> None:
+        self._topic = topic_name(topic)
+        check_functions(key_deserializer=key_deserializer, value_deserializer=value_deserializer)
+        max_bytes = whole_number("max_bytes", max_bytes, 1, 2**62)
+        self._contents = Contents(max_bytes, key_deserializer, value_deserializer)
+        self._wanted = asyncio.Event()
+        """This is set when the next check should not wait for its time."""
+        self._new_reader = partial(
+            TopicReader,
+            topic,
+            on_error=self._wanted.set,
+            bootstrap=bootstrap,
+            client_id=client_id,
+            policy=policy,
+            security=security,
+            environment=environment,
+        )
+        self._reader = self._new_reader(self._contents.apply, require_compaction=require_compaction)
+        self._second_reader: TopicReader | None = None
+        """The reader of the latest rebuild."""
+        self._home = Home("table")
+        self._tasks = Tasks(lambda error: self._end(defect("table", error)))
+        self._started = False
+        self._checked = asyncio.Event()
+        """This is set, and replaced, whenever a check ends."""
+        self._checks_begun = self._last_good_check = 0
+        self._complete_ms = -math.inf
+        self._gaps = 0
+        """The reader's gaps that are known to hide no tombstone of a key in the table."""
+        self._tombstone_ms = math.inf
+        """The topic's `delete.retention.ms` at the last good check."""
+        self._starts: dict[int, int] = {}
+        self._last_error: ClientError | None = None
+        self._failure: ClientError | None = None
+        """Why the table has ended for good."""
+
+    async def __aenter__(self) -> Self:
+        try:
+            await self.catch_up()
+        except BaseException:
+            await self.close()
+            raise
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Stop following the topic, end all watches, and disconnect."""
+        self._home.check()
+        self._contents.end_watches(None)
+        self._end(closed("table"))
+        await self._tasks.close()
+        await self._reader.stop()
+        if self._second_reader is not None:
+            await self._second_reader.stop()
+
+    # Reading.
+
+    def __getitem__(self, key: Any) -> Any:
+        self._check_readable()
+        return decoded(self._contents.entries[key].value)
+
+    def __contains__(self, key: object) -> bool:
+        self._check_readable()
+        return key in self._contents.entries
+
+    def __len__(self) -> int:
+        self._check_readable()
+        return len(self._contents.entries)
+
+    def __iter__(self) -> Iterator[Any]:
+        """Return an iterator over the keys that the table has now."""
+        self._check_readable()
+        return iter(list(self._contents.entries))
+
+    def __repr__(self) -> str:
+        return f"<Table of {self._topic!r} with {len(self._contents.entries)} keys>"
+
+    def copy(self) -> dict[Any, Any]:
+        """Return the current keys and values as a dict, which later changes do not affect.
+
+        Raises:
+            RecordUndecodable: The deserializer refuses one of the values.
+        """
+        self._check_readable()
+        return {key: decoded(entry.value) for key, entry in self._contents.entries.copy().items()}
+
+    def items(self) -> ItemsView[Any, Any]:
+        """Return the (key, value) pairs of a `copy`, so the table may change during a loop."""
+        return self.copy().items()
+
+    def values(self) -> ValuesView[Any]:
+        """Return the values of a `copy`, so the table may change during a loop."""
+        return self.copy().values()
+
+    def watch(self, key: Hashable = EVERY_KEY) -> TableWatch:
+        """Return an iterator over the changes from now on.
+
+        To miss nothing, call this first and read the current values afterwards.
+
+        Args:
+            key: The key to watch, which need not exist. By default all keys are watched.
+
+        Returns:
+            A `TableWatch`, which yields a `TableChange` for each change.
+
+        Example:
+            ```python
+            changes = table.watch("alice")
+            print("now", table.get("alice"))
+            async for change in changes:
+                print("then", change.value)
+            ```
+        """
+        self._home.check()
+        self._check_readable()
+        return self._contents.watch(key)
+
+    def _check_readable(self) -> None:
+        self._raise_failure()
+        if not self._last_good_check:
+            raise WrongUse("the table is not loaded; enter it with `async with`, or await catch_up")
+
+    def _raise_failure(self) -> None:
+        if self._failure is not None:
+            raise copy_of(self._failure) from self._failure.__cause__
+
+    # Catching up.
+
+    async def catch_up(self, *, timeout_ms: Milliseconds | None = None) -> None:
+        """Wait until the table reflects every record that was acknowledged before this call.
+
+        Args:
+            timeout_ms: How long to wait, as milliseconds or a timedelta. By default the call waits
+                for as long as the cluster answers.
+
+        Raises:
+            TimeoutError: The table has not caught up within `timeout_ms`. It keeps trying.
+            ConnectionLost: A partition had no reachable leader for the policy's total timeout. The
+                table keeps trying.
+            PermissionDenied: The user may not read the topic. The table keeps trying.
+            TopicUnknown: The topic does not exist, or was deleted.
+            TableFull: The table needs more than `max_bytes`.
+            WrongUse: The topic is not compacted, or a deserialized key is not hashable.
+
+        Example:
+            ```python
+            await producer.send("accounts", b"100", key=b"alice")
+            await table.catch_up()
+            print(table[b"alice"])
+            ```
+        """
+        timeout_ms = as_ms(timeout_ms)
+        check_range("timeout_ms", timeout_ms, 0, TIMEOUT_MS_MAX, none=True)
+        self._home.check()
+        self._raise_failure()
+        if not self._started:
+            self._started = True
+            self._reader.start()
+            self._tasks.start(self._keep_checking())
+        earlier_checks = self._checks_begun
+        self._wanted.set()
+        try:
+            async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
+                while self._last_good_check <= earlier_checks:
+                    await self._checked.wait()
+                    self._raise_failure()
+                    if self._last_error is not None:
+                        raise copy_of(self._last_error)
+        except TimeoutError:
+            raise TimeoutError(
+                f"the table of topic {self._topic} has not caught up within {timeout_ms:g} ms"
+            ) from None
+
+    @property
+    def staleness_ms(self) -> float:
+        """The table reflects every record that was acknowledged more than this long ago.
+
+        It is an upper bound, which normally stays below about 5,000 ms. It grows while the table
+        cannot reach the cluster or falls behind, and is infinite until the table is loaded.
+        """
+        return self._reader.now_ms() - self._complete_ms
+
+    @property
+    def last_error(self) -> ClientError | None:
+        """The error that keeps the table from catching up, or None if none is known."""
+        return self._failure or self._last_error
+
+    @property
+    def size_bytes(self) -> int:
+        """The size that counts towards `max_bytes`."""
+        return self._contents.size_bytes
+
+    @property
+    def ignored_records(self) -> int:
+        """The number of records that had no key, or a key that the deserializer refused."""
+        return self._contents.ignored_records
+
+    # Checking.
+
+    async def _keep_checking(self) -> None:
+        began_ms = self._reader.now_ms()
+        while True:
+            self._wanted.clear()
+            self._checks_begun += 1
+            try:
+                await self._check(max(began_ms, self._complete_ms))
+            except ClientError as error:
+                if not is_temporary(error):
+                    self._end(error)
+                    await self._reader.stop()
+                    return
+                self._last_error = error
+                self._wake_callers()
+                await asyncio.sleep(PAUSE_MS / 1_000)
+            else:
+                self._last_good_check, self._last_error = self._checks_begun, None
+                self._wake_callers()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CHECK_MS / 1_000):
+                    await self._wanted.wait()
+
+    async def _check(self, since_ms: float) -> None:
+        """Make the contents complete. The tombstones that they need were all there at `since_ms`."""
+        reader, contents = self._reader, self._contents
+        bounds, gaps = await self._reach_end(), reader.gaps
+        while gaps > self._gaps and reader.now_ms() - since_ms >= self._trusted_ms():
+            since_ms, earlier_gaps = bounds.asked_ms, gaps
+            await self._mark_stored_records()
+            # A record may also be missing because a newer one, still unread, has replaced it.
+            bounds, gaps = await self._reach_end(), reader.gaps
+            removed = await contents.remove(lambda entry: entry.generation < contents.generation)
+            self._gaps = earlier_gaps
+            _LOG.info("table_rebuilt", extra={"topic": self._topic, "removed_keys": removed})
+        starts = bounds.starts
+        if any(start > self._starts.get(number, 0) for number, start in starts.items()):
+            await contents.remove(lambda entry: entry.offset < starts.get(entry.partition, 0))
+        contents.forget_tombstones(bounds.ends)
+        self._complete_ms, self._gaps, self._starts = bounds.asked_ms, gaps, starts
+        self._tombstone_ms = reader.tombstone_ms
+
+    def _trusted_ms(self) -> float:
+        return min(self._tombstone_ms, self._reader.tombstone_ms) * TRUSTED_SHARE
+
+    async def _reach_end(self) -> Bounds:
+        """Reach an end without stepping over a gap on the way.
+
+        The cleaner may have made the gap for a newer record of the same key, which is beyond that
+        end. The table would then have neither of the two.
+        """
+        while True:
+            gaps = self._reader.gaps
+            bounds = await self._reader.reach_end()
+            if self._reader.gaps == gaps:
+                return bounds
+
+    async def _mark_stored_records(self) -> None:
+        """Begin a generation, and move the entries whose records are still stored into it."""
+        self._contents.generation += 1
+        reader = self._new_reader(self._contents.mark, topic_id=self._reader.topic_id)
+        self._second_reader = reader
+        reader.start()
+        try:
+            await reader.reach_end()
+        finally:
+            await reader.stop()
+
+    def _end(self, failure: ClientError) -> None:
+        self._failure = self._failure or failure
+        self._contents.end_watches(failure)
+        self._wake_callers()
+
+    def _wake_callers(self) -> None:
+        self._checked.set()
+        self._checked = asyncio.Event()

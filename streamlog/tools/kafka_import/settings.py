@@ -7,8 +7,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from streamlog.model.errors import StreamlogError
-from streamlog.model.settings.kafka_topic import CLEANER_SETTINGS, KEYS, from_kafka, is_ignored
-from streamlog.model.settings.topic import BATCH_BYTES_MAX, YEAR_MS, TopicConfig
+from streamlog.model.settings.kafka_topic import (
+    CLEANER_SETTINGS,
+    KEYS,
+    cleaner_overrides,
+    declarations,
+    from_kafka,
+    is_ignored,
+)
+from streamlog.model.settings.topic import BATCH_BYTES_MAX, POLICY, YEAR_MS, TopicConfig
 
 _KEEP_ALL: Final = {"retention.ms": str(100 * YEAR_MS), "retention.bytes": str(2**62)}
 """Retention during the copy. Unlike "unlimited", a later run can tell these values from a user's.
@@ -40,6 +47,7 @@ def carried(
     given: Mapping[str, str],
     own: Mapping[str, str],
     replication_factor: int,
+    can_compact: bool = False,
 ) -> Carried:
     """Translate the settings of a source topic.
 
@@ -49,14 +57,22 @@ def carried(
         given: The settings from the command line, which override all others.
         own: The settings that the destination topic has set, which override the source's.
         replication_factor: The replication factor at the destination.
+        can_compact: Whether the destination's cluster version allows compaction.
     """
     final = {key: TopicConfig().value_text(key) for key in _HELD}
     # If the source's value cannot be translated, these two must not become stricter.
     final |= {"retention.ms": "-1", "max.batch.bytes": str(BATCH_BYTES_MAX)}
+    policy = values.get(POLICY, "delete")
+    compacts = can_compact and "compact" in policy and "compact" in given.get(POLICY, policy)
+    # The source's policy waits for the end, because a resumed copy compares the records it stored.
+    compaction = from_kafka({POLICY: policy}, replication_factor) if compacts else {}
     refused = []
     for name, text in sorted(values.items()):
-        if name == "cleanup.policy" or name in CLEANER_SETTINGS:
-            refused += [f"{name}={text}"] if name in changed and text != "delete" else []
+        if name == POLICY or name in CLEANER_SETTINGS:
+            if name in changed and compacts:
+                compaction |= cleaner_overrides(declarations({name: text}))
+            elif name in changed and text != "delete":
+                refused.append(f"{name}={text}")
         elif name in changed or (name in KEYS and not name.startswith(_TUNING)):
             try:
                 final |= from_kafka({name: text}, replication_factor)
@@ -65,9 +81,10 @@ def carried(
             else:
                 refused += [f"{name}={text}"] if is_ignored(name, text) else []
     notes = [f"settings not copied: {' '.join(refused)}"] if refused else []
-    policy = values.get("cleanup.policy", "delete")
     endless = []
-    if policy != "delete":
+    if compacts:
+        notes.append("the source's compaction applies from --finish on")
+    elif policy != "delete":
         endless = ["retention.bytes"] if "delete" in policy else list(_KEEP_ALL)
         final |= dict.fromkeys(endless, "-1")
         notes.append(f"it is not compacted here, so it needs unlimited {' and '.join(endless)}")
@@ -81,4 +98,4 @@ def carried(
     chosen = {**kept, **given}
     if not _KEEP_ALL.keys() <= {*chosen, *endless}:
         notes.append("the source's retention applies from --finish on")
-    return Carried(final | _KEEP_ALL | chosen | _TAKE_ALL, final | chosen, notes)
+    return Carried(final | _KEEP_ALL | chosen | _TAKE_ALL, final | compaction | chosen, notes)

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from streamlog.client import TopicExists, TopicPartition, TopicUnknown
 from streamlog.client.operate.admin import TopicDescription
+from streamlog.model.cluster_version import COMPACTION
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.concurrency import for_each
 from streamlog.tools.kafka_import import checkpoints
@@ -74,7 +75,8 @@ async def plan_topic(
         await _check_unused(here, copy, origin)
     replication_factor = len(copy.partitions[0].replica_node_ids)
     own = {each.key: each.value for each in copy.config if each.overridden}
-    settings = carried(*await source.settings(name), given, own, replication_factor)
+    can_compact = (await here.admin.describe_cluster()).cluster_version >= COMPACTION
+    settings = carried(*await source.settings(name), given, own, replication_factor, can_compact)
     pairs = pairs_of(name, origin.partitions)
     positions = await source.starts(pairs) | {pair: at.position for pair, at in last.items()}
     lag = sum(max(0, end - positions[pair]) for pair, end in (await source.ends(pairs)).items())

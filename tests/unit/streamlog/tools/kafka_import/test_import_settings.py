@@ -17,6 +17,15 @@ def test_retention_does_not_stand_in_for_compaction(policy, limits):
     assert (final["retention.ms"], final["retention.bytes"]) == limits
 
 
+def test_compaction_is_carried_and_begins_after_the_copy():
+    values = {"cleanup.policy": "compact", "retention.ms": "5", "delete.retention.ms": "9"}
+    settings = carried(values, values, {}, {}, 3, can_compact=True)
+    assert settings.final.items() >= values.items()
+    assert "cleanup.policy" not in settings.meanwhile
+    declined = carried(values, values, {"cleanup.policy": "delete"}, {}, 3, can_compact=True)
+    assert (declined.final["cleanup.policy"], declined.final["retention.ms"]) == ("delete", "-1")
+
+
 def test_what_is_not_carried_is_named():
     values = {"compression.type": "lz4", "max.message.bytes": "99000000", "vendor.default": "1"}
     settings = carried(values, ["compression.type"], {}, {}, 3)

@@ -232,7 +232,7 @@ class Intake:
     def _is_behind(self) -> bool:
         queue, topics = self._queue, map(self._topic_access.view.topic_by_id, self._filters)
         has_room = all(map(queue.open.room, range(queue.config.priority_levels)))
-        is_sized = any(each.config.retention_bytes > 0 for each in topics if each)
+        is_sized = any(each.config.effective_retention_bytes > 0 for each in topics if each)
         return bool(
             queue.held or self.unread() or not has_room or (is_sized and queue.open.messages)
         )

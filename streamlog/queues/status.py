@@ -105,10 +105,10 @@ class Status:
             if not waiting or (topic := self._view.topic_by_id(at[0])) is None:
                 continue
             offset, timestamp_ms = map(min, zip(*waiting, strict=True))
-            if topic.config.retention_ms > 0:
+            if topic.config.effective_retention_ms > 0:
                 age_ms = now.wall_ms - timestamp_ms
-                percent = max(percent, 100 * age_ms // topic.config.retention_ms)
-            if topic.config.retention_bytes > 0:
+                percent = max(percent, 100 * age_ms // topic.config.effective_retention_ms)
+            if topic.config.effective_retention_bytes > 0:
                 size_bytes = intake.bytes_from(at, offset)
-                percent = max(percent, 100 * size_bytes // topic.config.retention_bytes)
+                percent = max(percent, 100 * size_bytes // topic.config.effective_retention_bytes)
         return percent

@@ -34,7 +34,12 @@ from streamlog.cli.topics.leaders import (
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.setting import Setting, readable
-from streamlog.model.settings.topic import TOPIC_SETTINGS
+from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS
+
+NO_RETENTION = (
+    "retention.ms and retention.bytes do not apply, because cleanup.policy is compact."
+    " To apply them too, set it to compact,delete."
+)
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -102,7 +107,7 @@ async def create(
         },
         output,
     )
-    _note_missing_units(settings)
+    _note_odd_retention(settings, settings)
     await note_dead_nodes(admin, topic)
     if wait and not dry_run:
         await await_leaders(admin, topic, timeout)
@@ -161,7 +166,7 @@ async def alter(
         config = await admin.alter_topic(
             topic, config=changes, unset=unset or [], validate_only=dry_run
         )
-        _note_missing_units(changes)
+        _note_odd_retention(changes, config)
         values = [f"{key} = {readable(TOPIC_SETTINGS, key, config[key])}" for key in sorted(config)]
         differs = "would differ" if dry_run else "differs"
         lines += [
@@ -298,8 +303,14 @@ def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> d
     return parsed
 
 
-def _note_missing_units(settings: Mapping[str, str]) -> None:
-    """Point out a retention that is so small that its unit was probably forgotten."""
+def _note_odd_retention(settings: Mapping[str, str], overrides: Mapping[str, str]) -> None:
+    """Point out a new retention that does not apply to a topic with these `overrides`, or that is so
+    small that its unit was probably forgotten.
+    """
+    if overrides.get(POLICY) == "compact":
+        if any(key.startswith("retention.") for key in settings):
+            note(NO_RETENTION)
+        return
     for key, unit, example in (("retention.ms", "ms", "d"), ("retention.bytes", "bytes", "GiB")):
         if re.fullmatch("[1-9][0-9]{0,2}", text := settings.get(key, "")):
             note(

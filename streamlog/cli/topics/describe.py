@@ -23,9 +23,10 @@ from streamlog.cli.output import (
 )
 from streamlog.cli.places import bounds_of
 from streamlog.cli.records.positions import parse_time
+from streamlog.cli.topics.change import NO_RETENTION
 from streamlog.model.places import TIMES
 from streamlog.model.settings.setting import readable
-from streamlog.model.settings.topic import TOPIC_SETTINGS
+from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS
 from streamlog.tools.doctor.replicas import by_partition, in_sync
 
 if TYPE_CHECKING:
@@ -98,6 +99,8 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
             f" {counted(under_replicated, 'partition')} under-replicated"
         )
     parts.append(table(settings, ["setting", "value", "from"]))
+    if any((each.key, each.value) == (POLICY, "compact") for each in described.config):
+        parts.append(NO_RETENTION)
     say(
         "\n\n".join(parts),
         {

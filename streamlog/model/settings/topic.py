@@ -166,6 +166,16 @@ class TopicConfig:
         """Whether `retention_ms` and `retention_bytes` apply."""
         return self.cleanup_policy != "compact"
 
+    @property
+    def effective_retention_ms(self) -> int:
+        """The age at which records are deleted, which is UNLIMITED unless the policy deletes."""
+        return self.retention_ms if self.deletes else UNLIMITED
+
+    @property
+    def effective_retention_bytes(self) -> int:
+        """The size above which records are deleted, which is UNLIMITED unless the policy deletes."""
+        return self.retention_bytes if self.deletes else UNLIMITED
+
     @classmethod
     def from_overrides(cls, overrides: Mapping[str, str]) -> TopicConfig:
         """Parse text values by key, with defaults for the rest. Raises

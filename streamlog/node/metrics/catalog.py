@@ -447,7 +447,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_topic_retention_seconds",
                 _G,
                 "The retention.ms, in seconds, of each topic with a replica on this node. It is"
-                " absent if retention is unlimited.",
+                " absent if retention is unlimited, or if cleanup.policy is compact.",
                 "Compare it with streamlog_group_lag_seconds.",
                 TOPIC,
             ),

@@ -196,7 +196,7 @@ def _sample_use(samples: Samples, view: ClusterView, survey: Survey) -> None:
         topic = view.topic_by_id(topic_id)
         if topic is not None:  # Else it was deleted, and its files are about to go.
             uses.append((topic.name, use))
-            if (kept_ms := topic.config.retention_ms) != UNLIMITED:
+            if (kept_ms := topic.config.effective_retention_ms) != UNLIMITED:
                 samples.number("streamlog_topic_retention_seconds", kept_ms / 1_000, topic.name)
     for name, use in uses:
         samples.number("streamlog_topic_disk_bytes", use.size_bytes, name)

@@ -180,5 +180,7 @@ class MetadataService(ByListener):
 
 def _oldest_ms(config: TopicConfig) -> int:
     """Return the greatest age at which a new record is still retained, or 0 for no limit."""
-    keeps_all = config.retention_ms == UNLIMITED or config.message_timestamp_type == "append"
-    return 0 if keeps_all else config.retention_ms
+    keeps_all = (
+        config.effective_retention_ms == UNLIMITED or config.message_timestamp_type == "append"
+    )
+    return 0 if keeps_all else config.effective_retention_ms

@@ -215,7 +215,7 @@ class Importer:
         groups = (await for_each(names, admin.describe_group)).values()
         for topic, plan in self._plans.items():
             settings = dict(plan.settings.final)
-            retention_ms = TopicConfig.from_overrides(settings).retention_ms
+            retention_ms = TopicConfig.from_overrides(settings).effective_retention_ms
             late = {
                 repr(group.name)
                 for group in groups

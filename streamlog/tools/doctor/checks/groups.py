@@ -92,17 +92,21 @@ def _near(
     risk.
     """
     lag_ms = _lag_ms(partition)
-    if 0 < RETENTION_SHARE_MAX * config.retention_ms < lag_ms:
+    if 0 < RETENTION_SHARE_MAX * config.effective_retention_ms < lag_ms:
         days = math.ceil(HEADROOM * lag_ms / DAY_MS)
         enough = f"{days}d" if days < 10 * 365 else "unlimited"
-        return duration_text(lag_ms), duration_text(config.retention_ms), f"retention.ms={enough}"
+        return (
+            duration_text(lag_ms),
+            duration_text(config.effective_retention_ms),
+            f"retention.ms={enough}",
+        )
     replicas = facts.partitions.get((partition.topic, partition.partition), ())
     offsets = max(1, (partition.end_offset or 0) - (partition.start_offset or 0))
     size_bytes = max((each.size_bytes for each in replicas), default=0)
     lag_bytes = size_bytes * (partition.lag_records or 0) // offsets
-    if 0 < RETENTION_SHARE_MAX * config.retention_bytes < lag_bytes:
+    if 0 < RETENTION_SHARE_MAX * config.effective_retention_bytes < lag_bytes:
         setting = f"retention.bytes={HEADROOM * lag_bytes}"
-        return f"about {size_text(lag_bytes)}", size_text(config.retention_bytes), setting
+        return f"about {size_text(lag_bytes)}", size_text(config.effective_retention_bytes), setting
     return None
 
 

@@ -3,13 +3,16 @@
 import pytest
 
 from streamlog.client import AuthenticationFailed, Security
+from streamlog.model.cluster_version import COMPACTION
 from streamlog.model.node_security import NodeSecurity
 from streamlog.node.operations import Operations
+from tests.support.cluster_versions import release_with
 from tests.support.simulated.client_world import ClientWorld
 
 
 @pytest.fixture
-def world():
+def world(monkeypatch):
+    release_with(monkeypatch, COMPACTION)
     made = ClientWorld()
     yield made
     made.dispose()
@@ -41,5 +44,7 @@ def test_a_node_without_a_certificate_tells_of_none(world):
 
 def test_unlimited_retention_is_left_out(world):
     world.complete(world.admin.alter_topic("orders", config={"retention.ms": "1h"}))
+    world.complete(world.admin.create_topic("table", config={"cleanup.policy": "compact"}))
+    world.run(60)
     told = scrape(world, "streamlog_topic_retention_seconds")
     assert [line for line in told if "__" not in line] == ['{topic="orders"} 3600.0']

@@ -11,12 +11,13 @@ import pytest
 from jepsen_like.sim.ports.disk import UNLIMITED_BYTES
 from streamlog.client import ClientError, Security
 from streamlog.cluster import membership_rules
-from streamlog.model.cluster_version import ACCESS
+from streamlog.model.cluster_version import ACCESS, COMPACTION
 from streamlog.model.node_security import NodeSecurity
 from streamlog.tools.doctor import Severity
 from streamlog.tools.doctor.protection import Protection
 from streamlog.tools.doctor.stalls import NOT_KNOWN
 from streamlog.tools.doctor.survey import TOTAL_TIMEOUT_MS
+from tests.support.cluster_versions import release_with
 from tests.support.doctor_commands import proves
 from tests.support.simulated.closed_world import acl
 
@@ -332,7 +333,8 @@ def test_a_group_subscribes_to_a_topic_that_is_missing(cluster_of):
 
 @pytest.mark.parametrize("setting", ["retention.ms=1h", "retention.bytes=16KiB"])
 @proves("group_near_retention", "topic alter")
-def test_a_lag_is_near_retention(cluster_of, setting):
+def test_a_lag_is_near_retention(cluster_of, setting, monkeypatch):
+    release_with(monkeypatch, COMPACTION)
     world = cluster_of(1)
     now_ms = world.connection["environment"].clock.wall_ms()
     world.write(10, value=random.Random(1).randbytes(1_000), timestamp_ms=now_ms - HOUR_MS * 2 // 3)
@@ -341,6 +343,11 @@ def test_a_lag_is_near_retention(cluster_of, setting):
     world.type(f"streamlog topic alter orders --set {setting}")
     (near,) = world.finds("group_near_retention")
     assert re.search("behind in orders/0, which keeps (1.0 h|16.0 KiB)", near.problem)
+    compact = f"streamlog topic alter orders --set cleanup.policy=compact --set {setting}"
+    for line in (compact, "streamlog topic describe orders"):
+        assert "retention.bytes do not apply" in world.type(line)
+    assert world.findings() == []
+    world.type("streamlog topic alter orders --unset cleanup.policy")
     world.type(near.command)
     assert world.findings() == []
 

@@ -712,6 +712,28 @@ static PyObject *check_kafka_records(PyObject *Py_UNUSED(module), PyObject *args
     return Py_BuildValue("LL", (long long)least, (long long)greatest);
 }
 
+/* Gives -1 if every record has a key. */
+static PyObject *first_without_key(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *plain;
+    int is_kafka;
+    if (!PyArg_ParseTuple(args, "Sp", &plain, &is_kafka)) return NULL;
+    Span input = span_of(plain);
+    NewRecord kafka;
+    StoredRecord native;
+    int64_t delta_ms;
+    Py_ssize_t index = -1;
+    bool is_read = true, has_key = true;
+    PyThreadState *state = unlock_for(input);
+    for (; is_read && has_key && input.size > 0; index++) {
+        is_read = is_kafka ? read_kafka_record(&input, &kafka, &delta_ms)
+                           : read_record(&input, &(Base){0}, &native);
+        has_key = is_read && (is_kafka ? kafka.key : native.key).data;
+    }
+    lock_again(state);
+    if (!is_read) Py_RETURN_NONE;
+    return PyLong_FromSsize_t(has_key ? -1 : index);
+}
+
 typedef struct {
     Span input; /* What is left of it. */
     Output output;
@@ -811,6 +833,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"append_record", (PyCFunction)(void (*)(void))append_record, METH_FASTCALL, NULL},
     {"append_records", append_records, METH_VARARGS, NULL},
     {"check_kafka_records", check_kafka_records, METH_VARARGS, NULL},
+    {"first_without_key", first_without_key, METH_VARARGS, NULL},
     {"kafka_to_native", kafka_to_native, METH_VARARGS, NULL},
     {"native_to_kafka", native_to_kafka, METH_VARARGS, NULL},
     {0},

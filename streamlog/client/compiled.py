@@ -69,6 +69,9 @@ class Codec(Protocol):
 
     def native_to_kafka(self, serialized: bytes, /) -> bytes | None: ...
 
+    def first_without_key(self, plain: bytes, is_kafka: bool, /) -> int | None:
+        """Mirror the function of this name in `streamlog.partitions.keys`, or return None."""
+
 
 codec: Codec | None
 codec, why_not = load_extension("streamlog.client._codec", Path(__file__).parent)

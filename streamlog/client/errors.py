@@ -124,7 +124,9 @@ class NotLeader(ClientError):
 
 
 class RecordRejected(ClientError):
-    """A record or batch was refused because it is too large, malformed or out of range."""
+    """A record or batch was refused because it is too large, malformed or out of range, or because
+    a record for a compacted topic has no key.
+    """
 
 
 class ConditionFailed(ClientError):

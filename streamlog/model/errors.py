@@ -231,8 +231,11 @@ class Reason(Enum):
     )
     INVALID_BATCH = ReasonInfo(
         INVALID_ARGUMENT,
-        "The batch's header contradicts its content, or a field is out of range.",
-        "Fix the client that built the batch. The message names the field, its value and the"
+        "The batch's header contradicts its content, a field is out of range, or a record for a"
+        " compacted topic has no key.",
+        "Give every record of a compacted topic a key. The error for a missing key has `topic` in"
+        " its metadata, and `record_index` if the record was part of a batch. In the other cases,"
+        " fix the client that built the batch. The message names the field, its value and the"
         " allowed range.",
     )
     BATCH_TOO_LARGE = ReasonInfo(

@@ -2,7 +2,7 @@
 
 A protocol decodes its request into a `BatchDraft` and checks that the bytes are well formed. From
 there on the steps are the same for native producers, Kafka's producers, scheduled records and dead
-letters: recode, deduplicate, stamp, propose and count. A new rule for appends belongs here.
+letters: check keys, recode, deduplicate, stamp, propose and count. A new rule for appends belongs here.
 
 Invariant: `Appender.append` never waits, and batches reach the log in the order of its calls.
 """
@@ -21,12 +21,13 @@ from streamlog.model import batch as format_
 from streamlog.model.batch import BatchDraft
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
-from streamlog.model.record_set import encode_payload, new_compressor
+from streamlog.model.record_set import encode_payload, inflate, new_compressor, new_decompressor
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.compression import BatchRecoder
 from streamlog.partitions.counters import TopicCounters, TrafficCounters
 from streamlog.partitions.deduplication import Deduplicator
 from streamlog.partitions.kafka_validation import validated
+from streamlog.partitions.keys import check_index, first_without_key
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.proposer import Append
 from streamlog.partitions.timestamps import check_timestamps
@@ -85,7 +86,7 @@ class Appender:
     ) -> None:
         self._view, self._clock, self._worker = view, clock, worker
         self._deduplicator, self._counters = deduplicator, counters
-        self._recoder = BatchRecoder()
+        self._recoder, self._decompressor = BatchRecoder(), new_decompressor()
         self._unsettled: dict[asyncio.Future[None], list[_Unsettled]] = {}
         """The appends that wait for each future, so that a proposal needs only one callback."""
 
@@ -94,10 +95,13 @@ class Appender:
 
         Raises StreamlogError if the topic does not exist or is internal.
         """
+        return writable_config(self._topic(topic_id))
+
+    def _topic(self, topic_id: int) -> Topic:
         topic = self._view.topic_by_id(topic_id)
         if topic is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {topic_id}")
-        return writable_config(topic)
+        return topic
 
     def append(
         self,
@@ -108,6 +112,7 @@ class Appender:
         expected_end_offset: int | None = None,
         id_holder: str = "",
         limit_timestamps: bool = True,
+        require_keys: bool = True,
     ) -> PendingAppend:
         """Append a well-formed batch, without waiting for its commit.
 
@@ -118,11 +123,17 @@ class Appender:
             expected_end_offset: If given, the batch is stored only if the partition ends there.
             id_holder: Whose share of the memory for record ids the batch's new ids use.
             limit_timestamps: Whether the topic's bounds on timestamps apply.
+            require_keys: Whether a compacted topic refuses records without a key.
 
         Raises:
             StreamlogError: The topic does not accept the batch. Nothing was appended.
             ReplicationError: The proposal was refused. Nothing was appended.
         """
+        if config.compacts and require_keys:
+            plain = inflate(
+                draft.payload, draft.codec, draft.uncompressed_bytes, self._decompressor
+            )
+            check_index(self._topic(draft.topic_id).name, first_without_key(plain, is_kafka=False))
         draft = self._recoder.recode(draft, config)
         if not draft.format_and_flags & format_.DEDUPLICATE:
             return self._store(partition, draft, config, expected_end_offset, limit_timestamps)
@@ -138,7 +149,8 @@ class Appender:
 
         This waits for the worker if the batch is too large to check on the event loop.
         """
-        draft = await validated(draft, config, self._worker)
+        compacted_topic = self._topic(draft.topic_id).name if config.compacts else ""
+        draft = await validated(draft, config, self._worker, compacted_topic)
         # Retention would take records without a time for very old ones.
         lacks_time = draft.max_timestamp_ms == KAFKA_NO_TIMESTAMP
         return self._store(partition, draft, config, None, True, must_stamp=lacks_time)
@@ -181,7 +193,7 @@ class Appender:
         """Store records that the cluster itself writes, and wait for their commit.
 
         The records were accepted once already, so the topic's limits on size and timestamps do not
-        apply. `timestamp_delta_ms` of each record is its time since 1970.
+        apply, and they need no key. `timestamp_delta_ms` of each record is its time since 1970.
 
         Raises as `append` does, and also the errors that a producer would get as its result.
         """
@@ -189,7 +201,7 @@ class Appender:
         draft = await self._worker.run(
             partial(_draft_of, partition, records, config, producer_id, epoch)
         )
-        pending = self.append(partition, draft, config, limit_timestamps=False)
+        pending = self.append(partition, draft, config, limit_timestamps=False, require_keys=False)
         if pending.append.ready is not None:
             await asyncio.shield(pending.append.ready)
         if pending.append.error is not None:

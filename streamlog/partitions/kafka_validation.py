@@ -18,6 +18,7 @@ from streamlog.model.kafka_records import check_kafka_records
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.compression import BatchRecoder
+from streamlog.partitions.keys import check_index, first_without_key
 from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_size, invalid
 
 ON_LOOP_BYTES_MAX: Final = 1024 * 1024
@@ -27,8 +28,12 @@ ON_LOOP_INFLATED_BYTES_MAX: Final = 64 * 1024
 """Decompressing up to this size costs less than handing the work to a thread."""
 
 
-async def validated(draft: BatchDraft, config: TopicConfig, worker: Worker) -> BatchDraft:
+async def validated(
+    draft: BatchDraft, config: TopicConfig, worker: Worker, compacted_topic: str = ""
+) -> BatchDraft:
     """Check every record, and return the batch in the form that its topic stores.
+
+    `compacted_topic` is the topic's name if its records need keys.
 
     Raises BATCH_TOO_LARGE or INVALID_BATCH.
     """
@@ -45,17 +50,17 @@ async def validated(draft: BatchDraft, config: TopicConfig, worker: Worker) -> B
             pass  # The worker decides whether it is large or invalid.
         else:
             if deltas := _fast_check(draft, plain):
-                return _completed(draft, plain, *deltas)
-    return await worker.run(lambda: _validated(draft, config))
+                return _completed(draft, plain, compacted_topic, *deltas)
+    return await worker.run(lambda: _validated(draft, config, compacted_topic))
 
 
-def _validated(draft: BatchDraft, config: TopicConfig) -> BatchDraft:
+def _validated(draft: BatchDraft, config: TopicConfig, compacted_topic: str) -> BatchDraft:
     try:
         plain = decompress(draft.payload, draft.codec)
         deltas = _fast_check(draft, plain) or check_kafka_records(plain, draft.record_count)
     except MalformedPayload as error:
         raise StreamlogError(Reason.INVALID_BATCH, str(error)) from None
-    draft = _completed(draft, plain, *deltas)
+    draft = _completed(draft, plain, compacted_topic, *deltas)
     # Use a new recoder, because threads cannot share one.
     return draft if config.compression_type == "producer" else BatchRecoder().recode(draft, config)
 
@@ -64,8 +69,12 @@ def _fast_check(draft: BatchDraft, plain: bytes) -> tuple[int, int] | None:
     return compiled.codec.check_kafka_records(plain, draft.record_count) if compiled.codec else None
 
 
-def _completed(draft: BatchDraft, plain: bytes, least_ms: int, greatest_ms: int) -> BatchDraft:
+def _completed(
+    draft: BatchDraft, plain: bytes, compacted_topic: str, least_ms: int, greatest_ms: int
+) -> BatchDraft:
     """Fill in the draft. The largest timestamp comes from the records, as some producers omit it."""
+    if compacted_topic:
+        check_index(compacted_topic, first_without_key(plain, is_kafka=True))
     for delta_ms in (0, least_ms, greatest_ms):
         if abs(timestamp_ms := draft.first_timestamp_ms + delta_ms) > TIMESTAMP_MS_MAX:
             raise invalid("a timestamp", timestamp_ms, "-2^62 + 1 to 2^62 - 1")

@@ -19,6 +19,7 @@ from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.dead_letter import QUEUE_HEADER, TIMESTAMP_HEADER, dead_letter_headers
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.keys import missing_key
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.allowance import lacking_on_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
@@ -103,10 +104,11 @@ class DeadLetters:
     async def _send(self) -> None:
         queue, ids = self._queue, sorted(self._queue.open.by_phase[SENDING])
         topic = self._topic_access.view.topic_by_id(queue.head.outbox.topic_id)
-        # A batch for a former dead-letter topic must not wait for a permission that may never return.
+        # A batch for a former dead-letter topic must not wait for a permission that may never return,
+        # or for keys that its messages lack.
         is_former = topic is not None and topic.name != queue.config.dead_letter_topic
         if self._topic_access.is_deleted(queue.head.outbox.topic_id) or (
-            topic and is_former and self._lacking(topic.name)
+            topic and is_former and (self._lacking(topic.name) or topic.config.compacts)
         ):
             for id_ in ids:
                 queue.open.put(id_, queue.open.delivery(id_)._replace(phase=DEAD))
@@ -120,6 +122,8 @@ class DeadLetters:
             for id_, parts in zip(ids, found, strict=True)
             if parts
         ]
+        if topic.config.compacts and not all(each.HasField("key") for each in letters):
+            raise missing_key(topic.name, "a dead message")
         if letters:
             await self._topic_access.append(queue.head.outbox, letters)
         for id_ in list(queue.open.by_phase[SENDING]):  # A forced recovery may have closed some.

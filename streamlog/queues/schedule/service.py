@@ -19,6 +19,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.record_set import HEADERS_MAX
 from streamlog.model.schedule import DELAY_DAYS_MAX, DELAY_MS_MAX, PAGE_MESSAGES, PAGE_MESSAGES_MAX
+from streamlog.partitions.keys import missing_key
 from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.partitions.partition import Partition
 from streamlog.queues.owners import owner_of
@@ -173,6 +174,8 @@ def _record(topic: Topic, asked: pb.ScheduleRequest) -> Record:
     for header in asked.headers:
         if not 0 < (size := len(header.name.encode())) <= HEADER_NAME_BYTES_MAX:
             raise _invalid(f"a header's name has {size} bytes; give 1 to {HEADER_NAME_BYTES_MAX}")
+    if topic.config.compacts and not asked.HasField("key"):
+        raise missing_key(topic.name, f"the scheduled message {asked.id!r}")
     record = Record(
         key=asked.key if asked.HasField("key") else None,
         value=asked.value if asked.HasField("value") else None,

@@ -173,10 +173,14 @@ class PartitionCopy:
                 if not await self._find_intent():
                     self._pass_foreign(int(error.metadata["end_offset"]))
             except RecordRejected as error:
-                if len(batch) > 1 or "TOO_LARGE" not in error.reason:
+                index = error.metadata.get("record_index")
+                if index is None and (len(batch) > 1 or "TOO_LARGE" not in error.reason):
                     raise
                 self._state = replace(self._state, intents=others)
-                self._skip_invalid(batch[0].offset, error)
+                if valid := batch[: int(index or 0)]:
+                    await self._append(valid)
+                else:
+                    self._skip_invalid(batch[0].offset, error)
             else:
                 self._copied(intent, place.offset + len(batch))
                 self.records += len(batch)

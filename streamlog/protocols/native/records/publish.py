@@ -7,7 +7,8 @@ Invariants:
 - The bytes of unanswered records are bounded per stream, which is not read at its limit. They are
   also bounded per node by the producer's buffer, which logged-in users divide among them.
 - An invalid record gets its error at once, and does not affect the others in its request. It may be
-  too large, or name an unknown or forbidden topic or an unknown partition.
+  too large, lack the key that a compacted topic needs, or name an unknown or forbidden topic or an
+  unknown partition.
 """
 
 from __future__ import annotations
@@ -21,8 +22,10 @@ from replication.ports import Call, ServerStream
 from streamlog.client.errors import ClientError, NotReady
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
+from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import limit_within
+from streamlog.partitions.keys import missing_key
 from streamlog.protocols.native.records.errors import from_value_error, to_proto
 from streamlog.serving import error_mapping
 from streamlog.serving.budget import ByteBudget
@@ -48,9 +51,11 @@ ENCODING_BYTES: Final = 16
 class PublishService:
     """Serves Publish and PublishStream."""
 
-    def __init__(self, producer: Producer, buffer_bytes: int, stream_budget_bytes: int) -> None:
+    def __init__(
+        self, producer: Producer, view: ClusterView, buffer_bytes: int, stream_budget_bytes: int
+    ) -> None:
         """Take the producer, with the size of its buffer in `buffer_bytes`."""
-        self.producer = producer
+        self.producer, self._view = producer, view
         self.buffer_bytes = buffer_bytes
         self.stream_budget_bytes = stream_budget_bytes
         self._users_budget = ByteBudget(limit_within(buffer_bytes))
@@ -97,10 +102,12 @@ class PublishService:
         while True:
             try:
                 call.permit.require(topic)
+                if not (has_key := record.HasField("key")):
+                    self._check_needs_no_key(topic)
                 self.producer.send_nowait(
                     topic,
                     record.value if record.HasField("value") else None,
-                    key=record.key if record.HasField("key") else None,
+                    key=record.key if has_key else None,
                     headers=_headers(record),
                     timestamp_ms=record.timestamp_ms if record.HasField("timestamp_ms") else None,
                     partition=record.partition if record.HasField("partition") else None,
@@ -119,6 +126,11 @@ class PublishService:
                 return answer(None, error)
             except ValueError as error:
                 return done(PublishResult(id=record.id, error=self._refusal(record, error)))
+
+    def _check_needs_no_key(self, name: str) -> None:
+        """Refuse the record here, because the leader would refuse other callers' records with it."""
+        if (topic := self._view.topic(name)) is not None and topic.config.compacts:
+            raise missing_key(name)
 
     def _refusal(self, record: PublishRecord, error: ValueError) -> error_pb2.Error:
         size_bytes = record.ByteSize()

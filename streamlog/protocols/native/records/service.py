@@ -61,7 +61,7 @@ class RecordService:
             environment=environment,
         )
         self._publish = PublishService(
-            self._producer, config.publish_buffer_bytes, config.connection_inflight_bytes
+            self._producer, view, config.publish_buffer_bytes, config.connection_inflight_bytes
         )
         settings.on_change(self._apply_settings)
         self._subscribe = SubscribeService(

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from streamlog.client import compiled
 from streamlog.model import kafka_records as python
+from streamlog.partitions.keys import NONE, reference_first_without_key
 from tests.support.codecs import needs_codec
 from tests.support.kafka_batches import Event, record
 
@@ -33,6 +34,18 @@ def test_both_agree_on_sound_and_on_damaged_records(events):
             assert converted == python.kafka_to_native(other, 0)
     for other in damaged(native[0]):
         codec.native_to_kafka(other)  # For the sanitizers: nodes convert only what protobuf took.
+
+
+@given(st.lists(st.builds(Event, contents, contents, headers, times), min_size=1, max_size=3))
+def test_both_find_the_first_record_without_a_key(events):
+    assert compiled.codec is not None
+    expected = next((index for index, each in enumerate(events) if each.key is None), NONE)
+    plain = b"".join(record(each, number, 0) for number, each in enumerate(events))
+    for payload, is_kafka in ((plain, True), (python.kafka_to_native(plain, 0)[0], False)):
+        assert compiled.codec.first_without_key(payload, is_kafka) == expected
+        assert reference_first_without_key(payload, is_kafka) == expected
+        for other in damaged(payload):
+            compiled.codec.first_without_key(other, is_kafka)  # For the sanitizers.
 
 
 def test_header_names_are_converted_only_if_they_are_utf8():

@@ -1,0 +1,54 @@
+"""Refuses records without a key, which compaction could never replace or delete.
+
+Only compacted topics are checked. A batch takes one call of the compiled codec, and the Python
+functions here are its reference. A key may be empty. Records that were stored before the topic
+became compacted may have no key, and the cleaner keeps them.
+"""
+
+from __future__ import annotations
+
+from operator import methodcaller
+from typing import Final
+
+from streamlog.client import compiled
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.kafka_records import read_kafka_records
+from streamlog.v1.record_pb2 import RecordSet
+
+NONE: Final = -1
+"""The index that means that every record has a key."""
+
+
+def missing_key(topic: str, which: str = "the record", index: int | None = None) -> StreamlogError:
+    """Return the error for a record without a key. `index` is its place in its batch, from 0."""
+    return StreamlogError(
+        Reason.INVALID_BATCH,
+        f"{which} has no key, and topic {topic!r} is compacted: give every record a key, or set"
+        " the topic's cleanup.policy to delete",
+        {"topic": topic} | ({} if index is None else {"record_index": str(index)}),
+    )
+
+
+def check_index(topic: str, index: int) -> None:
+    """Raise INVALID_BATCH for the batch's record with this index, unless the index is NONE."""
+    if index != NONE:
+        raise missing_key(topic, f"the record at index {index} of the batch", index)
+
+
+def first_without_key(plain: bytes, is_kafka: bool) -> int:
+    """Return the index of the first record without a key in a valid payload, or NONE.
+
+    `plain` is uncompressed. Kafka's records may take Python code per record, so call this on the
+    event loop only for those that the compiled codec has validated.
+    """
+    index = compiled.codec.first_without_key(plain, is_kafka) if compiled.codec else None
+    return reference_first_without_key(plain, is_kafka) if index is None else index
+
+
+def reference_first_without_key(plain: bytes, is_kafka: bool) -> int:
+    """Do the same as `first_without_key` without the compiled codec."""
+    if is_kafka:
+        has_key = [record.key is not None for record, _ in read_kafka_records(plain)]
+    else:
+        has_key = list(map(methodcaller("HasField", "key"), RecordSet.FromString(plain).records))
+    return NONE if all(has_key) else has_key.index(False)

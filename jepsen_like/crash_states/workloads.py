@@ -7,6 +7,7 @@ sees its page cache, and a later power cut can still lose what was not fsynced.
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
@@ -365,6 +366,21 @@ async def _recycling(node: StoredNode) -> None:
     await node.settled(1, 2)
 
 
+async def _purges(node: StoredNode) -> None:
+    """Purge the journal while writes continue. The life ends during the last purge."""
+    if GroupId(1) not in node.store.logs:
+        await node.create(1)
+    for turn in range(3):
+        node.hard_state(1, node.now(1).hard_state.term + 1, turn + 1)
+        node.produce(1, PRODUCERS[0], 1_300)
+        purge = asyncio.ensure_future(node.store.purge_journal())
+        for _ in range(node.rng.randint(2, 6)):
+            node.append(1, [400])
+            await node.pause(node.rng.random() * 8)
+        if turn < 2:
+            await purge
+
+
 async def _first_of_lives(node: StoredNode) -> None:
     await node.create(1)
     node.hard_state(1, 1, 1)
@@ -492,6 +508,12 @@ WORKLOADS: Final[tuple[Workload, ...]] = (
     ),
     Workload(
         "recycling", "journal files recycled again and again", (_recycling,), _journal(16 << 10, 3)
+    ),
+    Workload(
+        "purges",
+        "the journal is purged during writes, and a kill interrupts a purge",
+        (_purges, _purges),
+        _journal(24 << 10, 3),
     ),
     Workload(
         "lives",

@@ -13,6 +13,7 @@ from streamlog.storage.journal.journal import JournalSettings
 from streamlog.storage.store_settings import StoreSettings
 
 _BLOCK_BYTES = 4096
+_CHECKPOINTS_PER_PURGE = 6
 
 
 def replication_settings(config: NodeConfig) -> ReplicationSettings:
@@ -44,6 +45,9 @@ def store_settings(config: NodeConfig) -> StoreSettings:
         direct_bytes=config.journal_direct_bytes * 15 // 16,
         checkpoint_interval_ms=config.checkpoint_interval_ms,
         checkpoint_bytes=min(usual.checkpoint_bytes, journal_bytes // 4),
+        journal_purge_interval_ms=min(
+            usual.journal_purge_interval_ms, _CHECKPOINTS_PER_PURGE * config.checkpoint_interval_ms
+        ),
         disk_reserve_bytes=config.disk_reserve_bytes,
         journal_reserve_bytes=min(usual.journal_reserve_bytes, journal_bytes // 8),
     )

@@ -54,6 +54,8 @@ class Checkpointer:
         self._on_failed = on_failed
         self._generation = 0
         self._first_file_before = 0
+        self.needed_from = 0
+        """The sequence number of the first journal file that a retained checkpoint needs."""
         self._records: dict[GroupId, bytes] = {}
         self._changed: dict[GroupId, None] = {}
         self.deleted: dict[GroupId, None] = {}
@@ -170,7 +172,7 @@ class Checkpointer:
         )
         self.bytes_written += await checkpoint.write(self._disk, message, self._records)
         self.count += 1
-        self._first_file_before = first_file
+        self._first_file_before, self.needed_from = first_file, kept_from
         journal.release_below(kept_from)
         if journal.free_bytes < 2 * self._settings.journal.file_bytes:
             journal.release_below(first_file)

@@ -37,6 +37,7 @@ from streamlog.storage.group.install import remove_file
 from streamlog.storage.group.write_queue import GroupState
 from streamlog.storage.identity import NodeIdentity, mark_running, mark_stopped
 from streamlog.storage.journal.journal import Journal
+from streamlog.storage.journal.purge import JournalPurger
 from streamlog.storage.recovery.recovery import Recovered, Recovery
 from streamlog.storage.segments.segment_logs import (
     SegmentLogs,
@@ -124,6 +125,15 @@ class NodeStore:
             self.damage,
             on_failed=self.fail,
         )
+        self.purger = JournalPurger(
+            disk,
+            self.journal,
+            self.settings.journal_purge_interval_ms,
+            checkpoint=self.checkpoint_now,
+            needed_from=lambda: self._checkpointer.needed_from,
+            disk_is_full=lambda: self.space.is_full,
+            on_failed=self.fail,
+        )
         self._listener: LogListener | None = None
         self._completed: dict[GroupId, WriteSequence] = {}
         self._tasks: dict[asyncio.Task[None], None] = {}
@@ -208,6 +218,7 @@ class NodeStore:
             self._checkpointer.forget(group_id)
             self._checkpointer.deleted[group_id] = None
         try:
+            self.request_journal_purge()
             await log.close_alone()
             self.segments_written(group_id, 0)
             self._completed.pop(group_id, None)
@@ -220,6 +231,7 @@ class NodeStore:
         if self._stopped:
             return
         self._stopped = True
+        await self.purger.stop()
         await self._checkpointer.stop()
         if self._failure is None:
             with contextlib.suppress(StorageFailed):  # It was already reported. Close anyway.
@@ -276,6 +288,18 @@ class NodeStore:
     def request_checkpoint(self) -> None:
         """Take a checkpoint soon."""
         self._checkpointer.request()
+
+    async def purge_journal(self) -> None:
+        """Remove all that was journalled before this call from the journal's files, durably.
+
+        The logs lose nothing, because their entries are in the segment files by then. Concurrent
+        callers share a purge. Raises StorageFailed, also if the store stops first.
+        """
+        await self.purger.purge()
+
+    def request_journal_purge(self) -> None:
+        """Purge the journal in the background, at most once per `journal_purge_interval_ms`."""
+        self.purger.request()
 
     # For the parts of the store (LogHost).
 
@@ -356,6 +380,7 @@ class NodeStore:
             return
         self._failure = error
         self._completed.clear()
+        self.purger.fail(error)
         self._checkpointer.request()  # Its task sees the failure and exits.
         for log in self._all.values():
             log.fail(error)
@@ -396,6 +421,9 @@ class NodeStore:
                 await self._remove_copies(log)
         self.journal.begin()
         self._checkpointer.begin()
+        self.purger.begin()
+        if recovered.journal_sequences:
+            self.request_journal_purge()  # The previous process may have left one undone.
         if recovered.deleted:
             self.spawn(self._remove_deleted(dict(self._deleting)), "remove deleted groups")
 

@@ -31,6 +31,9 @@ class StoreSettings:
     """The approximate maximum delay between a change and the checkpoint that includes it."""
     checkpoint_parallel: int = 4
     """The number of logs that a checkpoint fsyncs concurrently."""
+    journal_purge_interval_ms: float = 30_000
+    """The minimum time from the end of one purge of the journal to a purge that was only requested.
+    """
     journal_reserve_bytes: int = 64 * _MIB
     """Journal space that is reserved for votes, truncations and control entries."""
     disk_reserve_bytes: int = 256 * _MIB

@@ -90,6 +90,10 @@ class LogHost(Protocol):
         """Take a checkpoint, which is durable on return. Raises StorageFailed."""
         ...
 
+    def request_journal_purge(self) -> None:
+        """Remove the frames that were journalled so far from the journal's files, soon."""
+        ...
+
     def spawn(self, work: Coroutine[None, None, None], name: str) -> asyncio.Task[None]:
         """Run as a task that the store owns and awaits."""
         ...

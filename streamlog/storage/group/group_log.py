@@ -516,6 +516,7 @@ class GroupLog:
 
         await self._files.run_alone(job, before_cut=True)
         await self._queue.settled(self._queue.last_index)
+        self._host.request_journal_purge()  # It may hold records that the copy no longer has.
         try:
             await disk.remove_tree(log_directory(group_id, old_generation))
             await remove_file(disk, snapshot_path(group_id, old_generation))

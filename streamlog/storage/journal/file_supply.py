@@ -6,6 +6,9 @@ A file is in one of four states:
 - being prepared as the spare.
 - spare: it is ready for use.
 
+Recycling leaves a file's old frames in place. A purge (see `purge`) therefore marks every file that
+may hold frames as *stale*. A stale file is zeroed after its release, and before it is recycled.
+
 Invariants:
 - Live files ascend by sequence number and by first LSN. No sequence number is skipped, so one that
   is missing at startup was lost.
@@ -14,6 +17,7 @@ Invariants:
   that (`Journal.free_bytes`), so only votes and similar frames wait. A full disk fails none of
   them.
 - Released files beyond `files_max` are removed.
+- Only free files are zeroed, and preparing the spare comes first.
 """
 
 from __future__ import annotations
@@ -61,6 +65,10 @@ class FileSupply:
         self._may_grow = may_grow
         self._live: list[_LiveFile] = []
         self._free: list[int] = []
+        self._written: dict[int, None] = {}
+        """The files that may hold frames, from their present use or an earlier one."""
+        self._stale: dict[int, None] = {}
+        self._zero_below = 0
         self._next_sequence = 1
         self._spare: OpenJournalFile | None = None
         self._preparing: asyncio.Task[None] | None = None
@@ -87,6 +95,7 @@ class FileSupply:
         self._live = [
             _LiveFile(sequence, 0) for sequence in old_sequences if sequence >= released_below
         ]
+        self._written = dict.fromkeys(old_sequences)
         self._next_sequence = max(old_sequences, default=0) + 1
         while True:
             try:
@@ -96,7 +105,7 @@ class FileSupply:
                 if error.errno not in NO_SPACE:
                     raise
                 await asyncio.sleep(PAUSE_S)  # The node cannot start without this file.
-        self._live.append(_LiveFile(first.sequence, next_lsn))
+        self._make_live(first.sequence, next_lsn)
         return first
 
     def begin(self) -> None:
@@ -117,7 +126,7 @@ class FileSupply:
             await self._changed.wait()
         self._awaited = False
         following, self._spare = self._spare, None
-        self._live.append(_LiveFile(following.sequence, next_lsn))
+        self._make_live(following.sequence, next_lsn)
         self._prepare()
         return following
 
@@ -158,6 +167,51 @@ class FileSupply:
             self._free.append(self._live.pop(0).sequence)
         self._prepare()
 
+    # Purging.
+
+    @property
+    def first_live_sequence(self) -> int:
+        """The sequence number of the oldest file that no checkpoint has released."""
+        return self._live[0].sequence
+
+    @property
+    def current_sequence(self) -> int:
+        """The sequence number of the file that is being written."""
+        return self._live[-1].sequence
+
+    @property
+    def newest_stale(self) -> int | None:
+        """The highest sequence number of a stale file, or None if no file is stale."""
+        return max(self._stale, default=None)
+
+    @property
+    def can_switch_early(self) -> bool:
+        """Whether the spare is ready, and using it now would leave room for one more file."""
+        return self._spare is not None and self.unused_count >= 2
+
+    def mark_stale(self) -> None:
+        """Mark every file that may hold frames as stale."""
+        self._stale = dict(self._written)
+
+    def zero_below(self, sequence: int) -> None:
+        """Zero the stale files below `sequence` in the background. No checkpoint may need them."""
+        self._zero_below = sequence
+        self._prepare()
+
+    # Private helpers.
+
+    def _make_live(self, sequence: int, first_lsn: int) -> None:
+        self._live.append(_LiveFile(sequence, first_lsn))
+        self._written[sequence] = None
+
+    def _emptied(self, sequence: int) -> None:
+        self._written.pop(sequence, None)
+        self._stale.pop(sequence, None)
+
+    @property
+    def _next_to_zero(self) -> int | None:
+        return next((s for s in self._free if s < self._zero_below and s in self._stale), None)
+
     @property
     def _surplus(self) -> int:
         """The number of released files that must be removed instead of recycled."""
@@ -171,32 +225,64 @@ class FileSupply:
         return bool(self._free) or self._awaited or (self.unused_count > 0 and self._may_grow())
 
     def _prepare(self) -> None:
-        """Start removing surplus files and preparing the spare, if either is needed."""
+        """Start removing surplus files, preparing the spare and zeroing, if any is needed."""
         if not self._running or self._failure is not None:
             return
         if self._preparing is not None and not self._preparing.done():
             return
-        if self._surplus > 0 or self._lacks_spare:
+        if self._surplus > 0 or self._lacks_spare or self._next_to_zero is not None:
             self._preparing = start_background(self._work(), "journal next file")
 
     async def _work(self) -> None:
         try:
-            while self._surplus > 0:
-                await self._disk.remove(journal_file.path_of(self._free.pop(0)))
-            if self._lacks_spare:
-                self._spare = await self._make()
+            while await self._step() and self._running:
+                pass
         except Exception as error:
             if isinstance(error, OSError) and error.errno in NO_SPACE:
                 return  # A flush that needs the file waits until `release_below` frees one.
             self._failure = error
             self._on_failed(error)
-        self._changed.set()
+            self._changed.set()
+
+    async def _step(self) -> bool:
+        """Do the most urgent piece of work. Return False if there was none."""
+        if self._surplus > 0:
+            await self._remove(self._free[0])
+        elif self._lacks_spare and self._free and self._free[0] in self._stale:
+            await self._zero(self._free[0])
+        elif self._lacks_spare:
+            self._spare = await self._make()
+            self._changed.set()
+        elif (sequence := self._next_to_zero) is not None:
+            await self._zero(sequence)
+        else:
+            return False
+        return True
+
+    async def _remove(self, sequence: int) -> None:
+        await self._disk.remove(journal_file.path_of(sequence))
+        self._free.remove(sequence)
+        self._emptied(sequence)
+
+    async def _zero(self, sequence: int) -> None:
+        try:
+            await journal_file.zero(self._disk, sequence)
+        except OSError as error:
+            if error.errno not in NO_SPACE:
+                raise
+            # On a copy-on-write file system, overwriting needs space. Removing needs none.
+            await self._remove(sequence)
+        self._emptied(sequence)
 
     async def _make(self) -> OpenJournalFile:
         disk, journal_id, sequence = self._disk, self._journal_id, self._next_sequence
         if self._free:
-            old = self._free.pop(0)
+            old = self._free[0]
             made = await journal_file.recycle(disk, journal_id, old, sequence, self._file_bytes)
+            self._free.remove(old)
+            for marked in (self._written, self._stale):
+                if old in marked:
+                    marked[sequence] = marked.pop(old)
         else:
             made = await journal_file.create(disk, journal_id, sequence, self._file_bytes)
         self._next_sequence = sequence + 1

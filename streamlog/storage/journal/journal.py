@@ -143,6 +143,7 @@ class Journal:
         self._current: _Current | None = None
         self._wake = Wakeup()
         self._mark_due = False
+        self._switch_due = False
         self._idle_timer: asyncio.TimerHandle | None = None
         self._flusher: asyncio.Task[None] | None = None
         self._stopping = False
@@ -239,6 +240,23 @@ class Journal:
     def release_below(self, sequence: int) -> None:
         """Release the files below `sequence` for recycling. A durable checkpoint must cover them."""
         self._supply.release_below(sequence)
+
+    # Interface for `purge`.
+
+    @property
+    def files(self) -> FileSupply:
+        """The journal's files."""
+        return self._supply
+
+    @property
+    def last_pending(self) -> PendingFrame | None:
+        """The newest frame that no flush has taken yet."""
+        return self._pending[-1] if self._pending else None
+
+    def switch_file(self) -> None:
+        """Write the next flush, if only a MARK, to the spare, although the current file has room."""
+        self._switch_due = self._mark_due = True
+        self._wake.notify()
 
     # Flushing.
 
@@ -350,9 +368,10 @@ class Journal:
         current = self._current
         assert current is not None
         needed = MARK_FRAME_BYTES + (self._pending[0].total_bytes if self._pending else 0)
-        if current.at + needed <= self._settings.file_bytes:
+        if current.at + needed <= self._settings.file_bytes and not self._switch_due:
             return current
         following = await self._supply.next_file(self._last_lsn + 1)
+        self._switch_due = False
         self.counters.stalls = self._supply.stalls
         self.counters.file_switches += 1
         await current.open_file.file.close()

@@ -1,4 +1,4 @@
-"""Names, creates and recycles journal files.
+"""Names, creates, recycles and zeroes journal files.
 
 A file is zero-filled before its first use. A write into blocks that are already allocated and
 written needs no metadata update, which halves the tail latency of a flush.
@@ -7,7 +7,7 @@ To recycle a file, its header block is durably rewritten with the new sequence n
 file is renamed. A crash between these steps leaves a file whose name and header differ. Such a file
 holds nothing that is needed, and is recycled again.
 
-Invariant: only a file that no retained checkpoint needs is passed to `recycle`.
+Invariant: only a file that no retained checkpoint needs is passed to `recycle` or `zero`.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ DIRECTORY: Final = "journal"
 _SUFFIX: Final = ".journal"
 _UNFINISHED_SUFFIX: Final = ".new"
 _ZEROS: Final = bytes(1 << 20)
+_SYNC_BYTES: Final = 4 << 20
+"""Zeros are fsynced in portions of this size, so that a flush never queues behind a whole file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +107,28 @@ async def recycle(
     await disk.rename(old_path, path)
     await disk.sync_directory(DIRECTORY)
     return OpenJournalFile(sequence, await disk.open(path, journal=True))
+
+
+async def zero(disk: Disk, sequence: int) -> None:
+    """Durably overwrite everything after a file's header with zeros. Raises OSError.
+
+    Parts that hold only zeros are not written again, so a file that was hardly used costs little.
+    """
+    file = await disk.open(path_of(sequence), journal=True)
+    try:
+        unsynced = 0
+        for at in range(BLOCK_BYTES, await file.size(), len(_ZEROS)):
+            data = await file.read(at, len(_ZEROS))
+            zeros = _ZEROS[: len(data)]
+            if data != zeros:
+                await file.write(at, [zeros])
+                unsynced += len(zeros)
+            if unsynced >= _SYNC_BYTES:
+                await file.sync()
+                unsynced = 0
+        await file.sync()  # Zeros that a killed process wrote may exist only in the page cache.
+    finally:
+        await file.close()
 
 
 def first_frame_offset() -> int:

@@ -204,6 +204,13 @@ class Recovery:
         damage = await scan.unread_damage()
         if damage is not None:
             raise StorageFailed("recovery", f"{damage}: votes and records may be lost")
+        if loaded.message is None and scan.gaps:
+            # A purge zeroes the first file but may leave its name, which `_check_journal` accepts.
+            raise StorageFailed(
+                "recovery",
+                f"there is no checkpoint in {checkpoint.DIRECTORY}/, and {scan.gaps[0].path} no"
+                " longer holds all of its frames",
+            )
         generation = await self._rewrite_unproven(loaded, scan)
         missing = self._missing_end(scan, begin_lsn)
         for gap in (*scan.gaps[gaps:], *missing):

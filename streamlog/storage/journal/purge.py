@@ -1,0 +1,180 @@
+"""Removes old frames from the journal's files, so that deleted records do not linger there.
+
+A checkpoint only makes old frames unnecessary. Their bytes stay until the file happens to be
+overwritten, which on a quiet node may be never. A purge takes these steps:
+
+1. Mark every file that may hold frames as stale. That includes a recycled spare.
+2. Switch files until neither the current file nor the spare is stale.
+3. Take checkpoints until neither retained checkpoint needs a stale file.
+4. Zero the stale files.
+
+Files are zeroed in place and not removed. That needs no space on a full disk, and on most file
+systems it also overwrites the disk blocks.
+
+A request is not stored anywhere. Instead, the store requests a purge whenever it starts with an
+existing journal. That also covers what was deleted under a release that did not purge.
+
+Invariants:
+- At most one purge runs. It serves all requests that were made before it began.
+- A purge switches only to a file that is ready, so it never makes a flush wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+
+from replication.background import start_background
+from replication.errors import StorageFailed
+from replication.ports import Disk
+from streamlog.storage.journal import journal_file
+from streamlog.storage.journal.journal import Journal
+
+SLOW_S: Final = 30.0
+"""A purge that takes longer than this logs what it is waiting for."""
+_PAUSE_MIN_S: Final = 0.002
+_PAUSE_MAX_S: Final = 0.25
+_LOG = logging.getLogger(__name__)
+
+
+class JournalPurger:
+    """Owns the task that purges the journal."""
+
+    def __init__(
+        self,
+        disk: Disk,
+        journal: Journal,
+        interval_ms: float,
+        *,
+        checkpoint: Callable[[], Awaitable[None]],
+        needed_from: Callable[[], int],
+        disk_is_full: Callable[[], bool],
+        on_failed: Callable[[StorageFailed], None],
+    ) -> None:
+        """`checkpoint` takes a checkpoint, and must tolerate cancellation. `needed_from` returns the
+        sequence number of the first file that a retained checkpoint needs.
+        """
+        self._disk, self._journal = disk, journal
+        self._interval_s = interval_ms / 1000
+        self._checkpoint, self._needed_from = checkpoint, needed_from
+        self._disk_is_full, self._on_failed = disk_is_full, on_failed
+        self._requested = asyncio.Event()
+        self._urgent = asyncio.Event()
+        self._next_done = asyncio.Event()
+        """Set when the next purge to begin has ended, or has failed."""
+        self._running_done = asyncio.Event()
+        self._step: str | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._failure: StorageFailed | None = None
+        self.count = 0
+        """The number of purges that this process has completed."""
+
+    def begin(self) -> None:
+        """Start the task. Requests wait for one interval, as if a purge had just ended."""
+        if self._failure is None:
+            self._task = start_background(self._run(), "journal purges")
+
+    async def stop(self) -> None:
+        """Abandon the purge in progress. The next start requests another one."""
+        self.fail(StorageFailed("purging the journal", "the store has stopped"))
+        if self._task is not None:
+            await asyncio.wait([self._task])
+
+    def fail(self, error: StorageFailed) -> None:
+        """Stop purging, and make every present and future call of `purge` raise `error`."""
+        if self._failure is None:
+            self._failure = error
+            self._next_done.set()
+            self._running_done.set()
+            if self._task is not None:
+                self._task.cancel()
+
+    def request(self) -> None:
+        """Purge as soon as one interval has passed since the last purge."""
+        self._requested.set()
+
+    async def purge(self) -> None:
+        """Purge without waiting for the interval, and return when done. Raises StorageFailed."""
+        self._requested.set()
+        self._urgent.set()
+        await self._next_done.wait()
+        if self._failure is not None:
+            raise self._failure
+
+    @property
+    def waiting_for(self) -> str | None:
+        """What the purge in progress is waiting for, or None if none is in progress."""
+        if self._step is not None and self._disk_is_full():
+            return f"{self._step}, and the disk is full"
+        return self._step
+
+    async def _run(self) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            due_s = loop.time() + self._interval_s
+            await self._requested.wait()
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(due_s):
+                    await self._urgent.wait()
+            self._requested.clear()
+            self._urgent.clear()
+            self._running_done, self._next_done = self._next_done, asyncio.Event()
+            began_s, slow = loop.time(), loop.call_later(SLOW_S, self._log_slow)
+            try:
+                await self._purge()
+            except StorageFailed:
+                return  # The checkpoint has already reported it.
+            except OSError as error:
+                self._on_failed(StorageFailed("purging the journal", str(error)))
+                return
+            finally:
+                slow.cancel()
+                self._step = None
+            self.count += 1
+            self._running_done.set()
+            _LOG.info("journal_purged", extra={"ms": round((loop.time() - began_s) * 1000)})
+
+    async def _purge(self) -> None:
+        journal, files = self._journal, self._journal.files
+        last = journal.last_pending
+        await self._until("a flush of the journal", lambda: last is None or last.lsn != 0)
+        files.mark_stale()
+        while (newest := files.newest_stale) is not None:
+            await self._advance(newest)
+        # The removal of a surplus file is not fsynced, so a power cut could bring it back.
+        await self._disk.sync_directory(journal_file.DIRECTORY)
+
+    async def _advance(self, newest_stale: int) -> None:
+        """Take the next step towards zeroing the newest stale file."""
+        files = self._journal.files
+        current, needed_from = files.current_sequence, self._needed_from()
+        # A short journal releases files that the older checkpoint needs. A switch would recycle one.
+        released_early = needed_from < files.first_live_sequence
+        if newest_stale >= current and files.can_switch_early and not released_early:
+            self._journal.switch_file()
+            await self._until("a flush of the journal", lambda: files.current_sequence > current)
+        elif needed_from < current and needed_from <= newest_stale:
+            self._step = "a checkpoint"
+            await self._checkpoint()
+        elif newest_stale >= current:
+            await self._until(
+                "a new journal file",
+                lambda: files.can_switch_early or files.current_sequence > current,
+            )
+        else:
+            await self._until("old files to be zeroed", lambda: files.newest_stale is None)
+
+    async def _until(self, step: str, condition: Callable[[], bool]) -> None:
+        """Poll the condition. Purges are rare, and polling keeps them out of the flush's code."""
+        self._step, pause_s = step, _PAUSE_MIN_S
+        while not condition():
+            # This also retries work on the files that found the disk full.
+            self._journal.files.zero_below(self._needed_from())
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, _PAUSE_MAX_S)
+
+    def _log_slow(self) -> None:
+        _LOG.warning("journal_purge_slow", extra={"waiting_for": self.waiting_for})

@@ -4,7 +4,7 @@ A stored payload is a serialized RecordSet, and SubscribeResponse uses the same 
 records. So a batch is checked, decompressed and forwarded in three C calls, with its offsets and
 times appended as a few fields. Work per record is needed only to split a batch that begins before
 the requested offset or exceeds one message (`record_runs`). A sparse batch is then also
-decoded once, to learn its records' offsets.
+decoded once on the node's worker, to learn its records' offsets.
 
 Invariants:
 - A message has at most RECORDS_BYTES of records, or a single record that is larger.
@@ -16,24 +16,25 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+from array import array
 from bisect import bisect_left
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Final
 
 from zstandard import ZstdDecompressor as Decompressor
 
-from replication.ports import ServerStream
+from replication.ports import ServerStream, Worker
 from streamlog.client.consume.consumer import StoredBatch
 from streamlog.client.consume.decoding import checked_payload, codec_of, corrupt, stored_records
 from streamlog.model.batch import APPEND_TIME, CONTROL, RECORDS_PER_BATCH_MAX
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.record_set import MalformedPayload, decode_payload
-from streamlog.model.sparse import offset_deltas
+from streamlog.model.record_set import MalformedPayload, decode_payload, new_decompressor
+from streamlog.model.sparse import is_sparse, offset_deltas
 from streamlog.protocols.native.records.record_runs import RecordRuns
 from streamlog.serving.budget import ByteBudget
 from streamlog.v1.batch_pb2 import RecordBatch
-from streamlog.v1.record_pb2 import Record
 from streamlog.v1.record_service_pb2 import SubscribeResponse
 
 RECORDS_BYTES: Final = 1024 * 1024
@@ -50,12 +51,14 @@ class Responses:
         self,
         stream: ServerStream,
         decompressor: Decompressor,
+        worker: Worker,
         large_budget: ByteBudget,
         message_bytes_max: int,
     ) -> None:
         """Take `large_budget`, the node's budget for messages larger than RECORDS_BYTES."""
         self._stream = stream
         self._decompressor = decompressor
+        self._worker = worker
         self._large_budget = large_budget
         self._message_bytes_max = message_bytes_max
         self._records_bytes = min(RECORDS_BYTES, message_bytes_max - FIELDS_BYTES)
@@ -81,7 +84,10 @@ class Responses:
         batch = stored.batch
         payload = checked_payload(batch, stored.topic)
         runs = RecordRuns(payload, codec_of(batch), batch.uncompressed_bytes, self._records_bytes)
-        base, deltas = batch.base_offset, offset_deltas(batch, self._records(batch, payload))
+        base = batch.base_offset
+        deltas: Sequence[int] = range(batch.record_count)
+        if is_sparse(batch):
+            deltas = await self._worker.run(partial(_sparse_deltas, batch, payload))
         unwanted = bisect_left(deltas, stored.from_offset - base)
         while runs.passed < unwanted and (run := runs.next(unwanted - runs.passed)):
             async for _ in runs.read(run):
@@ -99,11 +105,6 @@ class Responses:
                 del parts
                 await self._stream.send(message)
                 del message
-
-    def _records(self, batch: RecordBatch, payload: bytes) -> Iterator[Record]:
-        """Yield the batch's records. Nothing is decoded until the first one is asked for."""
-        codec, size_bytes = codec_of(batch), batch.uncompressed_bytes
-        yield from decode_payload(payload, codec, size_bytes, self._decompressor).records
 
     @asynccontextmanager
     async def _room(self, size_bytes: int) -> AsyncIterator[None]:
@@ -141,6 +142,12 @@ class Responses:
                 "max_message_bytes": str(allowed),
             },
         )
+
+
+def _sparse_deltas(batch: RecordBatch, payload: bytes) -> Sequence[int]:
+    """Return the records' offset deltas in little memory, because a slow subscriber holds them."""
+    decoded = decode_payload(payload, codec_of(batch), batch.uncompressed_bytes, new_decompressor())
+    return array("I", offset_deltas(batch, decoded.records))
 
 
 def _fields(stored: StoredBatch, next_offset: int) -> bytes:

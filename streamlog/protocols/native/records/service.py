@@ -73,6 +73,7 @@ class RecordService:
                 environment=environment,
             ),
             view,
+            ports.worker,
             ByteBudget(config.subscribe_buffer_bytes),
             config.subscribe_message_bytes,
         )

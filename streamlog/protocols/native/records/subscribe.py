@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from replication.ports import ServerStream
+from replication.ports import ServerStream, Worker
 from streamlog.client.consume.consumer import Consumer, StoredBatch
 from streamlog.client.errors import ClientError
 from streamlog.client.records import TopicPartition
@@ -42,12 +42,14 @@ class SubscribeService:
         self,
         make_consumer: MakeConsumer,
         view: ClusterView,
+        worker: Worker,
         large_budget: ByteBudget,
         message_bytes: int,
     ) -> None:
         """Take `make_consumer`, which creates a consumer with PREFETCH_BYTES and RESPONSE_BYTES."""
         self._make_consumer = make_consumer
         self._view = view
+        self._worker = worker
         self._decompressor = new_decompressor()
         self.large_budget = large_budget
         """Bounds the large records that are being sent in messages of their own."""
@@ -95,7 +97,9 @@ class SubscribeService:
                 Reason.INVALID_REQUEST,
                 f"max_message_bytes is {message_bytes_max}; it must be {MESSAGE_BYTES_MIN} or more",
             )
-        return Responses(stream, self._decompressor, self.large_budget, message_bytes_max)
+        return Responses(
+            stream, self._decompressor, self._worker, self.large_budget, message_bytes_max
+        )
 
 
 class _Subscription:

@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from typing import Final
 
 import pytest
 
+from replication.ports import Worker
 from streamlog.client.consume.consumer import StoredBatch
 from streamlog.model.batch import BatchDraft
 from streamlog.model.errors import StreamlogError
-from streamlog.model.record_set import draft_of_values, new_compressor, new_decompressor
+from streamlog.model.record_set import (
+    decode_payload,
+    draft_of_values,
+    new_compressor,
+    new_decompressor,
+)
 from streamlog.protocols.native.records import responses
 from streamlog.protocols.native.records.responses import RECORDS_BYTES, Responses
 from streamlog.serving.budget import ByteBudget
 from streamlog.v1.batch_pb2 import BatchSet, RecordBatch
 from streamlog.v1.record_service_pb2 import SubscribeResponse
 from tests.support.fakes.calls import CALL
+from tests.support.sparse_batches import sparse_draft
 
 MIB: Final = 1 << 20
 BASE: Final = 1_000
@@ -54,7 +62,7 @@ def batch(*sizes: int) -> RecordBatch:
 
 def to(stream: Stream, message_bytes_max: int = 4 * MIB, budget: int = 128 * MIB) -> Responses:
     """A subscriber."""
-    return Responses(stream, new_decompressor(), ByteBudget(budget), message_bytes_max)
+    return Responses(stream, new_decompressor(), Worker(), ByteBudget(budget), message_bytes_max)
 
 
 def offsets(sent: list[SubscribeResponse]) -> list[int]:
@@ -87,6 +95,26 @@ async def test_from_within_a_batch() -> None:
         assert offsets(stream.sent) == list(range(BASE + 4, BASE + len(sizes)))
 
 
+async def test_a_sparse_batch_is_decoded_off_the_event_loop(monkeypatch) -> None:
+    threads = []
+
+    def noted(*arguments):
+        threads.append(threading.current_thread())
+        return decode_payload(*arguments)
+
+    class Threads(Worker):
+        async def run(self, work):
+            return await asyncio.to_thread(work)
+
+    monkeypatch.setattr(responses, "decode_payload", noted)
+    stream, frame = Stream(), sparse_draft([2, 70_000, 90_000], 100_000).frame(BASE, 1)
+    stored = StoredBatch("t", 0, BASE + 3, BatchSet.FromString(frame).batches[0])
+    await Responses(stream, new_decompressor(), Threads(), ByteBudget(MIB), MIB).send(stored)
+    assert [record.offset_delta for record in stream.sent[0].records] == [70_000, 90_000]
+    assert len(threads) == 1
+    assert threading.current_thread() not in threads
+
+
 async def test_a_record_that_the_subscriber_does_not_take() -> None:
     """All before it come, it is named, and the subscriber can go on behind it."""
     stream, stored = Stream(), batch(10, 5 * MIB, 10)
@@ -114,7 +142,7 @@ async def test_large_records_on_their_way_are_bounded(monkeypatch: pytest.Monkey
         stream.reads.clear()
 
     def subscriber(stream: Stream) -> Responses:
-        return Responses(stream, new_decompressor(), budget, 64 * MIB)
+        return Responses(stream, new_decompressor(), Worker(), budget, 64 * MIB)
 
     sending = [asyncio.create_task(subscriber(stream).send(large)) for stream in slow]
     while budget.used < 8 * MIB:

@@ -53,8 +53,8 @@ class ReadingProgress:
 
     Attributes:
         records: The number of records returned so far.
-        offsets: The number of offsets passed so far. It can exceed `records`, because control
-            entries take up offsets too.
+        offsets: The number of offsets passed so far. It can exceed `records`, because offsets
+            may have gaps, as in a compacted topic.
         offsets_total: The number of offsets in the whole reading, or 0 before it has begun.
     """
 
@@ -292,7 +292,7 @@ class Reading:
 
         Args:
             max_records: The most records per split, at least 1. By default each partition is one
-                split.
+                split. The splits are cut by offsets, so those of a compacted topic have fewer.
 
         Returns:
             The splits, for `Client.read_splits`. Every partition has at least one, even if it is

@@ -20,10 +20,6 @@ from streamlog.model.batch import CONTROL
 from streamlog.v1.batch_pb2 import RecordBatch
 
 POLL_MS: Final = 500
-NEAR_END_OFFSETS: Final = 1_000
-"""With fewer offsets left than this, check the positions after every poll. The rest may be control
-batches, which no poll returns, and waiting for them would cost POLL_MS.
-"""
 
 
 class OffsetRange(NamedTuple):
@@ -48,6 +44,7 @@ class Scan:
 
     def __init__(self, consumer: Consumer, ranges: Sequence[OffsetRange]) -> None:
         self._consumer = consumer
+        consumer._returns_at_gaps = True  # noqa: SLF001 - this is a part of the client
         self._left: dict[TopicPartition, deque[tuple[int, int]]] = {}
         for pair, start, end in ranges:
             if start < end:
@@ -71,7 +68,7 @@ class Scan:
                 if records:
                     yield ConsumerBatch(pair.topic, pair.partition, records)
                 await self._advance(pair, await self._consumer.position(pair))
-            if not polled or self.offsets_total - self.offsets_passed < NEAR_END_OFFSETS:
+            if not polled:
                 await self._advance_all()
 
     async def slices(self) -> AsyncGenerator[BatchSlice, None]:
@@ -118,7 +115,7 @@ class Scan:
             await self._consumer.seek(pair, ranges[0][0])
 
     async def _advance_all(self) -> None:
-        """Update all ranges, because control batches and retention advance without records."""
+        """Update all ranges, because gaps and retention advance without records."""
         for pair in list(self._left):
             await self._advance(pair, await self._consumer.position(pair))
 

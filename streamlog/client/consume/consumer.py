@@ -241,6 +241,10 @@ class Consumer(GroupCalls):
                 self._source,
             )
         self._closed = self._closing = False
+        self._returns_at_gaps = False
+        """Whether a poll also ends when a position has passed offsets without records. A reader with
+        an end offset sets this, because it may have reached that end.
+        """
 
     async def __aenter__(self) -> Self:
         self._enter()
@@ -471,6 +475,9 @@ class Consumer(GroupCalls):
                 self._group.progress.waits(1)
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
                 while taken is None:
+                    if self._returns_at_gaps and self._fetcher.passed_gap:
+                        self._fetcher.passed_gap = False
+                        break
                     await self._fetcher.arrival()
                     await self._prepare()
                     taken = take()

@@ -92,6 +92,8 @@ class Fetcher:
         """Whether a consumer group assigns the partitions. A partition that its leader does not
         know is then either new or about to be revoked, so the fetch is retried.
         """
+        self.passed_gap = False
+        """This is set when a position moves although no record is returned. Its reader clears it."""
         self._closed = False
 
     def start(self) -> None:
@@ -185,7 +187,8 @@ class Fetcher:
             if fetched.generation != state.generation:
                 self._drop_first()
             elif fetched.next_batch == len(response.batches):
-                state.position = max(state.position or 0, response.next_offset)
+                if response.next_offset > (state.position or 0):
+                    state.position, self.passed_gap = response.next_offset, True
                 self._drop_first()
             else:
                 return state, response.batches[fetched.next_batch]

@@ -31,6 +31,7 @@ class BoundedReading:
 
     def __init__(self, consumer: Consumer, ends: Mapping[TopicPartition, int]) -> None:
         self._consumer = consumer
+        consumer._returns_at_gaps = True  # noqa: SLF001 - this is a part of the client
         self._ends = ends
         self._open = dict(ends)
         """The ends of the partitions that have not reached them yet."""

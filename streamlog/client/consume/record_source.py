@@ -179,6 +179,7 @@ class RecordSource:
             if records:
                 state = current[0]
                 return ConsumerBatch(state.topic, state.partition, records)
+            self._fetcher.passed_gap = True
         return None
 
     def _keep(self, batch: ConsumerBatch, count: int) -> ConsumerBatch:

@@ -7,8 +7,9 @@ import pytest
 
 from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.client import Client, Security
+from streamlog.client import Client, Security, TopicPartition
 from streamlog.client.connections.real_environment import SystemClock
+from streamlog.client.consume.last_records import POLL_MS, last_records
 from streamlog.partitions.partition import Partition
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from streamlog.protocols.kafka.topic_ids import NO_UUID
@@ -111,12 +112,36 @@ def since(offset, stored):
     return {at: value for at, value in stored.items() if at >= offset}
 
 
-def test_the_client_reads_the_records_and_passes_the_last_holes(world):
-    stored = world.fill()
+def client_of(world):
     clock: Any = SystemClock()
     environment = client_environment(world.network, clock, random.Random(1))
     security = Security(user="admin", password=PASSWORD)
-    client = Client(world.node(1).address, security=security, environment=environment)
+    return Client(world.node(1).address, security=security, environment=environment)
+
+
+def test_a_bounded_reader_does_not_wait_at_the_last_holes(world):
+    """The last records are found in about twenty steps, and each would wait for a poll's timeout."""
+    stored = world.store([2, 3, 7], 10) | world.store([], FAR)
+    client, pair = client_of(world), TopicPartition("t", 0)
+
+    async def reading():
+        await client.admin().describe_topic("t")
+        began_s = world.loop.time()
+        assert [each async for each in client.read("t", start=max(stored) + 1)] == []
+        assert world.loop.time() - began_s < POLL_MS / 1_000
+        async with client.consumer() as consumer:
+            assert await last_records(consumer, {pair: (0, world.end)}, 2) == {
+                pair: list(stored)[1]
+            }
+        assert world.loop.time() - began_s < 4 * POLL_MS / 1_000
+        await client.close(0)
+
+    world.complete(reading())
+
+
+def test_the_client_reads_the_records_and_passes_the_last_holes(world):
+    stored = world.fill()
+    client = client_of(world)
 
     async def reading():
         assert {each.offset: int(each.value) async for each in client.read("t")} == stored

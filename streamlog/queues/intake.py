@@ -36,6 +36,8 @@ CATCH_UP_S: Final = 2.0
 ENDS_S: Final = 2.0
 SKIPS_EVERY: Final = 15
 """After this many times ENDS_S, the cursors move past the records that the filters left out."""
+NO_START: Final = -1
+"""It stands for a log's start that is not known yet, and lies below every real one."""
 RETRY_S: Final = (0.05, 1.0)
 """The first and the longest pause between retries."""
 
@@ -70,7 +72,7 @@ class Intake:
         self.problems: dict[PartitionId, str] = {}
         self._starts: dict[PartitionId, int] = {}
         self._saw_control_entry = False
-        """A trim is a control entry, so the start of a log may have moved."""
+        """The start of a log may have moved. Leaders of older releases report a trim only so."""
         self._record_bytes: dict[PartitionId, float] = {}
         """The average size of a stored record."""
         self._read_until_ms: dict[PartitionId, dict[int, int]] = {}
@@ -87,8 +89,9 @@ class Intake:
             ]
             self._filters[topic.topic_id] = filters if all(f.ByteSize() for f in filters) else []
             for number in () if queue.held else range(len(topic.partitions)):
-                if (topic.topic_id, number) not in queue.cursors:
-                    queue.move((topic.topic_id, number), (0,) * PRIORITIES)
+                if (partition := (topic.topic_id, number)) not in queue.cursors:
+                    queue.move(partition, (0,) * PRIORITIES)
+                    queue.head.unseen[key_of(partition)] = True
         for topic_id in dict.fromkeys(at[0] for at in queue.cursors if at[0] not in self._filters):
             if view.topic_by_id(topic_id) or self._topic_access.is_deleted(topic_id):
                 self._forget(topic_id)
@@ -245,6 +248,7 @@ class Intake:
             dropped += queue.unread(partition, self.ends.get(partition, 0))
             queue.move(partition, ())
             queue.head.recovery_epochs.pop(key_of(partition), None)
+            queue.head.unseen.pop(key_of(partition), None)
             for known in (
                 self.ends,
                 self._starts,
@@ -289,7 +293,8 @@ class Intake:
         """Wait for a record that concerns the queue. Return False if the wait ended without one."""
         offset, woken = self._position(partition, level), asyncio.get_running_loop().create_future()
         skip, read = partial(self._skip, partition), partial(self._read_now, partition, level)
-        sleeper = Sleeper(partition, offset, self._filters.get(partition[0], ()), skip, read, woken)
+        start, filters = self._starts.get(partition, NO_START), self._filters.get(partition[0], ())
+        sleeper = Sleeper(partition, offset, start, filters, skip, read, woken)
         if self._topic_access.cached(partition, offset) or not self._tails.join(sleeper):
             return True
         self.problems.pop(partition, None)
@@ -333,14 +338,19 @@ class Intake:
         self.problems.pop(partition, None)
         if self._topic_access.cached(partition, offset):
             return
-        start, end = await self._topic_access.load(partition, offset)
+        known_start = self._starts.get(partition, NO_START)
+        start, end = await self._topic_access.load(partition, offset, known_start)
         if partition in self._queue.cursors:  # It may have been unbound meanwhile.
             self._follow_log(partition, start, end)
 
     def _follow_log(self, partition: PartitionId, start: int, end: int) -> None:
         self.ends[partition] = end
         # What was deleted before the queue first looked at the log was never its message.
-        has_looked = any(self._queue.cursors[partition])
+        cursor, unseen = self._queue.cursors[partition], self._queue.head.unseen
+        has_looked = True
+        if unseen and unseen.pop(key_of(partition), False):
+            has_looked = any(cursor)  # It may have read from the node's cache.
+            self._queue.move(partition, cursor)  # The next commit stores that it has looked.
         deleted = self._queue.skip_to(partition, start)
         self._count_deleted(deleted if has_looked else 0)
         if start > self._starts.get(partition, 0):
@@ -348,10 +358,7 @@ class Intake:
         self._starts[partition] = start
 
     def _pass_control_entries(self, partition: PartitionId, level: range) -> bool:
-        """Move a level up to its next record, which needs no turn; return whether it has moved.
-
-        Every log begins with a control entry, so the cursor then shows that the queue has looked.
-        """
+        """Move a level up to its next record, which needs no turn; return whether it has moved."""
         before = self._position(partition, level)
         self._take_turn(partition, level, room=0)
         if has_moved := self._position(partition, level) > before:

@@ -34,6 +34,8 @@ class Sleeper:
 
     partition: PartitionId
     offset: int
+    start: int
+    """The start of the log as the reader knows it. A later start wakes the reader."""
     filters: Sequence[RecordFilter]
     """The filters of which a record must pass one. If there are none, every record wakes it."""
     skip: Callable[[int, int], None]
@@ -50,6 +52,7 @@ class Sleeper:
 @dataclass(slots=True)
 class _Tail:
     offset: int
+    start: int
     sleepers: dict[Sleeper, None] = field(default_factory=dict)
     index: FilterIndex[Sleeper] = field(default_factory=FilterIndex)
     reading: asyncio.Task[None] | None = None
@@ -65,12 +68,12 @@ class Tails:
     def join(self, sleeper: Sleeper) -> bool:
         """Add a sleeper, which the caller must later `wake` or `leave`.
 
-        Return False if the tail has passed its offset, in which case it must read by itself.
+        Return False if the tail has passed its offset or its start. It must then read by itself.
         """
         if (tail := self._tails.get(partition := sleeper.partition)) is None:
-            tail = self._tails[partition] = _Tail(sleeper.offset)
+            tail = self._tails[partition] = _Tail(sleeper.offset, sleeper.start)
             tail.reading = start_background(self._read(partition, tail), "tail of a partition")
-        elif tail.offset > sleeper.offset:
+        elif tail.offset > sleeper.offset or tail.start > sleeper.start:
             return False
         tail.sleepers[sleeper] = None
         tail.index.add(sleeper, sleeper.filters)
@@ -104,13 +107,13 @@ class Tails:
     async def _read(self, partition: PartitionId, tail: _Tail) -> None:
         while tail.sleepers:
             try:
-                bounds = await self._topic_access.load(partition, tail.offset)
+                bounds = await self._topic_access.load(partition, tail.offset, tail.start)
             except StreamlogError as error:
                 for sleeper in list(tail.sleepers):
                     self.wake(sleeper, error)
                 return
             batch = self._topic_access.cached(partition, tail.offset)
-            if batch is None:  # The log no longer has this offset.
+            if batch is None:  # The log starts later, or no longer has this offset.
                 for sleeper in list(tail.sleepers):
                     self.wake(sleeper, bounds)
             while batch is not None and tail.sleepers:

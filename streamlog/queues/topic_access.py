@@ -171,14 +171,16 @@ class TopicAccess:
             return None
         return batch.piece_at(offset) if batch.deltas else batch
 
-    async def load(self, partition: PartitionId, offset: int) -> tuple[int, int]:
+    async def load(
+        self, partition: PartitionId, offset: int, known_start: int | None = None
+    ) -> tuple[int, int]:
         """Wait until the log reaches the offset, and return the log's start and end.
 
-        If the offset is within those bounds, `cached` returns its batch until the caller next
-        awaits.
+        The wait also ends when the log starts above `known_start`. If the offset is within the
+        returned bounds, `cached` returns its batch until the caller next awaits.
         """
         heard = self._recoveries_heard
-        read = await self._read(partition, offset)
+        read = await self._read(partition, offset, known_start)
         if heard != self._recoveries_heard:  # The caller's offsets may now be invalid.
             raise unavailable("a partition was recovered by force")
         while self._cached_bytes > CACHE_BYTES:
@@ -254,8 +256,11 @@ class TopicAccess:
         to = fenced_append.topic_id, fenced_append.partition
         await self._calls.call(to, "Append", request, AppendResponse)
 
-    async def _read(self, partition: PartitionId, offset: int | None) -> ReadResponse:
-        request = ReadRequest(offset=offset, recovery_epoch=len(self.recoveries.get(partition, ())))
+    async def _read(
+        self, partition: PartitionId, offset: int | None, known_start: int | None = None
+    ) -> ReadResponse:
+        epoch = len(self.recoveries.get(partition, ()))
+        request = ReadRequest(offset=offset, recovery_epoch=epoch, known_start=known_start)
         read = await self._calls.call(partition, "Read", request, ReadResponse)
         if (news := len(read.recoveries) - len(self.recoveries.get(partition, ()))) < 0:
             raise unavailable("a forced recovery has left the partition's leader behind")
@@ -292,7 +297,8 @@ class TopicAccess:
         if not request.HasField("offset") or request.recovery_epoch != epoch:
             return _response(partition, await partition.last_offset())
         try:
-            await _until_readable(partition, Offset(request.offset))
+            if not await _until_readable(partition, request):
+                return await self._serve_read(partition, ReadRequest())
             frames = await self._frames(partition, Offset(request.offset))
         except OffsetOutOfRange:  # Only a leader that a majority confirms may say so.
             return await self._serve_read(partition, ReadRequest())
@@ -340,7 +346,8 @@ def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadRes
     )
 
 
-async def _until_readable(partition: Partition, offset: Offset) -> None:
+async def _until_readable(partition: Partition, request: ReadRequest) -> bool:
+    """Wait for the requested offset. Return False if the log's start is news to the caller first."""
     changed = asyncio.Event()
 
     def wake(_: Partition) -> None:
@@ -349,8 +356,11 @@ async def _until_readable(partition: Partition, offset: Offset) -> None:
     partition.watch(wake)
     try:
         while partition.leads:
-            if partition.has_more(offset):
-                return
+            if partition.has_more(Offset(request.offset)):
+                return True
+            is_news = request.HasField("known_start") and partition.start > request.known_start
+            if is_news and partition.group.established:
+                return False
             changed.clear()
             await changed.wait()
     finally:

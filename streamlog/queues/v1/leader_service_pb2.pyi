@@ -85,12 +85,14 @@ class Hold(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("offset", "recovery_epoch")
+    __slots__ = ("offset", "recovery_epoch", "known_start")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     RECOVERY_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    KNOWN_START_FIELD_NUMBER: _ClassVar[int]
     offset: int
     recovery_epoch: int
-    def __init__(self, offset: _Optional[int] = ..., recovery_epoch: _Optional[int] = ...) -> None: ...
+    known_start: int
+    def __init__(self, offset: _Optional[int] = ..., recovery_epoch: _Optional[int] = ..., known_start: _Optional[int] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
     __slots__ = ("start", "end", "frames", "recoveries", "size_bytes")

@@ -114,7 +114,7 @@ class Reservation(_message.Message):
     def __init__(self, offsets: _Optional[_Iterable[_Union[ReservedOffsets, _Mapping]]] = ..., consumers: _Optional[_Iterable[int]] = ..., duration_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., ids_end: _Optional[int] = ...) -> None: ...
 
 class QueueHead(_message.Message):
-    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs", "passed_over", "reservation")
+    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs", "passed_over", "reservation", "unseen")
     class RecoveryEpochsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -129,6 +129,13 @@ class QueueHead(_message.Message):
         key: str
         value: int
         def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    class UnseenEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: bool
+        def __init__(self, key: _Optional[str] = ..., value: bool = ...) -> None: ...
     NAME_FIELD_NUMBER: _ClassVar[int]
     QUEUE_ID_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -139,6 +146,7 @@ class QueueHead(_message.Message):
     RECOVERY_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     PASSED_OVER_FIELD_NUMBER: _ClassVar[int]
     RESERVATION_FIELD_NUMBER: _ClassVar[int]
+    UNSEEN_FIELD_NUMBER: _ClassVar[int]
     name: str
     queue_id: int
     revision: int
@@ -149,7 +157,8 @@ class QueueHead(_message.Message):
     recovery_epochs: _containers.ScalarMap[str, int]
     passed_over: _containers.ScalarMap[str, int]
     reservation: Reservation
-    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ..., reservation: _Optional[_Union[Reservation, _Mapping]] = ...) -> None: ...
+    unseen: _containers.ScalarMap[str, bool]
+    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ..., reservation: _Optional[_Union[Reservation, _Mapping]] = ..., unseen: _Optional[_Mapping[str, bool]] = ...) -> None: ...
 
 class QueueChange(_message.Message):
     __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved", "owner")

@@ -9,12 +9,14 @@ from __future__ import annotations
 import gc
 import signal
 import socket
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.constants_ast import is_local_module_file
 
+from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.ports.scheduler import silence
 from tests.support import skips
 from tests.support.tiers import QUICK, assign_tier, has_no_quick_test
@@ -94,6 +96,13 @@ def earlier_objects_are_frozen() -> None:
     with silence():
         pass
     gc.freeze()
+
+
+@pytest.fixture
+def old_topics() -> Iterator[None]:
+    """Have simulated nodes create topics as before cluster version 8, without dense offsets."""
+    with new_topics_with(0):
+        yield
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -14,6 +14,7 @@ previous release.
 | 5 | queues |
 | 6 | queues that hold retention back |
 | 7 | runs of messages and reservations in the stored state of queues |
+| 8 | dense offsets in new topics (ADR 56) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -27,12 +28,11 @@ KAFKA: Final = 4
 QUEUES: Final = 5
 RETENTION_HOLDS: Final = 6
 QUEUE_RUNS: Final = 7
-NEWEST: Final = 7
+DENSE_OFFSETS: Final = 8
+NEWEST: Final = 8
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """
-DENSE_OFFSETS: Final = 8
-"""The version from which new topics will have dense offsets (ADR 56). No cluster can reach it yet."""
 COMPACTION: Final = 9
 """The version from which topics may be compacted, or have their batches merged."""
 

@@ -4,7 +4,6 @@
 import re
 
 DIFFERENCES = {
-    "an election takes an offset": ["the first record/.*/base_offset: - -> 1"],
     "no leader epochs are told": [
         "/leader_epoch: 0 -> -",
         "ShareGroupOffsets .*/leader_epoch: - -> -1",

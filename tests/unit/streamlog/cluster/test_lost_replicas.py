@@ -177,7 +177,7 @@ def test_an_only_replica_waits_for_an_operator(world: World) -> None:
     assert [each.group_id for each in node.cluster.lost_replicas] == [group_id]
     own = group.creation.local_replica_id
     plan = node.host.forced_recovery(group_id, [own])
-    assert plan.start < plan.end <= len(values) + 1
+    assert 0 < group.creation.offsets_between(plan.start, plan.end) <= len(values)
     node.run(node.host.force_membership(group_id, [own]))
     assert recovery_epoch_of(group.term) == 1
     assert not node.cluster.lost_replicas

@@ -112,13 +112,13 @@ def make():
 
 def test_a_repeat_gets_the_first_offset_until_the_window_ends(make):
     world = make()
-    assert world.send("-aba-cb--") == [1, 2, 3, 2, 4, 5, 3, 6, 7]
+    assert world.send("-aba-cb--") == [0, 1, 2, 1, 3, 4, 2, 5, 6]
     world.run(59)
-    assert world.send("ad") == [2, 8]
+    assert world.send("ad") == [1, 7]
     world.run(1.01)
-    assert world.send("ad") == [9, 8]
+    assert world.send("ad") == [8, 7]
     world.run(5)
-    assert world.send("da") == [8, 9]
+    assert world.send("da") == [7, 8]
     assert b"".join(each.value for each in world.stored().values()) == b"-ab-c--da"
 
 
@@ -199,7 +199,7 @@ def test_a_leader_that_comes_back_knows_what_others_stored(make, monkeypatch):
 def test_a_retry_of_a_batch_that_shrank_is_known_after_the_window(make):
     world = make(window="2s")
     world.send("a")
-    assert [world.produce("bab").offsets for _ in range(2)] == [[2, 1, 2]] * 2
+    assert [world.produce("bab").offsets for _ in range(2)] == [[1, 0, 1]] * 2
     world.run(5)
     world.send("b")
     assert world.produce("bab").error.reason == "DUPLICATE_SEQUENCE"
@@ -209,10 +209,10 @@ def test_a_retry_of_a_batch_that_shrank_is_known_after_the_window(make):
 def test_a_broken_sequence_does_not_lead_back_to_the_first_epoch(make):
     world = make()
     world.complete(world.sending("a", world.client()))
-    assert world.send("-a") == [2, 1]
+    assert world.send("-a") == [1, 0]
     queue = world.complete(world.producer.writer("t")).queues[0]
     queue.after_ids = False  # As if the next epoch's first batch had been lost.
-    assert world.send("-") == [3]
+    assert world.send("-") == [2]
 
 
 def test_a_producer_goes_on_after_its_last_epoch(make):
@@ -220,7 +220,7 @@ def test_a_producer_goes_on_after_its_last_epoch(make):
     world.send("a")
     queue = world.complete(world.producer.writer("t")).queues[0]
     queue.identity = queue.identity._replace(producer_epoch=2**31 - 2)
-    assert world.send("b-c-") == [2, 3, 4, 5]
+    assert world.send("b-c-") == [1, 2, 3, 4]
 
 
 @pytest.mark.parametrize("limit", ["PARTITION_IDS_MAX", "NODE_IDS_MAX"])
@@ -229,8 +229,8 @@ def test_a_full_index_pushes_back(make, monkeypatch, limit):
     world = make(window="20s")
     world.send("ab")
     assert "no room for 1 more" in world.produce("c").error.message
-    assert world.send("b-") == [2, 3]
-    assert world.send("cd") == [4, 5]
+    assert world.send("b-") == [1, 2]
+    assert world.send("cd") == [3, 4]
 
 
 def test_a_log_that_can_not_be_read_takes_no_ids(make, monkeypatch):
@@ -242,7 +242,7 @@ def test_a_log_that_can_not_be_read_takes_no_ids(make, monkeypatch):
         patch.setattr(type(world.partition().log), "offset_for_timestamp", damaged)
         assert [world.produce("a").error.reason for _ in range(2)] == ["OVERLOADED", "CORRUPT_LOG"]
     world.run(2)
-    assert world.send("a") == [1]
+    assert world.send("a") == [0]
 
 
 def test_bad_batches_leave_nothing_behind(make):
@@ -252,15 +252,15 @@ def test_bad_batches_leave_nothing_behind(make):
         assert "each with a record_id" in world.produce(ids).error.message
     assert world.produce("b", base_sequence=1).error.reason == "INVALID_BATCH"
     assert world.produce("b", expected=9).error.reason == "CONDITION_FAILED"
-    assert world.send("b") == [2]
+    assert world.send("b") == [1]
 
 
 def test_a_topic_without_a_window_refuses_ids_of_new_clients_only(make):
     world = make(window="0")
     with pytest.raises(ClientError, match=WINDOW):
         world.send("-a-")
-    assert world.send("-") == [3]
-    assert [world.produce("aa", flags=0).base_offset for _ in range(2)] == [4, 6]
+    assert world.send("-") == [2]
+    assert [world.produce("aa", flags=0).base_offset for _ in range(2)] == [3, 5]
 
 
 def test_publish_routes_by_id_as_the_producer_does(make):
@@ -287,7 +287,7 @@ def test_bad_arguments_are_named(make):
     ):
         with pytest.raises((TypeError, ValueError), match=next(iter(bad))):
             world.complete(world.producer.send("t", b"", **bad))
-    assert world.send("a") == [1]
+    assert world.send("a") == [0]
     world.complete(world.producer.close())
     with pytest.raises(ClientError, match="closed"):
         world.send("b")

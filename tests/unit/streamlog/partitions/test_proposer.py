@@ -135,7 +135,7 @@ def test_a_producer_that_pipelines_does_not_wait_and_keeps_its_window(world):
 
 
 def test_a_condition_sees_the_waiting_batches(world):
-    end = world.partition.log.end.end
+    end = world.partition.readable_end
 
     def appending():
         plain = [world.append(batch(b"a")), world.append(batch(b"b"))]
@@ -185,10 +185,10 @@ def test_a_full_disk_refuses_all_waiting_batches_and_their_retries_are_stored(wo
 @of_three
 def test_without_a_majority_nothing_is_acknowledged_and_waiting_batches_are_not_stored(world):
     world.block_followers()
-    end, appends = world.partition.log.end.end, []
+    end, appends = world.partition.readable_end, []
     for _ in range(BUSY_BATCHES + 3):
         appends.append(world.on_leader(lambda: world.append(batch(b"x"))))
         world.run(0.001)
     errors = [type(each.error) for each in world.settle(appends)]
     assert errors == [LeadershipLost] * BUSY_BATCHES + [NotLeader] * 3
-    assert world.partition.log.end.end == end + BUSY_BATCHES
+    assert world.partition.creation.offset_at(world.partition.log.end.end) == end + BUSY_BATCHES

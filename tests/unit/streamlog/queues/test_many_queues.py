@@ -124,5 +124,5 @@ def test_a_sleeping_queue_misses_nothing(world, levels):
         world.send({**to(n), "value": b"%d" % n})
     world.run(40)  # It stores its progress even if nothing wakes it.
     (coordinator,) = world.parts(1).queues.coordinators.coordinators()
-    assert set(*coordinator.state["q"].cursors.values()) == {9}
+    assert set(*coordinator.state["q"].cursors.values()) == {8}
     assert (values(world.receive()), world.status().totals.filtered) == ([b"1", b"2"], 6)

@@ -1,11 +1,15 @@
 """Every message is in exactly one count, and a queue that cannot deliver says why."""
 
 import random
+from unittest.mock import patch
 
 import pytest
 
+from jepsen_like.sim.numbering import new_topics_with
 from streamlog.cluster import membership_rules
+from streamlog.cluster.metadata.topics import SLOT_BITS
 from streamlog.model.cluster_version import QUEUES
+from streamlog.queues.intake import Intake
 from streamlog.v1.record_pb2 import RecordSet
 from tests.support.processes.raw_client import good_batch
 from tests.support.simulated.queue_world import values
@@ -68,13 +72,16 @@ def test_a_trim_is_counted_in_partitions_that_had_no_turn(make_world):
     world.create(max_open=5)
     assert (world.status().backlog, counted(world)) == (120, 120)
     for partition in range(4):
-        trim(world, 21, partition)
+        trim(world, 20, partition)
     assert world.status().totals.deleted == 80
     assert len(drain(world)) + world.status().totals.deleted == counted(world) == 120
 
 
-def test_messages_that_were_read_ahead_do_not_outlive_a_trim(world):
+@pytest.mark.parametrize("slot_bits", [0, SLOT_BITS])
+def test_messages_that_were_read_ahead_do_not_outlive_a_trim(make_world, slot_bits):
     """Two queues share the node's cache, so only one of them reads the trim from the leader."""
+    with new_topics_with(slot_bits):
+        world = make_world()
     for name in ("q", "other"):
         world.create(name)
     *_, last = (produce(world, [{"value": b"%d" % number}]) for number in range(4))
@@ -87,6 +94,24 @@ def test_messages_that_were_read_ahead_do_not_outlive_a_trim(world):
     assert (world.status().totals.deleted, counted(world)) == (2, 4)
 
 
+def test_a_trim_is_counted_after_a_restart_of_a_queue_that_has_read_nothing(make_world):
+    """Its cursor is still 0 in the second partition, because the first has filled the queue."""
+    world = make_world(partitions=2)
+    produce(world, [{"value": b"a"}] * 10)
+    world.create(max_open=5)
+    world.run(3)
+    *_, last = (produce(world, [{"value": b"b"}], partition=1) for _ in range(3))
+    world.cluster.kill(world.node(1), power_cut=True)
+    world.channels.clear()
+    with patch.object(Intake, "_follow_log"):  # The queue is slower to look than the trim.
+        world.cluster.start(world.node(1))
+        world.wait(lambda: world.node(1).is_serving)
+        world.run(2)
+        trim(world, last, partition=1)
+    world.run(5)
+    assert (world.status().totals.deleted, counted(world)) == (2, 13)
+
+
 def test_what_was_trimmed_before_the_queue_existed_is_in_no_count(world):
     trim(world, [produce(world, [{"value": b"a"}]) for _ in range(3)][-1])
     world.create()
@@ -95,8 +120,11 @@ def test_what_was_trimmed_before_the_queue_existed_is_in_no_count(world):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", tiered(range(12), quick=2))
-def test_the_counts_add_up_whatever_happens(world, seed):
-    """A trim takes an offset itself, and only those offsets may be counted too much."""
+def test_the_counts_add_up_whatever_happens(make_world, seed):
+    """Every third topic is an old one. There a trim takes an offset, which may be counted too."""
+    is_old = seed % 3 == 2
+    with new_topics_with(0 if is_old else SLOT_BITS):
+        world = make_world()
     chance, sent, trims, bases = random.Random(seed), 0, 0, []
     world.create(
         bindings=[{"topic": "t", "filter": {"key_pattern": "a"}}],
@@ -126,7 +154,7 @@ def test_the_counts_add_up_whatever_happens(world, seed):
             world.ask("PurgeQueue")
         elif bases and seed >= 4:
             trim(world, bases[len(bases) // 2])
-            trims += 1
+            trims += is_old
         assert sent <= counted(world) <= sent + trims
     world.run(5)
     drain(world)

@@ -52,7 +52,7 @@ def test_a_wrong_request_changes_nothing(world):
         ({"topic_id": 1}, "is not the dead"),
         ({"partition": 1}, "partition is 1"),
         ({"letters": []}, "1 to 500"),
-        ({"letters": [{"offset": 0}]}, "not a dead letter"),
+        ({"letters": [{"offset": 1}]}, "not a dead letter"),
         ({"letters": [{"offset": 99}]}, "offset is 99"),
         ({"letters": [{"offset": letter.offset, "others_before": 9}]}, "others_before is 9"),
     ):

@@ -40,11 +40,11 @@ def test_each_message_of_a_run_keeps_its_own_offset_and_timestamp(world):
     world.settle("ACK", world.receive(3))
     peeked = [each.message for each in world.ask("Peek", max_messages=4).messages]
     world.settle("REJECT", got := world.receive(4))
-    expected = [(each, int(each) + 1, EPOCH_MS + int(each)) for each in NUMBERS[3:7]]
+    expected = [(each, int(each), EPOCH_MS + int(each)) for each in NUMBERS[3:7]]
     for messages in (peeked, got):
         assert [(m.record.value, m.offset, m.timestamp_ms) for m in messages] == expected
     letters = [{h.name: h.value for h in m.record.headers} for m in world.dead_letters()]
-    assert [int(each["streamlog.dlq.offset"]) for each in letters] == [4, 5, 6, 7]
+    assert [int(each["streamlog.dlq.offset"]) for each in letters] == [3, 4, 5, 6]
     assert [int(each[TIMESTAMP_HEADER]) - EPOCH_MS for each in letters] == [3, 4, 5, 6]
 
 
@@ -74,6 +74,6 @@ def test_a_trim_inside_a_run_drops_only_what_it_deleted(world):
     for each in NUMBERS[:6]:
         world.send(each)
     world.run(1)
-    trim = {"topic_id": world.cluster.topic_id("t"), "before_offset": 4}
+    trim = {"topic_id": world.cluster.topic_id("t"), "before_offset": 3}
     world.call("TrimPartitions", world.admin, trims=[trim])
     assert (values(world.receive()), world.status().totals.deleted) == (NUMBERS[3:6], 3)

@@ -355,12 +355,10 @@ def test_callbacks_may_seek_and_their_errors_are_raised(world: ConsumerWorld) ->
     and pause; what it raises, the next call that reads raises, once."""
     fill_all(world, "a", "b", "c")
 
-    third = dict.fromkeys(ALL, 3)  # The leader's own batch comes first.
-
     async def on_assigned(partitions: list[TopicPartition]) -> None:
         for each in partitions:
             begin = await reader[0].consumer.position(each)
-            await reader[0].consumer.seek(each, begin + third[each.partition])
+            await reader[0].consumer.seek(each, begin + 2)
         reader[0].consumer.pause(pair(3))
         raise LookupError("no state")
 

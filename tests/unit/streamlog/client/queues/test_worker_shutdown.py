@@ -165,7 +165,7 @@ async def test_a_lease_that_outlasts_extend_ms_is_logged_while_the_handler_runs(
     async with await furnished(world) as client:
         queue, seen = client.queue("q"), []
         await queue.run(handle, extend_ms=4_000)
-    assert seen == lost_leases(caplog) == [("orders", 1, 1)]
+    assert seen == lost_leases(caplog) == [("orders", 0, 1)]
 
 
 @pytest.mark.parametrize("call", ["ack", "nack", "extend"])
@@ -177,7 +177,7 @@ async def test_a_call_that_comes_too_late_is_logged_once(world, caplog, call):
         for _ in range(2):
             await getattr(late, call)()
             await again.ack()
-    assert lost_leases(caplog) == [("orders", 1, 1)]
+    assert lost_leases(caplog) == [("orders", 0, 1)]
 
 
 @pytest.mark.parametrize("stop_at_s", [5, 30])

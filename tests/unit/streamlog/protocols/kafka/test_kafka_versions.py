@@ -157,7 +157,7 @@ def test_produce_names_topics_by_id_from_version_13(ask):
     uuid = ask(asking("by-id")).topics[0].topic_id
     answer = ask(producing("", batch(), topic_id=uuid), 13)
     assert (errors(answer), answer.responses[0].topic_id) == ([], uuid)
-    assert len(read_batches(fetched(ask, "by-id", 1, 12))) == 1
+    assert len(read_batches(fetched(ask, "by-id", 0, 12))) == 1
     assert errors(ask(producing("", batch(), topic_id=b"x" * 16), 13)) == ["UNKNOWN_TOPIC_ID"]
 
 

@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.batch import payload_crc32c
 from streamlog.model.cluster_version import KAFKA
@@ -327,7 +326,7 @@ def test_a_fetch_returns_many_batches_of_both_formats_in_order(world, monkeypatc
         else:
             assert world.produce(batch([Event(value)])).error_code == 0
     for skipped in range(5):
-        assert world.values(1 + skipped) == values[skipped:]
+        assert world.values(skipped) == values[skipped:]
 
 
 def native_batch(value):
@@ -338,20 +337,18 @@ def native_batch(value):
     return made
 
 
-def test_dense_offsets_count_records():
-    with silence(), new_topics_with(12):
-        world = World(1)
-        for offset in range(3):
-            assert world.produce(numbered(offset)).base_offset == offset
-            world.restart()
-            assert world.produce(numbered(offset)).base_offset == offset
-        world.trim(1)
-        assert (world.look_up(EARLIEST), world.look_up(LATEST)) == ((1, -1), (3, -1))
-        assert (world.values(1), world.fetch(3, max_wait_ms=0).high_watermark) == ([b"1", b"2"], 3)
-        assert world.fetch(0).error_code == world.fetch(4).error_code == 1
-        world.dispose()
+def test_dense_offsets_count_records(world):
+    for offset in range(3):
+        assert world.produce(numbered(offset)).base_offset == offset
+        world.restart()
+        assert world.produce(numbered(offset)).base_offset == offset
+    world.trim(1)
+    assert (world.look_up(EARLIEST), world.look_up(LATEST)) == ((1, -1), (3, -1))
+    assert (world.values(1), world.fetch(3, max_wait_ms=0).high_watermark) == ([b"1", b"2"], 3)
+    assert world.fetch(0).error_code == world.fetch(4).error_code == 1
 
 
+@pytest.mark.usefixtures("old_topics")
 def test_control_entries_are_no_lag_and_stop_nobody(world):
     assert world.look_up(EARLIEST) == world.look_up(LATEST) == (0, -1)
     end = world.produce(batch()).base_offset + 1

@@ -416,6 +416,8 @@ class NodeStore:
             self.changed(creation.group_id)
         await self.space.start(self._space_failed)
         await self._checkpointer.take()
+        for log in self._all.values():
+            await log.resume_start()
         if self.unclean_start:
             for log in self._all.values():
                 await self._remove_copies(log)

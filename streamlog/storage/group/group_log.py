@@ -406,6 +406,13 @@ class GroupLog:
             return self.start.end
         return await self._segments.retained_from(policy, now_ms)
 
+    async def resume_start(self) -> None:
+        """Complete a move of the start that a restart interrupted. A checkpoint must precede this.
+
+        Raft reads the start only once, and would otherwise serve deleted records again.
+        """
+        await self._start.apply()
+
     async def capture(self) -> CapturedGroup:
         """Capture the group's state for a checkpoint. See `group_capture`."""
         return await self._capture.capture()

@@ -39,7 +39,6 @@ class LogStart:
         self._checkpointed_end = end
         self._captured_end = end
         """Like `_checkpointed_end`, but for the checkpoint in progress."""
-        self._applying = False
 
     def want(self, start: LogPosition) -> Callable[[], None]:
         """Request a new start. Return the callback to call when its journal frame is durable."""
@@ -86,11 +85,7 @@ class LogStart:
             segments = self._files.segments
             if segments is None or not self._may_move():
                 return
-            self._applying = True
-            try:
-                await segments.move_start(self.wanted.end)
-            finally:
-                self._applying = False
+            await segments.move_start(self.wanted.end)
             self._on_moved()
 
         try:
@@ -103,6 +98,5 @@ class LogStart:
         return (
             segments is not None
             and self._journalled
-            and not self._applying
             and segments.start.end < self.wanted.end <= self._checkpointed_end
         )

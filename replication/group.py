@@ -105,7 +105,8 @@ class ReplicatedGroup(Protocol):
 
     @property
     def start(self) -> Position:
-        """The first position of the group. A committed control entry deleted everything below it.
+        """The first position of the group. A committed control entry deleted everything below it,
+        or this replica has replaced it with a snapshot or a history.
 
         The start of the stored log follows once that entry is durable here and covered by a
         checkpoint.
@@ -134,6 +135,13 @@ class ReplicatedGroup(Protocol):
 
         Raises NotLeader, Overloaded (too many uncommitted bytes), DiskFull or StorageFailed. In
         those cases nothing was appended.
+        """
+        ...
+
+    def propose_control(self, draft: EntryDraft) -> Proposal:
+        """Append a control entry that Raft does not interpret. It takes one position.
+
+        It is accepted on a full disk too. Raises NotLeader or StorageFailed.
         """
         ...
 

@@ -219,8 +219,16 @@ class ReplicaLog(Protocol):
         membership: Membership,
         log_state: bytes,
         snapshot: bytes | None,
+        history: bytes = b"",
     ) -> LogInstaller:
-        """Begin a snapshot install. The copy is built next to the current log."""
+        """Begin a snapshot install. The copy is built next to the current log.
+
+        `history` is the `manifest` of the sender's HistoryCopy, if it has one.
+        """
+        ...
+
+    async def copy_history(self) -> HistoryCopy | None:
+        """Begin to send the log's history, or return None if it has none. Raises LogCorrupt."""
         ...
 
     def log_state(self, end: Position) -> bytes:
@@ -228,6 +236,38 @@ class ReplicaLog(Protocol):
 
         A snapshot install sends this state. `end` must be `start.end`.
         """
+        ...
+
+
+class HistoryCopy(Protocol):
+    """The cleaned records that replace the beginning of a log, as a snapshot install sends them.
+
+    Like a snapshot, a history stands for committed entries that the log need not have any more.
+    Unlike one, it is too large for memory. Until `close`, the log keeps the entries from `start` on,
+    unless the group deletes them.
+    """
+
+    @property
+    def start(self) -> LogPosition:
+        """The position at which the log continues the history."""
+        ...
+
+    @property
+    def log_state(self) -> bytes:
+        """The state of the prefix below `start`. See `ReplicaLog.log_state`."""
+        ...
+
+    @property
+    def manifest(self) -> bytes:
+        """The description of the history, which only the storage understands."""
+        ...
+
+    async def read(self, max_bytes: int) -> bytes:
+        """Return the next whole frames, or nothing at the end. Raises LogCorrupt."""
+        ...
+
+    def close(self) -> None:
+        """Release the history's files."""
         ...
 
 
@@ -239,8 +279,15 @@ class LogInstaller(Protocol):
         """The end of the entries received so far."""
         ...
 
+    async def write_history(self, frames: bytes) -> None:
+        """Validate and store the next result of `HistoryCopy.read`. Raises LogCorrupt."""
+        ...
+
     async def write(self, frames: bytes) -> None:
-        """Validate and store whole frames that begin at `end`. Raises LogCorrupt."""
+        """Validate and store whole frames that begin at `end`.
+
+        Raises LogCorrupt if they are invalid, or if part of the history is missing.
+        """
         ...
 
     async def finish(self) -> None:

@@ -20,7 +20,7 @@ from replication.errors import (
     Overloaded,
     ReplicationError,
     StorageFailed,
-    invariant,
+    violate,
 )
 from replication.group import Proposal, SnapshotSource
 from replication.log import EntryDraft, ReplicaLog
@@ -115,11 +115,20 @@ class Group(ReplicaDriver):
             raise Overloaded(f"uncommitted bytes of group {self.group_id}", waiting, limit)
         self.node.budget.check_proposal(size_bytes)
         self.log.check_room(size_bytes)
-        invariant(not self._stepping, "a proposal within a step", group_id=self.group_id)
-        self._tokens += 1
-        self._drafts = drafts
         base = self.log.end.end
-        positions = self.creation.batch_end(base, span) - base
+        return self._propose(drafts, self.creation.batch_end(base, span) - base, size_bytes, False)
+
+    def propose_control(self, draft: EntryDraft) -> Proposal:
+        self._check_leading()
+        return self._propose((draft,), 1, draft.size_bytes, True)
+
+    def _propose(
+        self, drafts: tuple[EntryDraft, ...], positions: int, size_bytes: int, is_control: bool
+    ) -> Proposal:
+        if self._stepping:
+            violate("a proposal within a step", group_id=self.group_id)
+        self._tokens += 1
+        self._drafts, self._drafts_control = drafts, is_control
         self.step(Propose(self._tokens, positions, size_bytes, self.sender.idle_peers()))
         appended, self._appended = self._appended, None
         if appended is None:

@@ -164,14 +164,16 @@ class InstallReceiver:
                 await bulk.send(_progress(begin, group, received))
             snapshot = b"".join(parts)
         installer = await group.log.begin_install(
-            begin.start, begin.membership, begin.log_state, snapshot
+            begin.start, begin.membership, begin.log_state, snapshot, begin.history
         )
         try:
             while True:
                 chunk = await _chunk(bulk, begin)
                 if chunk.snapshot:
                     raise _Refused("the snapshot is longer than its announced size")
-                if chunk.data:
+                if chunk.history:
+                    await installer.write_history(chunk.data)
+                elif chunk.data:
                     await installer.write(chunk.data)
                 received += len(chunk.data)
                 if chunk.last:
@@ -257,8 +259,8 @@ def _may_keep(group: Group, begin: InstallBegin, installer: LogInstaller) -> boo
     """Return whether the received part of a copy may replace the log.
 
     That part is committed, like the whole copy, so it need not be from the current term. It must
-    extend beyond everything in the log. A replica that has lost acknowledged entries needs the
-    whole copy.
+    extend beyond everything in the log, and have an entry, which proves that the history before it
+    is complete. A replica that has lost acknowledged entries needs the whole copy.
     """
     log, end = group.log, installer.end.end
     fit = group.failed is None and group.role is Role.FOLLOWER and not log.lost

@@ -2,9 +2,9 @@
 replica.
 
 The copy covers [start, commit) as of the moment the install begins. If the state machine has a
-snapshot, the copy includes it, and the copied log begins where the snapshot ends. A node runs at
-most `installs_max` installs at a time, and only one per peer. At most `install_window_bytes` of an
-install are unacknowledged.
+snapshot, the copy includes it, and the copied log begins where the snapshot ends. The same holds for
+the history of a log that has been cleaned. A node runs at most `installs_max` installs at a time,
+and only one per peer. At most `install_window_bytes` of an install are unacknowledged.
 
 Until a leader has committed an entry of its own term, its commit position may be below what earlier
 leaders committed. It marks its copies as `unconfirmed` during that time, and a replica that could
@@ -18,7 +18,7 @@ import asyncio
 import logging
 
 from replication.errors import InvariantViolation, LogCorrupt, OffsetOutOfRange
-from replication.log import EntryCodec
+from replication.log import EntryCodec, HistoryCopy
 from replication.multiraft.context import DrivenReplica
 from replication.multiraft.copy_rate import CopyRate
 from replication.multiraft.settings import ReplicationSettings
@@ -109,11 +109,30 @@ class InstallSender:
     ) -> LogPosition:
         """Send one copy, and return the position at which it ends."""
         self._check(group, term)
+        snapshot = await group.log.load_snapshot()
+        # This comes last, because a log without a history could get one during any later wait.
+        history = await group.log.copy_history()
+        try:
+            return await self._send_copy(group, to, node_id, term, snapshot, history)
+        finally:
+            if history is not None:
+                history.close()
+
+    async def _send_copy(
+        self,
+        group: DrivenReplica,
+        to: ReplicaId,
+        node_id: NodeId,
+        term: Term,
+        snapshot: tuple[LogPosition, bytes] | None,
+        history: HistoryCopy | None,
+    ) -> LogPosition:
         log = group.log
-        snapshot = await log.load_snapshot()
         self._check(group, term)
         start, log_state = log.start, b""
-        if snapshot is None or snapshot[0].end == start.end:
+        if history is not None:
+            start, log_state = history.start, history.log_state
+        elif snapshot is None or snapshot[0].end == start.end:
             log_state = log.log_state(start.end)
         else:
             start = snapshot[0]
@@ -134,6 +153,7 @@ class InstallSender:
             log_state=log_state,
             snapshot_bytes=None if snapshot is None else len(snapshot[1]),
             unconfirmed=not group.established,
+            history=b"" if history is None else history.manifest,
         )
         bulk = await self._peers.open_bulk(node_id)
         try:
@@ -141,6 +161,8 @@ class InstallSender:
             await bulk.send(begin)
             if snapshot is not None:
                 await self._send_snapshot(copy, snapshot[1])
+            if history is not None:
+                await self._send_history(copy, history)
             await self._send_log(copy)
             await copy.wait_done()
         finally:
@@ -151,7 +173,15 @@ class InstallSender:
     async def _send_snapshot(self, copy: _Copy, snapshot: bytes) -> None:
         size = self._settings.install_chunk_bytes
         for at in range(0, len(snapshot), size):
-            await copy.send(snapshot[at : at + size], snapshot=True, last=False)
+            await copy.send(snapshot[at : at + size], snapshot=True)
+
+    async def _send_history(self, copy: _Copy, history: HistoryCopy) -> None:
+        group, begin = copy.group, copy.begin
+        while frames := await history.read(self._settings.install_chunk_bytes):
+            self._check(group, begin.term)
+            if not group.membership.is_voter(begin.to):
+                await self._copy_rate.take(len(frames))
+            await copy.send(frames, history=True)
 
     async def _send_log(self, copy: _Copy) -> None:
         group, begin = copy.group, copy.begin
@@ -165,10 +195,10 @@ class InstallSender:
             at = entries[-1].end
             if not group.membership.is_voter(begin.to):
                 await self._copy_rate.take(len(frames))
-            await copy.send(frames, snapshot=False, last=at >= begin.end)
+            await copy.send(frames, last=at >= begin.end)
             group.copied[begin.to] = at
         if begin.start.end >= begin.end:
-            await copy.send(b"", snapshot=False, last=True)
+            await copy.send(b"", last=True)
 
     @staticmethod
     def _check(group: DrivenReplica, term: Term) -> None:
@@ -192,14 +222,16 @@ class _Copy:
         self._sent = 0
         self._received = 0
 
-    async def send(self, data: bytes, *, snapshot: bool, last: bool) -> None:
+    async def send(
+        self, data: bytes, *, snapshot: bool = False, history: bool = False, last: bool = False
+    ) -> None:
         """Send a chunk once the window has room."""
         while self._sent and self._sent + len(data) - self._received > self._window_bytes:
             await self._answer()
         begin = self.begin
         self._sent += len(data)
         await self._bulk.send(
-            InstallChunk(begin.group_id, begin.to, begin.install_id, snapshot, data, last)
+            InstallChunk(begin.group_id, begin.to, begin.install_id, snapshot, data, last, history)
         )
 
     async def wait_done(self) -> None:

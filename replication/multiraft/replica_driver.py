@@ -115,6 +115,8 @@ class ReplicaDriver(ABC):
         self._durable = WriteSequence(0)
         self._held = HeldMessages()
         self._received: list[tuple[WriteSequence, int]] = []
+        self._drafts_control = False
+        """Whether `_drafts` is one control entry, rather than batches of records."""
         self._drafts: Sequence[EntryDraft] = ()
         self._events: list[tuple[Event, Frames]] = []
         self._stepping = False
@@ -223,12 +225,12 @@ class ReplicaDriver(ABC):
         drafts, self._drafts = self._drafts, ()
         frames: list[bytes] = []
         entries: list[EntryMeta] = []
-        end, term = effect.base, effect.term
+        end, term, control = effect.base, effect.term, self._drafts_control
         for draft in drafts:
-            base, end = end, self.creation.batch_end(end, draft.span)
+            base, end = end, effect.end if control else self.creation.batch_end(end, draft.span)
             frame = draft.frame(base, term, slot_bits=self.creation.slot_bits)
             frames.append(frame)
-            entries.append(EntryMeta(base, end, term, len(frame)))
+            entries.append(EntryMeta(base, end, term, len(frame), control))
         if not drafts or end != effect.end:
             raise InvariantViolation(f"group {self.group_id}: {effect} answers no proposal")
         size_bytes = sum(map(len, frames))

@@ -96,11 +96,13 @@ class InstallBegin:
     """The size of the snapshot, or None for a log without a snapshot."""
     unconfirmed: bool = False
     """Whether earlier leaders may have committed entries beyond [start, end)."""
+    history: bytes = b""
+    """The manifest of the cleaned records below `start`, if the log has any."""
 
 
 @dataclass(frozen=True, slots=True)
 class InstallChunk:
-    """One chunk of a snapshot install: either part of the snapshot or whole frames of the log."""
+    """One chunk of a snapshot install: part of the snapshot, or frames of the history or the log."""
 
     group_id: GroupId
     to: ReplicaId
@@ -108,6 +110,7 @@ class InstallChunk:
     snapshot: bool
     data: bytes
     last: bool
+    history: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -177,6 +177,7 @@ def install_begin_from_proto(message: pb.InstallBegin) -> InstallBegin:
         message.log_state,
         message.snapshot_bytes if message.HasField("snapshot_bytes") else None,
         message.unconfirmed,
+        message.history,
     )
 
 
@@ -199,6 +200,7 @@ def install_begin_to_proto(
     if value.snapshot_bytes is not None:
         message.snapshot_bytes = value.snapshot_bytes
     message.unconfirmed = value.unconfirmed
+    message.history = value.history
     return message
 
 
@@ -211,6 +213,7 @@ def install_chunk_from_proto(message: pb.InstallChunk) -> InstallChunk:
         message.snapshot,
         message.data,
         message.last,
+        message.history,
     )
 
 
@@ -226,6 +229,7 @@ def install_chunk_to_proto(
     message.snapshot = value.snapshot
     message.data = value.data
     message.last = value.last
+    message.history = value.history
     return message
 
 

@@ -275,7 +275,7 @@ class AppendResponse(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., responses: _Optional[_Iterable[_Union[AppendEntriesResponse, _Mapping]]] = ...) -> None: ...
 
 class InstallBegin(_message.Message):
-    __slots__ = ("group_id", "from_replica_id", "to_replica_id", "term", "install_id", "log_start", "log_start_term", "end_offset", "membership", "log_state", "snapshot_bytes", "unconfirmed")
+    __slots__ = ("group_id", "from_replica_id", "to_replica_id", "term", "install_id", "log_start", "log_start_term", "end_offset", "membership", "log_state", "snapshot_bytes", "unconfirmed", "history")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     FROM_REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
     TO_REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
@@ -288,6 +288,7 @@ class InstallBegin(_message.Message):
     LOG_STATE_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_BYTES_FIELD_NUMBER: _ClassVar[int]
     UNCONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     from_replica_id: int
     to_replica_id: int
@@ -300,23 +301,26 @@ class InstallBegin(_message.Message):
     log_state: bytes
     snapshot_bytes: int
     unconfirmed: bool
-    def __init__(self, group_id: _Optional[int] = ..., from_replica_id: _Optional[int] = ..., to_replica_id: _Optional[int] = ..., term: _Optional[int] = ..., install_id: _Optional[int] = ..., log_start: _Optional[int] = ..., log_start_term: _Optional[int] = ..., end_offset: _Optional[int] = ..., membership: _Optional[_Union[_membership_pb2.Membership, _Mapping]] = ..., log_state: _Optional[bytes] = ..., snapshot_bytes: _Optional[int] = ..., unconfirmed: bool = ...) -> None: ...
+    history: bytes
+    def __init__(self, group_id: _Optional[int] = ..., from_replica_id: _Optional[int] = ..., to_replica_id: _Optional[int] = ..., term: _Optional[int] = ..., install_id: _Optional[int] = ..., log_start: _Optional[int] = ..., log_start_term: _Optional[int] = ..., end_offset: _Optional[int] = ..., membership: _Optional[_Union[_membership_pb2.Membership, _Mapping]] = ..., log_state: _Optional[bytes] = ..., snapshot_bytes: _Optional[int] = ..., unconfirmed: bool = ..., history: _Optional[bytes] = ...) -> None: ...
 
 class InstallChunk(_message.Message):
-    __slots__ = ("group_id", "to_replica_id", "install_id", "snapshot", "data", "last")
+    __slots__ = ("group_id", "to_replica_id", "install_id", "snapshot", "data", "last", "history")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     TO_REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
     INSTALL_ID_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     LAST_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     to_replica_id: int
     install_id: int
     snapshot: bool
     data: bytes
     last: bool
-    def __init__(self, group_id: _Optional[int] = ..., to_replica_id: _Optional[int] = ..., install_id: _Optional[int] = ..., snapshot: bool = ..., data: _Optional[bytes] = ..., last: bool = ...) -> None: ...
+    history: bool
+    def __init__(self, group_id: _Optional[int] = ..., to_replica_id: _Optional[int] = ..., install_id: _Optional[int] = ..., snapshot: bool = ..., data: _Optional[bytes] = ..., last: bool = ..., history: bool = ...) -> None: ...
 
 class BulkRequest(_message.Message):
     __slots__ = ("hello", "begin", "chunk")

@@ -9,6 +9,8 @@ All other replicas may already have deleted the damaged range:
 - Each replica of a state machine's log independently deletes what its snapshot covers. If the local
   state machine is past the damage, it saves a snapshot, which lets the damaged segment be deleted
   too. It also saves a new snapshot if the snapshot itself is damaged.
+- Each replica of a cleaned log independently deletes what its history covers. A damaged history is
+  reported like a damaged snapshot, because only a whole copy can replace it.
 - Any other log begins at the same offset on all replicas. That offset may lie inside a local
   segment, whose remainder is still needed.
 
@@ -117,7 +119,10 @@ class Repairer:
             return True
         if min(damaged.end, group.log.end.end) > group.commit_end:
             return False  # Only what is committed is the same everywhere.
-        reason, is_copied = "the snapshot needs a copy of the log", damaged.of_snapshot
+        reason, is_copied = (
+            "the snapshot or the history needs a copy of the log",
+            damaged.of_snapshot,
+        )
         if not damaged.of_snapshot:
             try:
                 await self._repair(group, damaged)
@@ -200,7 +205,8 @@ async def _fetch_from_nobody(start: Position, end: Position) -> Copy:
 
 
 def _needs_copy(group: ReplicatedGroup, damaged: DamagedRange, *, waited: bool) -> bool:
-    if group.creation.freed_by_snapshots:
+    orders = cast("GroupLog", group.log).orders
+    if group.creation.freed_by_snapshots or (orders and orders[-1].rewrite_below):
         return True
     return damaged.start < group.start and (waited or group.start < damaged.end)
 

@@ -15,10 +15,11 @@ from replication.errors import LogCorrupt, OffsetOutOfRange, ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
 from replication.log import ReplicaLog
 from replication.ports import Clock, Random
-from replication.types import Position
+from replication.types import Offset, Position
 from streamlog.model.batch import iterate_frames
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.history.history import History
 
 READ_BYTES: Final = 1 << 20
 FIRST_WITHIN_MS: Final = 600_000
@@ -75,6 +76,8 @@ class Scrubber:
             return
         if group.creation.freed_by_snapshots:
             await self._scrub_snapshot(log)
+        if log.orders:
+            await self._scrub_history(log.records.history)
         at, end = log.start.end, group.commit_end
         while at < end:
             began_ms = self._clock.monotonic_ms()
@@ -100,6 +103,21 @@ class Scrubber:
             return
         if loaded is not None:
             await self._throttle(len(loaded[1]), began_ms)
+
+    async def _scrub_history(self, history: History) -> None:
+        await history.scrub_manifest()
+        for file in history.files:
+            at = file.info.base
+            while at < file.info.end and file in history.files:  # The cleaner may replace it.
+                began_ms = self._clock.monotonic_ms()
+                try:
+                    with history.using(file):
+                        frames = await file.read(at, READ_BYTES)
+                except LogCorrupt:
+                    return  # A copy will replace the whole history.
+                for _, header in iterate_frames(frames):
+                    at = Offset(header.end_offset)
+                await self._throttle(len(frames), began_ms)
 
     async def _throttle(self, size_bytes: int, began_ms: float) -> None:
         """Count a read that began at `began_ms`, and sleep long enough to keep to the rate."""

@@ -15,6 +15,7 @@ previous release.
 | 6 | queues that hold retention back |
 | 7 | runs of messages and reservations in the stored state of queues |
 | 8 | dense offsets in new topics (ADR 56) |
+| 9 | compaction, merging of batches, erasure, and trims inside a batch (ADR 57) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -29,12 +30,11 @@ QUEUES: Final = 5
 RETENTION_HOLDS: Final = 6
 QUEUE_RUNS: Final = 7
 DENSE_OFFSETS: Final = 8
-NEWEST: Final = 8
+COMPACTION: Final = 9
+NEWEST: Final = 9
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """
-COMPACTION: Final = 9
-"""The version from which topics may be compacted, or have their batches merged."""
 
 
 def version_needed(what: str, needed: int, has: int) -> str:

@@ -27,7 +27,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.groups.groups import Groups
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
-from streamlog.model.settings.topic import TopicConfig
+from streamlog.model.settings.topic import SECOND_MS, UNLIMITED, TopicConfig
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.protocols.native.api import NativeApi
@@ -120,7 +120,11 @@ class NodeParts:
                 return of_metadata
             topic = view.topic_by_id(creation.topic_id)
             settings = unknown_topic if topic is None else topic.config
-            return segment_settings(settings.segment_bytes, settings.segment_ms)
+            age_ms = settings.segment_ms
+            # Only a closed segment starts a compaction.
+            if settings.compacts and settings.max_compaction_lag_ms != UNLIMITED:
+                age_ms = min(age_ms, max(settings.max_compaction_lag_ms, SECOND_MS))
+            return segment_settings(settings.segment_bytes, age_ms)
 
         resources = SegmentResources.create(
             ports.disk, clock, open_files_max=config.open_files, worker=ports.worker
@@ -176,7 +180,7 @@ class NodeParts:
         access = Access(
             settings, cluster, clock, ports.random, ports.worker, access_ports, on_failure
         )
-        data = DataPlane(settings, ports, clock, cluster, raft, counters)
+        data = DataPlane(settings, ports, clock, cluster, raft, counters, resources.ordered)
         queues = Queues(settings, ports, clock, cluster, raft, codec, data)
         native = NativeApi(
             settings,

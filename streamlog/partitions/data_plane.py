@@ -15,6 +15,7 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.partitions import watermarks
 from streamlog.partitions.append import Appender
+from streamlog.partitions.cleaner import Cleaner
 from streamlog.partitions.conversion import Conversions
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.deduplication import Deduplicator
@@ -25,6 +26,7 @@ from streamlog.partitions.record_ids import RecordIds
 from streamlog.partitions.retention import Retention
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.handlers import Handlers
+from streamlog.storage.segments.orders import OrderedLogs
 
 _LOG = logging.getLogger(__name__)
 
@@ -43,6 +45,7 @@ class DataPlane:
         cluster: Cluster,
         raft: GroupHost,
         counters: TrafficCounters,
+        ordered: OrderedLogs,
     ) -> None:
         config, view = settings.now, cluster.view
         self._settings, self._cluster = settings, cluster
@@ -60,7 +63,8 @@ class DataPlane:
             config.node_id, view, raft, self.partitions, ports.network, log_task_failure
         )
         self.racks = Racks(config.node_id, view, raft, self.leader_calls, self._tasks)
-        self.retention = Retention(view, raft, clock)
+        self.retention = Retention(view, raft, self.partitions, clock)
+        self.cleaner = Cleaner(settings, view, raft, ordered, clock, ports.random)
         settings.on_change(self._resize_budgets)
 
     def services(self, handlers: Handlers) -> list[Service]:
@@ -72,12 +76,13 @@ class DataPlane:
         ]
 
     def start(self) -> None:
-        """Start retention. The node must know its metadata."""
+        """Start retention and the cleaner. The node must know its metadata."""
         self._cluster.on_replicas_changed(self.partitions.drop_removed)
         self._tasks.start(
             run_rounds(self.retention.round, lambda: self._settings.now.retention_check_ms),
             "retention",
         )
+        self._tasks.start(self.cleaner.run(), "cleaner")
 
     async def stop(self) -> None:
         """Stop the background work, and fail the open calls to other nodes."""

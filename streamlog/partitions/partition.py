@@ -7,14 +7,15 @@
 | wait for more | `watch` |
 | look up | `first_offset`, `last_offset`, `offset_for_timestamp`, `newest_record`, `record_at` |
 | bounds without control entries | `data_start`, `data_end` |
-| delete old records | `trim` |
+| remove records | `trim`, `orders` |
 
 An append checks leadership, duplicates, its condition and the producer's window, and passes the
 batch to the `Proposer` without waiting in between. The checks see the whole log, including
 uncommitted entries. Their outcome may reach the client only when everything it depends on is
 committed in the leader's term. So every result, even a refusal, comes with a future to wait for.
 
-This is where the positions of the Raft log become offsets. Batches are returned as they are stored.
+This is where the positions of the Raft log become offsets. Batches are returned as they are stored,
+in the log or in its history of cleaned records.
 A control batch is included only if it takes an offset, and readers skip it. Counts of records include
 only users' records (`Run.records`).
 
@@ -47,11 +48,12 @@ from streamlog.model.batch import (
     BatchDraft,
     read_place,
     users_records,
-    with_offsets,
 )
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.orders import Orders, start_offset
 from streamlog.partitions.proposer import Append, Proposer
 from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.group.records import StoredRecords
 from streamlog.storage.segments.log_state import Duplicate
 from streamlog.storage.validation import TIMESTAMP_MS_MAX
 
@@ -100,6 +102,7 @@ class Partition:
         self.number = group.creation.partition
         self.removed = False
         self.proposer = Proposer(group)
+        self.orders = Orders(group)
         self._watchers: dict[Watcher, None] = {}
         self._waiters: list[tuple[int, int, Future[None]]] = []
         self._waiter_count = 0
@@ -207,7 +210,7 @@ class Partition:
     @property
     def start(self) -> Offset:
         """The first offset that is retained."""
-        return self.creation.offset_at(self.group.start)
+        return start_offset(self.group)
 
     @property
     def readable_end(self) -> Offset:
@@ -235,23 +238,27 @@ class Partition:
         Returns at least one whole batch, or None if the caller must use `read`.
         """
         try:
-            frames = self.log.read_nowait(*self._readable_from(offset), max_bytes)
+            return self._served_records().read_nowait(offset, self.group.commit_end, max_bytes)
         except OffsetOutOfRange:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
-        return frames and with_offsets(frames, self.creation.slot_bits)
 
     async def read(self, offset: Offset, max_bytes: int) -> bytes:
         """Read like `read_nowait`, from disk if necessary. Raises LogCorrupt, OffsetOutOfRange."""
         try:
-            frames = await self.log.read(*self._readable_from(offset), max_bytes)
+            return await self._served_records().read(offset, self.group.commit_end, max_bytes)
         except OffsetOutOfRange:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
-        return with_offsets(frames, self.creation.slot_bits)
 
-    def _readable_from(self, offset: Offset) -> tuple[Position, Position]:
-        """Return the committed range that begins within the entry that takes this offset."""
-        creation, end = self.creation, self.group.commit_end
-        return end if offset == creation.offset_at(end) else creation.last_position(offset), end
+    def _served_records(self) -> StoredRecords:
+        """Return the records for a reader. Raises OFFSET_NOT_AVAILABLE or LogCorrupt."""
+        records = self.log.records
+        if records.orders and not records.is_servable(self.group.commit_end):
+            raise StreamlogError(
+                Reason.OFFSET_NOT_AVAILABLE,
+                f"this replica of partition {self.number} must catch up with its compaction first",
+                retry_after_ms=200,
+            )
+        return records
 
     @property
     def data_end(self) -> Offset:
@@ -267,6 +274,10 @@ class Partition:
         while True:
             if self.leads:
                 self._check_established()
+            if self.log.orders:
+                _, ordered = self.log.records.start(self.group.start, self.group.commit_end)
+                if ordered is not None:
+                    return ordered
             if (start := self.group.start) == self._data_start[0]:
                 return self._data_start[1]
             try:
@@ -297,7 +308,7 @@ class Partition:
         Returns the end and None if all records are older. Raises as `last_offset` does.
         """
         end = await self.last_offset()
-        found = await self.log.offset_for_timestamp(timestamp_ms, self.group.start)
+        found = await self._find(self.start, timestamp_ms)
         return (end, None) if found is None or found[0] >= end else found
 
     async def newest_record(self) -> tuple[Offset, int] | None:
@@ -310,7 +321,7 @@ class Partition:
         newest, low_ms, high_ms = None, 0, TIMESTAMP_MS_MAX
         while low_ms <= high_ms:
             middle_ms = (low_ms + high_ms) // 2
-            found = await self.log.offset_for_timestamp(middle_ms, self.group.start)
+            found = await self._find(self.start, middle_ms)
             if found is None or found[0] >= end:
                 high_ms = middle_ms - 1
             else:
@@ -326,7 +337,12 @@ class Partition:
         """
         self._check_established()
         at, end = max(offset, self.start), self.readable_end
-        return await self.log.record_at(*self._readable_from(at)) if at < end else None
+        return await self._find(at) if at < end else None
+
+    async def _find(
+        self, offset: Offset, timestamp_ms: int | None = None
+    ) -> tuple[Offset, int] | None:
+        return await self._served_records().find(offset, self.group.commit_end, timestamp_ms)
 
     def _check_established(self) -> None:
         if not self.group.established:
@@ -338,16 +354,18 @@ class Partition:
 
     # Deleting.
 
-    async def trim(self, before: Offset) -> Offset:
+    async def trim(self, before: Offset, *, is_exact: bool) -> Offset:
         """Delete the records below an offset on all replicas, and return the new start offset.
 
-        Raises OffsetOutOfRange if the offset is above the readable end.
+        See `Orders.move_start` for `is_exact`. Raises OffsetOutOfRange if the offset is above the
+        readable end.
         """
         await self.last_offset()  # Bring the upper bound for `before` up to date.
         if before > self.readable_end:
             raise OffsetOutOfRange(before, self.start, self.readable_end)
         if before > self.start:
-            await self.group.move_log_start(self._readable_from(before)[0])
+            position = min(self.creation.last_position(before), self.group.commit_end)
+            await self.orders.move_start(position, is_exact=is_exact)
         return self.start
 
     # Watching.

@@ -24,7 +24,7 @@ from replication.cluster_clock import ClusterClock
 from replication.errors import LogCorrupt, ReplicationError
 from replication.ports import Worker
 from replication.tasks import TaskOwner
-from replication.types import Position, Term
+from replication.types import Offset, Term
 from streamlog.cluster.view import ClusterView
 from streamlog.model.batch import FORMAT_VERSION, ID_BYTES_MAX, IDS_PER_BATCH_MAX, iterate_frames
 from streamlog.model.errors import Reason, StreamlogError
@@ -147,13 +147,17 @@ class RecordIds:
 
     async def _load(self, partition: Partition, index: IdIndex) -> None:
         end, holder = partition.log.end.end, topic_holder(partition.topic_id)
+        records, end_offset = partition.log.records, partition.creation.offset_at(end)
+        records.check_whole()
         async with self._reads:
-            first = await partition.log.offset_for_timestamp(index.since_ms, partition.group.start)
-        at = partition.creation.last_position(first[0]) if first else end
-        while at < end:
+            first = await records.find(partition.start, end, index.since_ms)
+        at = first[0] if first else end_offset
+        while at < end_offset:
             async with self._reads:
-                frames = await partition.log.read(max(at, partition.group.start), end, READ_BYTES)
-                batches, at = await self._worker.run(partial(_stored_ids, frames, end, holder))
+                frames = await records.read(max(at, partition.start), end, READ_BYTES)
+                batches, at = await self._worker.run(
+                    partial(_stored_ids, frames, end_offset, holder)
+                )
             batches = [each for each in batches if each.append_time_ms > index.since_ms]
             count = sum(len(each.ids) for each in batches)
             while self._is_current(partition, index) and not self._can_load(index, count, holder):
@@ -197,14 +201,14 @@ def ids_of(record_set: RecordSet) -> tuple[bytes, ...]:
     return ids if all(1 <= len(each) <= ID_BYTES_MAX for each in ids) else ()
 
 
-def _stored_ids(frames: bytes, end: Position, holder: str) -> tuple[list[StoredIds], Position]:
-    """Return as many ids as the event loop may index at once, and the next position to read.
+def _stored_ids(frames: bytes, end: Offset, holder: str) -> tuple[list[StoredIds], Offset]:
+    """Return as many ids as the event loop may index at once, and the next offset to read.
 
-    The position is `end` if there are no frames.
+    The offset is `end` if there are no frames.
     """
     batches, count, decompressor = [], 0, new_decompressor()
     for position, header in iterate_frames(frames):
-        end = Position(header.positions()[1])
+        end = Offset(header.end_offset)
         if header.append_time and header.version == FORMAT_VERSION:
             payload, size_bytes = header.payload(frames, position), header.uncompressed_bytes
             record_set = decode_payload(payload, header.codec, size_bytes, decompressor)

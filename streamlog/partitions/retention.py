@@ -1,11 +1,13 @@
-"""Deletes old segments by age and by size, according to each topic's settings.
+"""Applies each topic's cleanup policy: deletes old segments, and orders compactions.
 
 Every replica closes its stale segments, but only the leader decides where the log starts. It
 appends a control entry that every replica applies, so all replicas start at the same offset. A
-reader whose position was deleted gets OFFSET_OUT_OF_RANGE with the valid range.
+reader whose position was deleted gets OFFSET_OUT_OF_RANGE with the valid range. The leader also
+gives the orders to compact or merge (`cleaning_plan`), which `cleaner` carries out on each replica.
 
-Nothing is deleted by age while the time is uncertain (`replication.cluster_clock`). A queue can
-hold retention back (`streamlog.queues.holds`), so nothing is deleted while the holds are unknown.
+Nothing is deleted by age, or compacted, while the time is uncertain (`replication.cluster_clock`).
+A queue can hold both back (`streamlog.queues.holds`), so nothing is removed while the holds are
+unknown.
 """
 
 from __future__ import annotations
@@ -18,11 +20,17 @@ from typing import Final, cast
 from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
-from replication.raft.effects import Role
-from replication.types import Offset
+from replication.types import Offset, Position
+from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
+from streamlog.model.errors import StreamlogError
+from streamlog.partitions.cleaning_plan import cleanable_end, next_order
+from streamlog.partitions.orders import start_offset
+from streamlog.partitions.partitions import Partitions
+from streamlog.storage.group.cleaning import is_due
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy
+from streamlog.storage.segments.orders import Order
+from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy, retained_from
 
 GROUPS_AT_ONCE: Final = 100
 """The number of Raft groups to check before yielding to the event loop."""
@@ -30,14 +38,19 @@ GROUPS_AT_ONCE: Final = 100
 Holds = Mapping[tuple[int, int], int]
 """The lowest offset to keep, by topic id and partition."""
 
+_AskHolds = Callable[[], Awaitable[Holds | None]]
+_KEEP_ALL: Final = RetentionPolicy(UNLIMITED, UNLIMITED)
+
 _LOG = logging.getLogger(__name__)
 
 
 class Retention:
     """Applies retention to the partitions that have a replica on this node."""
 
-    def __init__(self, view: ClusterView, host: GroupHost, clock: ClusterClock) -> None:
-        self._view, self._host, self._clock = view, host, clock
+    def __init__(
+        self, view: ClusterView, host: GroupHost, partitions: Partitions, clock: ClusterClock
+    ) -> None:
+        self._view, self._host, self._partitions, self._clock = view, host, partitions, clock
         self.removed_offsets = 0
         """The total by which this node has advanced log start offsets as a leader."""
         self.gather_holds: Callable[[], Awaitable[Holds | None]] = _no_holds
@@ -60,49 +73,83 @@ class Retention:
                 continue
             try:
                 await self._apply_to(group, holds)
-            except ReplicationError as error:
+            except (ReplicationError, StreamlogError) as error:
                 # The replica stepped down, was removed or is damaged. Other code reports that.
                 _LOG.debug(
                     "retention_postponed",
                     extra={"group": group.creation.group_id, "reason": str(error)},
                 )
 
-    async def _apply_to(
-        self, group: ReplicatedGroup, holds: Callable[[], Awaitable[Holds | None]]
-    ) -> None:
-        topic = self._view.topic_by_id(group.creation.topic_id)
-        if topic is None:
-            return  # Deleted just now.
-        now_ms, age_ms = self._clock.deletion_time_ms(), topic.config.retention_ms
-        if now_ms is None:
-            now_ms, age_ms = self._clock.wall_ms(), UNLIMITED
+    async def _apply_to(self, group: ReplicatedGroup, holds: _AskHolds) -> None:
+        topic, log = self._view.topic_by_id(group.creation.topic_id), cast("GroupLog", group.log)
+        if topic is None or log.needs_install:
+            return  # The topic was deleted just now, or a copy will replace the log.
+        config, certain_ms = topic.config, self._clock.deletion_time_ms()
+        now_ms = self._clock.wall_ms() if certain_ms is None else certain_ms
+        age_ms = config.retention_ms if config.deletes and certain_ms is not None else UNLIMITED
         if age_ms != UNLIMITED:  # The next leader reads the ids from the log.
-            age_ms = max(age_ms, topic.config.deduplication_window_ms)
-        log = cast("GroupLog", group.log)
-        policy = RetentionPolicy(age_ms, topic.config.retention_bytes)
-        start = await log.retained_from(policy, now_ms)
-        start = min(start, group.commit_end)
-        before = group.start
-        if start <= before or group.role is not Role.LEADER or not group.established:
+            age_ms = max(age_ms, config.deduplication_window_ms)
+        policy = RetentionPolicy(age_ms, config.retention_bytes if config.deletes else UNLIMITED)
+        extents = await log.records.extents(policy, now_ms)
+        if not extents or not group.established:
             return
+        start = min(Position(retained_from(extents, 0, policy, now_ms)), group.commit_end)
+        if start > max(group.start, log.start.end) or (
+            group.creation.offset_at(start) > start_offset(group)
+        ):
+            await self._delete_below(start, group, topic, holds)
+        if certain_ms is not None and (config.compacts or config.merge_batches):
+            await self._order_cleaning(group, topic, holds, now_ms)
+
+    async def _delete_below(
+        self, start: Position, group: ReplicatedGroup, topic: Topic, holds: _AskHolds
+    ) -> None:
         if (kept := await holds()) is None:
             return
         creation = group.creation
         if (held := kept.get((topic.topic_id, creation.partition))) is not None:
             start = min(start, creation.last_position(Offset(held)))
-        await group.move_log_start(start)
-        if not (removed := creation.offsets_between(before, group.start)):
+        partition = self._partitions.leader_in(topic, creation.partition)
+        before = partition.start
+        await partition.orders.move_start(start)
+        if partition.start <= before:
             return
-        self.removed_offsets += removed
+        self.removed_offsets += partition.start - before
         _LOG.info(
             "log_start_moved",
             extra={
                 "topic": topic.name,
-                "partition": group.creation.partition,
-                "from": creation.offset_at(before),
-                "to": creation.offset_at(group.start),
+                "partition": creation.partition,
+                "from": before,
+                "to": partition.start,
             },
         )
+
+    async def _order_cleaning(
+        self, group: ReplicatedGroup, topic: Topic, holds: _AskHolds, now_ms: int
+    ) -> None:
+        """Give the next order, once this replica has carried out the last one."""
+        creation, config, term = group.creation, topic.config, group.term
+        records = cast("GroupLog", group.log).records
+        if is_due(records, last := records.last_order):
+            return
+        extents = await records.extents(_KEEP_ALL, now_ms)
+        held = None
+        if config.compacts and cleanable_end(last, extents, creation, config, now_ms):
+            if (kept := await holds()) is None:
+                return
+            held = kept.get((topic.topic_id, creation.partition))
+            # An order frees the most if it directly follows the last entry that it covers.
+            extents = await records.extents(_KEEP_ALL, now_ms)
+
+        def plan(base: Order) -> Order | None:
+            if group.term != term or records.last_order is not last:
+                return None
+            end = cleanable_end(base, extents, creation, config, now_ms, held)
+            return next_order(base, end, records.history.first_tombstone, creation, config, now_ms)
+
+        if plan(last) is not None:
+            await self._partitions.leader_in(topic, creation.partition).orders.give(plan)
 
 
 async def _no_holds() -> Holds:

@@ -40,6 +40,7 @@ from streamlog.model.record_set import (
     new_compressor,
     new_decompressor,
 )
+from streamlog.storage.segments.orders import Order
 from streamlog.v1 import batch_pb2
 
 CONTROL_VERSION: Final = 1
@@ -72,15 +73,7 @@ class BatchEntryCodec:
                 record.body = batch_pb2.LogStart(start_offset=body.start).SerializeToString()
             case _:
                 assert_never(body)
-        return draft_of_payload(
-            record.SerializeToString(),
-            topic_id=topic_identity(group),
-            partition=group.partition,
-            record_count=1,
-            timestamp_ms=wall_ms,
-            codec=CODEC_NONE,
-            flags=CONTROL,
-        )
+        return _control_draft(group, record, wall_ms)
 
     def records(self, group: GroupCreation, values: Sequence[bytes], wall_ms: int) -> BatchDraft:
         """Build one entry with a null-keyed record for each of 1 to 16,384 values."""
@@ -166,6 +159,28 @@ class BatchEntryCodec:
         return found
 
 
+def order_draft(group: GroupCreation, order: Order, wall_ms: int) -> BatchDraft:
+    """Build the control entry of a cleaning order."""
+    record = batch_pb2.ControlRecord(
+        type=batch_pb2.CONTROL_TYPE_CLEANING_ORDER, version=CONTROL_VERSION, body=order.encode()
+    )
+    return _control_draft(group, record, wall_ms)
+
+
+def _control_draft(
+    group: GroupCreation, record: batch_pb2.ControlRecord, wall_ms: int
+) -> BatchDraft:
+    return draft_of_payload(
+        record.SerializeToString(),
+        topic_id=topic_identity(group),
+        partition=group.partition,
+        record_count=1,
+        timestamp_ms=wall_ms,
+        codec=CODEC_NONE,
+        flags=CONTROL,
+    )
+
+
 def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMeta:
     """Return the metadata that replication needs of a frame. Only control payloads are parsed.
 
@@ -207,6 +222,7 @@ def _read_control(
             batch_pb2.CONTROL_TYPE_MEMBERSHIP,
             batch_pb2.CONTROL_TYPE_LOG_START,
             batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER,
+            batch_pb2.CONTROL_TYPE_CLEANING_ORDER,
         }
         if known and record.version > CONTROL_VERSION:
             raise LogCorrupt(
@@ -220,6 +236,8 @@ def _read_control(
             return membership_from_proto(message), None
         if record.type == batch_pb2.CONTROL_TYPE_LOG_START:
             return None, Position(batch_pb2.LogStart.FromString(record.body).start_offset)
+        if record.type == batch_pb2.CONTROL_TYPE_CLEANING_ORDER:
+            Order.decode(record.body)  # The log state reads it later, and must not fail then.
     except DecodeError as error:
         raise LogCorrupt(group_id, where, f"malformed control record: {error}") from error
     return None, None

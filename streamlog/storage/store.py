@@ -411,6 +411,7 @@ class NodeStore:
         for group in recovered.groups:
             creation = group.replay.creation
             log = GroupLog(creation, group.state, group.segments, self, lsn=recovered.next_lsn - 1)
+            await log.open_history()
             self._all[creation.group_id] = log
             self._logs[creation.group_id] = log
             self.changed(creation.group_id)

@@ -22,6 +22,7 @@ class ControlType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CONTROL_TYPE_SEGMENT_REWRITTEN: _ClassVar[ControlType]
     CONTROL_TYPE_REMOTE_MANIFEST: _ClassVar[ControlType]
     CONTROL_TYPE_SPLIT: _ClassVar[ControlType]
+    CONTROL_TYPE_CLEANING_ORDER: _ClassVar[ControlType]
 CODEC_UNSPECIFIED: Codec
 CODEC_NONE: Codec
 CODEC_ZSTD: Codec
@@ -33,6 +34,7 @@ CONTROL_TYPE_TRANSACTION_MARKER: ControlType
 CONTROL_TYPE_SEGMENT_REWRITTEN: ControlType
 CONTROL_TYPE_REMOTE_MANIFEST: ControlType
 CONTROL_TYPE_SPLIT: ControlType
+CONTROL_TYPE_CLEANING_ORDER: ControlType
 
 class RecordBatch(_message.Message):
     __slots__ = ("frame_crc32c", "format_and_flags", "topic_id", "partition", "base_offset", "term", "last_offset_delta", "record_count", "first_timestamp_ms", "max_timestamp_ms", "producer_id", "producer_epoch", "base_sequence", "schema_id", "routing_epoch", "encryption_key_id", "delete_horizon_ms", "payload_crc32c", "uncompressed_bytes", "payload")
@@ -145,20 +147,22 @@ class ProducerEntry(_message.Message):
     def __init__(self, producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., batches: _Optional[_Iterable[_Union[ProducerBatch, _Mapping]]] = ..., transaction_first_offset: _Optional[int] = ...) -> None: ...
 
 class LogStateSnapshot(_message.Message):
-    __slots__ = ("format_version", "end_offset", "terms", "producers", "aborted", "data_end_offset")
+    __slots__ = ("format_version", "end_offset", "terms", "producers", "aborted", "data_end_offset", "cleaning_orders")
     FORMAT_VERSION_FIELD_NUMBER: _ClassVar[int]
     END_OFFSET_FIELD_NUMBER: _ClassVar[int]
     TERMS_FIELD_NUMBER: _ClassVar[int]
     PRODUCERS_FIELD_NUMBER: _ClassVar[int]
     ABORTED_FIELD_NUMBER: _ClassVar[int]
     DATA_END_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    CLEANING_ORDERS_FIELD_NUMBER: _ClassVar[int]
     format_version: int
     end_offset: int
     terms: _containers.RepeatedCompositeFieldContainer[TermStart]
     producers: _containers.RepeatedCompositeFieldContainer[ProducerEntry]
     aborted: _containers.RepeatedCompositeFieldContainer[AbortedTransaction]
     data_end_offset: int
-    def __init__(self, format_version: _Optional[int] = ..., end_offset: _Optional[int] = ..., terms: _Optional[_Iterable[_Union[TermStart, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerEntry, _Mapping]]] = ..., aborted: _Optional[_Iterable[_Union[AbortedTransaction, _Mapping]]] = ..., data_end_offset: _Optional[int] = ...) -> None: ...
+    cleaning_orders: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, format_version: _Optional[int] = ..., end_offset: _Optional[int] = ..., terms: _Optional[_Iterable[_Union[TermStart, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerEntry, _Mapping]]] = ..., aborted: _Optional[_Iterable[_Union[AbortedTransaction, _Mapping]]] = ..., data_end_offset: _Optional[int] = ..., cleaning_orders: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class AbortedTransaction(_message.Message):
     __slots__ = ("producer_id", "first_offset", "last_offset")

@@ -41,7 +41,7 @@ async def trim(
     """Delete the oldest records of a topic.
 
     The records are deleted permanently, and readers that were among them continue at the new start.
-    The batch that contains the position is kept whole, so a partition may start slightly before it.
+    Below cluster version 9, the batch that contains the position is kept whole.
     The amount is reported in offsets, which control batches also use.
     """
     place = parse_place("--before", before)

@@ -665,7 +665,8 @@ class Admin(
     async def trim(self, before: Mapping[tuple[str, int], int]) -> dict[TopicPartition, int]:
         """Permanently delete the oldest records of partitions.
 
-        The batch that contains the given offset is kept whole. An offset below the current start
+        Below cluster version 9, the batch that contains the given offset is kept whole.
+        An offset below the current start
         changes nothing.
 
         Args:

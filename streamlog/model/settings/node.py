@@ -446,7 +446,21 @@ class NodeConfig:
     retention_check_ms: int = setting(
         IntegerSetting(30_000, 100, 3_600_000),
         "How often the node looks for segments that are beyond their topic's retention.ms or"
-        " retention.bytes. Lower it if a short retention must take effect promptly.",
+        " retention.bytes, and for partitions that are due to be compacted. Lower it if a short"
+        " retention must take effect promptly.",
+        live=True,
+    )
+    cleaner_bytes_per_second: int = setting(
+        IntegerSetting(64 * MIB, 64 * KIB, 16 * GIB),
+        "How fast the node reads stored data while it compacts, merges or erases records. Raise it"
+        " if the cleaner falls behind, and lower it if cleaning slows clients down.",
+        live=True,
+    )
+    cleaner_memory_bytes: int = setting(
+        IntegerSetting(128 * MIB, KIB, 16 * GIB),
+        "The most memory that the cleaner uses to remember keys. If the new records of a partition"
+        " have more keys than fit, the cleaner needs several passes, and each pass reads the whole"
+        " partition. The memory is in use only during a pass.",
         live=True,
     )
     scrub_interval_ms: int = setting(

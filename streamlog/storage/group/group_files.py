@@ -24,6 +24,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from replication.errors import LogCorrupt, StorageFailed
 from replication.types import GroupId, WriteSequence
+from streamlog.storage.disk_space import DiskSpace
 from streamlog.storage.group.write_queue import WriteQueue
 from streamlog.storage.journal.journal import Journal
 from streamlog.storage.segments.segment_log import SegmentLog
@@ -58,6 +59,9 @@ class LogHost(Protocol):
 
     @property
     def segment_logs(self) -> SegmentLogs: ...
+
+    @property
+    def space(self) -> DiskSpace: ...
 
     def admit(self, size_bytes: int, *, essential: bool) -> None:
         """Raise DiskFull or Overloaded if `size_bytes` of data cannot be accepted.

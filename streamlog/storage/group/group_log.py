@@ -7,6 +7,8 @@
 - `log_start` moves the start of the log.
 - `group_capture` captures the state for checkpoints.
 - `group_snapshot` stores the state machine's snapshot.
+- `records` reads a partition's records from its history and its segments, and `cleaning` moves them
+  from one to the other.
 
 Writes return immediately. The store's listener is notified when they are durable.
 
@@ -20,18 +22,17 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from replication.errors import LogCorrupt, StorageFailed, invariant, violate
-from replication.log import LogInstaller
+from replication.log import HistoryCopy, LogInstaller
 from replication.types import (
     EntryMeta,
     GroupCreation,
     HardState,
     LogPosition,
     Membership,
-    Offset,
     Position,
     Term,
     WriteSequence,
@@ -39,11 +40,13 @@ from replication.types import (
 from replication.v1.membership_mapping import group_creation_to_proto
 from streamlog.storage import storage_codec
 from streamlog.storage.damage import DamageReports
+from streamlog.storage.group.cleaning import CleaningPass, CleaningSettings
 from streamlog.storage.group.group_capture import CapturedGroup, GroupCapture
 from streamlog.storage.group.group_files import GroupFiles, LogHost
 from streamlog.storage.group.group_snapshot import GroupSnapshot
 from streamlog.storage.group.install import begin_install, remove_file
 from streamlog.storage.group.log_start import LogStart
+from streamlog.storage.group.records import StoredRecords
 from streamlog.storage.group.write_queue import (
     DirectAppend,
     GroupState,
@@ -51,14 +54,15 @@ from streamlog.storage.group.write_queue import (
     WriteQueue,
     append_frames,
 )
+from streamlog.storage.history.history import History
+from streamlog.storage.history.history_copy import IncomingHistory
 from streamlog.storage.journal.frame import FrameKind, encode_hard_state, encode_truncate
 from streamlog.storage.journal.journal import PendingFrame
 from streamlog.storage.segments.log_state import Duplicate, Fresh
-from streamlog.storage.segments.retention import RetentionPolicy
+from streamlog.storage.segments.orders import Order, runs_between_segments
 from streamlog.storage.segments.segment import FetchCopy
 from streamlog.storage.segments.segment_log import SegmentLog
-from streamlog.storage.segments.segment_logs import log_directory, snapshot_path
-from streamlog.storage.segments.time_lookup import find_record, find_timestamp
+from streamlog.storage.segments.segment_logs import history_directory, log_directory, snapshot_path
 from streamlog.storage.storage_codec import (
     LogStartsAt,
     MembershipsAt,
@@ -114,6 +118,11 @@ class GroupLog:
             start=self._start,
             state=self._state,
         )
+        self._records: StoredRecords | None = None
+        self.orders: Sequence[Order] = ()
+        """The log's cleaning orders, committed or not. Most logs never have one."""
+        if segments is not None:
+            self._use(segments, self._new_history(state.generation))
 
     # What replication reads.
 
@@ -180,10 +189,20 @@ class GroupLog:
     def segment_log(self) -> SegmentLog:
         """The segment log. Raises LogCorrupt while the replica waits for a snapshot install."""
         if self._segments is None:
-            raise LogCorrupt(
-                self._creation.group_id, "the log", "damaged; waits for a copy from a peer"
-            )
+            raise self._not_there()
         return self._segments
+
+    @property
+    def records(self) -> StoredRecords:
+        """The records. Raises LogCorrupt while the replica waits for a snapshot install."""
+        if self._records is None:
+            raise self._not_there()
+        return self._records
+
+    def _not_there(self) -> LogCorrupt:
+        return LogCorrupt(
+            self._creation.group_id, "the log", "damaged; waits for a copy from a peer"
+        )
 
     @property
     def data_end(self) -> int:
@@ -207,32 +226,20 @@ class GroupLog:
 
     @property
     def size_bytes(self) -> int:
-        """The total size of all segments."""
-        return self._segments.size_bytes if self._segments is not None else 0
+        """The total size of all segments, including those of the history."""
+        records = self._records
+        return records.segments.size_bytes + records.history.size_bytes if records else 0
 
     @property
     def segment_count(self) -> int:
-        return len(self._segments.segments) if self._segments is not None else 0
+        records = self._records
+        return len(records.segments.segments) + len(records.history.files) if records else 0
 
     def check_sequence(
         self, producer_id: int, epoch: int, base_sequence: int, count: int
     ) -> Fresh | Duplicate:
         """Check the sequence number of an idempotent producer's batch. Raises StreamlogError."""
         return self.segment_log.state.check_sequence(producer_id, epoch, base_sequence, count)
-
-    async def offset_for_timestamp(
-        self, timestamp_ms: int, start: Position
-    ) -> tuple[Offset, int] | None:
-        """Return the offset and timestamp of the first record at or after `timestamp_ms`.
-
-        The search begins at `start`, which must be a batch boundary. Return None if all records are
-        earlier.
-        """
-        return await find_timestamp(self.segment_log, timestamp_ms, start)
-
-    async def record_at(self, offset: Position, end: Position) -> tuple[Offset, int] | None:
-        """Return the offset and timestamp of the first record in [offset, end), or None."""
-        return await find_record(self.segment_log, offset, end)
 
     # Writes.
 
@@ -247,6 +254,19 @@ class GroupLog:
 
     def append(
         self, write: WriteSequence, frames: Sequence[bytes], entries: Sequence[EntryMeta]
+    ) -> None:
+        for entry in entries:
+            if entry.control:
+                *earlier, last = runs_between_segments(frames, entries)
+                for run in earlier:
+                    self._append(None, frames[run], entries[run])
+                self._append(write, frames[last], entries[last])
+                self._note_orders()
+                return
+        self._append(write, frames, entries)
+
+    def _append(
+        self, write: WriteSequence | None, frames: Sequence[bytes], entries: Sequence[EntryMeta]
     ) -> None:
         segments = self.segment_log
         begin = segments.end
@@ -339,8 +359,10 @@ class GroupLog:
         membership: Membership,
         log_state: bytes,
         snapshot: bytes | None,
+        history: bytes = b"",
     ) -> LogInstaller:
         self._refuse_copy()
+        empty = self._new_history(self._generation + 1)
         return await begin_install(
             self._host.segment_logs,
             self._creation,
@@ -349,8 +371,12 @@ class GroupLog:
             membership=membership,
             log_state=log_state,
             snapshot=snapshot,
+            incoming=IncomingHistory(empty, self._creation.group_id, history),
             take_over=self._take_over,
         )
+
+    async def copy_history(self) -> HistoryCopy | None:
+        return await self.records.copy_history() if self.orders else None
 
     def _refuse_copy(self) -> None:
         if self._lost:
@@ -393,18 +419,36 @@ class GroupLog:
         self._start.apply_soon()  # Moving the start may have waited for this repair.
         return replaced
 
+    # For the cleaner.
+
+    async def begin_cleaning(
+        self, order: Order, settings: CleaningSettings, pace: Callable[[int], Awaitable[None]]
+    ) -> CleaningPass:
+        """Prepare a pass for a committed order. Raises StorageFailed.
+
+        A checkpoint must cover the entries first. Otherwise the log could end below its history
+        after a crash that damages the journal.
+        """
+        records = self.records
+        if self._start.checkpointed_end < order.rewrite_below:
+            await self._host.checkpoint_now()
+        return CleaningPass(records, order, settings, self._host, pace)
+
+    def release_cleaned(self) -> None:
+        """Move the log's start to the end of its history."""
+        self.log_start_committed(self.records.history.manifest.end)
+
     # For the store.
+
+    async def open_history(self) -> None:
+        """Load the history of a recovered log. Raises StorageFailed or OSError."""
+        if self.orders:
+            await self.records.history.open(self.end.end)
 
     @property
     def generation(self) -> int:
         """The number of the directory that holds the segments."""
         return self._generation
-
-    async def retained_from(self, policy: RetentionPolicy, now_ms: int) -> Position:
-        """Return the first offset that retention keeps, or the log's start if it has no segments."""
-        if self._segments is None:
-            return self.start.end
-        return await self._segments.retained_from(policy, now_ms)
 
     async def resume_start(self) -> None:
         """Complete a move of the start that a restart interrupted. A checkpoint must precede this.
@@ -441,8 +485,9 @@ class GroupLog:
 
     async def close(self) -> None:
         """Close the files."""
-        if self._segments is not None:
-            await self._segments.close()
+        if self._records is not None:
+            await self._records.history.close()
+            await self._records.segments.close()
 
     async def close_alone(self) -> None:
         """Close the files of a group that is being deleted, once no work on them is in progress."""
@@ -501,16 +546,31 @@ class GroupLog:
     def _damage(self) -> DamageReports:
         return self._host.segment_logs.resources.damage
 
+    def _new_history(self, generation: int) -> History:
+        return History(self._host.segment_logs, self._creation, generation, self._host.fail)
+
+    def _use(self, segments: SegmentLog, history: History) -> None:
+        self._records = StoredRecords(self._creation, segments, history, self._start)
+        self.orders = self._records.orders
+        self._note_orders()
+
+    def _note_orders(self) -> None:
+        if self.orders:
+            self._host.segment_logs.resources.ordered.add(self._creation.group_id)
+
     def _start_moved(self) -> None:
         self._memberships = rebase_memberships(self._memberships, self.start.end)
 
-    async def _take_over(self, message: storage_pb2.InstalledLog, segments: SegmentLog) -> None:
+    async def _take_over(
+        self, message: storage_pb2.InstalledLog, segments: SegmentLog, history: History
+    ) -> None:
         """Replace the log with the installed copy, first in memory and then in the journal."""
         group_id, disk = self._creation.group_id, self._host.segment_logs.disk
         old_generation = self._generation
 
         async def job() -> None:
-            old, self._segments = self._segments, segments
+            old, self._segments = self._records, segments
+            self._use(segments, history)
             self._generation = message.generation
             self._start.replaced(segments.start, segments.end.end)
             self._memberships = storage_codec.decode_memberships(message.memberships)
@@ -519,13 +579,15 @@ class GroupLog:
             self._snapshot.replaced()
             self._journal(FrameKind.INSTALLED, message.SerializeToString())
             if old is not None:
-                await old.close()
+                await old.history.close()
+                await old.segments.close()
 
         await self._files.run_alone(job, before_cut=True)
         await self._queue.settled(self._queue.last_index)
         self._host.request_journal_purge()  # It may hold records that the copy no longer has.
         try:
             await disk.remove_tree(log_directory(group_id, old_generation))
+            await disk.remove_tree(history_directory(group_id, old_generation))
             await remove_file(disk, snapshot_path(group_id, old_generation))
         except OSError as error:
             raise StorageFailed("removing a log that was replaced", str(error)) from error

@@ -1,7 +1,7 @@
 """Receives a snapshot install: a copy of a log, staged next to the log that it replaces.
 
 Crash safety depends on this order:
-1. The copy's bytes are fsynced in a staging directory.
+1. The copy's bytes are fsynced in a staging directory, and its history in that of its generation.
 2. That directory is renamed to the next generation.
 3. The Raft group's directory is fsynced.
 4. The INSTALLED frame becomes durable in the journal.
@@ -23,6 +23,9 @@ from replication.errors import LogCorrupt, StorageFailed, invariant
 from replication.ports import Disk
 from replication.types import GroupCreation, LogPosition, Membership
 from streamlog.storage import snapshot_file
+from streamlog.storage.history.history import History
+from streamlog.storage.history.history_copy import IncomingHistory
+from streamlog.storage.segments.orders import runs_between_segments
 from streamlog.storage.segments.segment_log import SegmentLog
 from streamlog.storage.segments.segment_logs import (
     SegmentLogs,
@@ -44,7 +47,7 @@ from streamlog.storage.v1.storage_mapping import log_position_to_proto, segment_
 
 _WRITE_BYTES: Final = 1 << 20
 
-TakeOver = Callable[[storage_pb2.InstalledLog, SegmentLog], Awaitable[None]]
+TakeOver = Callable[[storage_pb2.InstalledLog, SegmentLog, History], Awaitable[None]]
 """Switches to the copy and journals the INSTALLED frame. It returns when that is durable."""
 
 
@@ -58,6 +61,7 @@ class StagedInstall:
     start: LogPosition
     memberships: MembershipsAt
     segments: SegmentLog
+    incoming: IncomingHistory
     take_over: TakeOver
     log_starts: LogStartsAt = ()
     ended: bool = False
@@ -66,7 +70,11 @@ class StagedInstall:
     def end(self) -> LogPosition:
         return self.segments.end
 
+    async def write_history(self, frames: bytes) -> None:
+        await self.incoming.write(frames)
+
     async def write(self, frames: bytes) -> None:
+        self.incoming.check_complete()
         entries, parts = self.logs.codec.split(self.creation, frames)
         if not entries:
             return
@@ -78,7 +86,8 @@ class StagedInstall:
                 f"frames from offset {entries[0].base}, term {entries[0].term} do not connect to "
                 f"{end.end}, term {end.term}",
             )
-        self.segments.append(parts, entries)
+        for run in runs_between_segments(parts, entries):
+            self.segments.append(parts[run], entries[run])
         added = tuple((e.base, e.membership) for e in entries if e.membership is not None)
         self.memberships = (*self.memberships, *added)
         self.log_starts = (*self.log_starts, *log_starts_of(entries))
@@ -94,6 +103,7 @@ class StagedInstall:
         group_id, disk = self.creation.group_id, self.logs.disk
         staging = staging_directory(group_id, self.generation)
         final = log_directory(group_id, self.generation)
+        await self.incoming.finish()
         try:
             durable = await self.segments.checkpoint()
             await self.segments.close()
@@ -115,15 +125,17 @@ class StagedInstall:
             memberships=encode_memberships(self.memberships),
             log_starts=encode_log_starts(pending_log_starts(self.log_starts, self.start.end)),
         )
-        await self.take_over(message, segments)
+        await self.take_over(message, segments, self.incoming.history)
 
     async def abort(self) -> None:
         if self.ended:
             return
         self.ended = True
         await self.segments.close()
+        await self.incoming.history.close()
         staging = staging_directory(self.creation.group_id, self.generation)
         try:
+            await self.logs.disk.remove_tree(self.incoming.history.path)
             await self.logs.disk.remove_tree(staging)
             await remove_file(
                 self.logs.disk, snapshot_path(self.creation.group_id, self.generation)
@@ -141,6 +153,7 @@ async def begin_install(
     membership: Membership,
     log_state: bytes,
     snapshot: bytes | None,
+    incoming: IncomingHistory,
     take_over: TakeOver,
 ) -> StagedInstall:
     """Create the staging directory, and remove any earlier attempt.
@@ -150,8 +163,9 @@ async def begin_install(
     directory = staging_directory(creation.group_id, generation)
     try:
         # An earlier copy that could not be read back left its files open.
-        await logs.resources.files.forget_directory(directory)
-        await logs.disk.remove_tree(directory)
+        for earlier in (directory, incoming.history.path):
+            await logs.resources.files.forget_directory(earlier)
+            await logs.disk.remove_tree(earlier)
         segments = await logs.create(creation, directory, start=start, log_state=log_state)
         path = snapshot_path(creation.group_id, generation)
         await remove_file(logs.disk, path)
@@ -160,7 +174,9 @@ async def begin_install(
     except OSError as error:
         raise StorageFailed("beginning an install", str(error)) from error
     memberships = ((start.end, membership),)
-    return StagedInstall(logs, creation, generation, start, memberships, segments, take_over)
+    return StagedInstall(
+        logs, creation, generation, start, memberships, segments, incoming, take_over
+    )
 
 
 async def remove_file(disk: Disk, path: str) -> None:

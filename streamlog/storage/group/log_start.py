@@ -1,6 +1,6 @@
 """Advances the start of a log in such a way that recovery never needs a removed file.
 
-1. A committed control entry or a snapshot requests a new start, which is journalled.
+1. A committed control entry, a snapshot or a cleaning requests a new start, which is journalled.
 2. That frame becomes durable, and a durable checkpoint covers everything below the new start.
 3. The segment log moves its start and removes the whole segments below it.
 
@@ -39,6 +39,13 @@ class LogStart:
         self._checkpointed_end = end
         self._captured_end = end
         """Like `_checkpointed_end`, but for the checkpoint in progress."""
+        self.is_moving = False
+        """Whether segments below the start are being removed."""
+
+    @property
+    def checkpointed_end(self) -> Position:
+        """The position up to which a durable checkpoint covers the log."""
+        return self._checkpointed_end
 
     def want(self, start: LogPosition) -> Callable[[], None]:
         """Request a new start. Return the callback to call when its journal frame is durable."""
@@ -85,7 +92,11 @@ class LogStart:
             segments = self._files.segments
             if segments is None or not self._may_move():
                 return
-            await segments.move_start(self.wanted.end)
+            self.is_moving = True
+            try:
+                await segments.move_start(self.wanted.end)
+            finally:
+                self.is_moving = False
             self._on_moved()
 
         try:

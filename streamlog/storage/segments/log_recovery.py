@@ -57,7 +57,7 @@ async def open_log(
     if log.active.end != checkpoint.end.end or log.end != checkpoint.end:
         raise _corrupt(directory, f"the log ends at {log.end}, not at {checkpoint.end}")
     await _find_start(log)
-    log.state.forget_terms_below(log.start.end)
+    log.state.forget_below(log.start.end)
     return log
 
 
@@ -121,9 +121,9 @@ async def _open_segments(
         log.add_segment(segment)
 
 
-def _visit(directory: SegmentDirectory, known_to: int, header: BatchHeader) -> None:
+def _visit(directory: SegmentDirectory, known_to: int, header: BatchHeader, frame: bytes) -> None:
     if header.positions()[0] >= known_to:
-        directory.state.apply(header)
+        directory.state.apply(header, frame)
     else:
         directory.check_term(header)
 

@@ -2,9 +2,10 @@
 
 The state has two tables. The term table holds the first offset of each term. The producer table
 holds each idempotent producer's newest epoch and last five batches, by which a retry is recognised.
-The state also has the offset after the last data record, for conditional appends.
+The state also has the offset after the last data record, for conditional appends, and the log's
+cleaning orders (`orders`), which are the only thing that is read from a payload.
 
-    apply(header)         add an appended batch, and return its undo record
+    apply(...)            add an appended batch, and return its undo record
     undo(...)             remove a truncated batch, newest first
     freeze()              copy the current state, to be serialized later
     restore_log_state()   load a serialized state
@@ -12,12 +13,12 @@ The state also has the offset after the last data record, for conditional append
 Invariants:
 - The state depends only on the log's prefix, so all replicas have the same state at the same
   offset.
-- The tables are bounded. Terms below the log's start are forgotten. At PRODUCERS_MAX, the producer
-  whose last batch has the lowest offset is forgotten, and its next batch is refused unless it
-  starts again at sequence 0.
+- The tables are bounded. Terms and orders below the log's start are forgotten, except the last of
+  each. At PRODUCERS_MAX, the producer whose last batch has the lowest offset is forgotten, and its
+  next batch is refused unless it starts again at sequence 0.
 
-If a truncation reaches below the undo records, everything but the terms is unknown until the state
-has been rebuilt from a saved state (see `exact`).
+If a truncation reaches below the undo records, everything but the terms and orders is unknown until
+the state has been rebuilt from a saved state (see `exact`).
 
 The state is serialized as `streamlog.v1.LogStateSnapshot`. That is the content of a `.state` file,
 which is a sealed file (`streamlog/storage/sealed_file`) with the magic "SLLOGSTA".
@@ -36,9 +37,11 @@ from replication.errors import invariant
 from streamlog.model.batch import CONTROL, HAS_PRODUCER, BatchHeader
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
+from streamlog.storage.segments.orders import Order, order_in
 from streamlog.v1 import batch_pb2
 
-STATE_VERSION: Final = 1
+STATE_VERSION: Final = 2
+"""A state without orders is written as version 1, which releases without a cleaner can read."""
 PRODUCER_BATCHES_MAX: Final = 5
 PRODUCERS_MAX: Final = 2_000
 """The number of idempotent producers that a log remembers."""
@@ -106,11 +109,13 @@ class FrozenLogState:
     terms: tuple[tuple[int, int], ...]
     producers: dict[int, ProducerState]
     data_end: int
+    orders: tuple[Order, ...] = ()
 
     def serialize(self) -> bytes:
         """Return a deterministically serialized LogStateSnapshot."""
         message = batch_pb2.LogStateSnapshot(
-            format_version=STATE_VERSION,
+            format_version=STATE_VERSION if self.orders else 1,
+            cleaning_orders=[order.encode() for order in self.orders],
             end_offset=self.end_offset,
             data_end_offset=self.data_end,
         )
@@ -135,14 +140,25 @@ class FrozenLogState:
 class LogState:
     """The terms and producers of a log, updated with every append and truncation."""
 
-    __slots__ = ("_data_end", "_order_lost", "_producers", "_term_starts", "_terms", "exact")
+    __slots__ = (
+        "_data_end",
+        "_order_lost",
+        "_producers",
+        "_term_starts",
+        "_terms",
+        "exact",
+        "orders",
+    )
 
     def __init__(
         self,
         terms: Sequence[tuple[int, int]] = (),
         producers: Mapping[int, ProducerState] | None = None,
         data_end: int = 0,
+        orders: Sequence[Order] = (),
     ) -> None:
+        self.orders = list(orders)
+        """The cleaning orders, oldest first. The list is changed in place, and is always exact."""
         self._terms = [term for term, _ in terms]
         self._term_starts = [start for _, start in terms]
         self._producers = dict(producers or {})
@@ -180,16 +196,21 @@ class LogState:
         found = bisect_right(self._term_starts, offset) - 1
         return self._terms[found] if found >= 0 else 0
 
-    def apply(self, header: BatchHeader) -> StateUndo | None:
-        """Apply an appended batch. Return its undo record, or None while the state is not exact."""
+    def apply(self, header: BatchHeader, buffer: bytes, at: int = 0) -> StateUndo | None:
+        """Apply an appended batch, whose frame begins at byte `at` of the buffer.
+
+        Return its undo record, or None while the state is not exact.
+        """
         if not self._terms or header.term != self._terms[-1]:
             invariant(header.term > self.last_term, "terms ascend", term=header.term)
             self._terms.append(header.term)
             self._term_starts.append(header.positions()[0])
+        flags = header.format_and_flags
+        if flags & CONTROL and (order := order_in(header, buffer, at)) is not None:
+            self.orders.append(order)
         if not self.exact:
             return None
         data_end, producer = self._data_end, None
-        flags = header.format_and_flags
         if not flags & CONTROL:
             self._data_end = header.base_offset + header.last_offset_delta + 1
             if flags & HAS_PRODUCER:
@@ -222,7 +243,7 @@ class LogState:
     def undo(self, undo: StateUndo | None) -> None:
         """Revert the newest `apply`, or call `forget` if there is no undo record.
 
-        This does not revert the terms. `truncate_terms` does.
+        This does not revert the terms and the orders. `truncate` does.
         """
         if not self.exact:
             return
@@ -242,23 +263,28 @@ class LogState:
             self._producers[producer_id] = state
         self._order_lost = True
 
-    def truncate_terms(self, end: int) -> None:
-        """Forget terms that begin at or above `end`."""
+    def truncate(self, end: int) -> None:
+        """Forget the terms and the orders that begin at or above `end`."""
+        del self.orders[self._orders_below(end) :]
         keep = bisect_left(self._term_starts, end)
         del self._terms[keep:], self._term_starts[keep:]
 
-    def forget_terms_below(self, start: int) -> None:
-        """Forget the terms that end below `start` - 1, for a log that now begins at `start`."""
+    def forget_below(self, start: int) -> None:
+        """Forget the terms and the orders that later ones had replaced by the log's new start."""
+        del self.orders[: max(0, self._orders_below(start) - 1)]
         first = max(0, bisect_right(self._term_starts, start - 1) - 1)
         del self._terms[:first], self._term_starts[:first]
 
+    def _orders_below(self, position: int) -> int:
+        return bisect_left(self.orders, position, key=lambda order: order.position)
+
     def forget(self) -> None:
-        """Forget all but the terms: a truncation was too deep to undo."""
+        """Forget all but the terms and orders: a truncation was too deep to undo."""
         self._producers = {}
         self.exact = False
 
     def adopt(self, rebuilt: LogState) -> None:
-        """Take everything but the terms from a state that was rebuilt up to the same end."""
+        """Take everything but the terms and orders from a state that was rebuilt up to the same end."""
         self._producers = rebuilt._producers
         self._order_lost = rebuilt._order_lost
         self._data_end = rebuilt._data_end
@@ -306,7 +332,8 @@ class LogState:
         """Return a copy of the current state, or None while it is being rebuilt."""
         if not self.exact:
             return None
-        return FrozenLogState(end_offset, tuple(self.terms), dict(self._producers), self._data_end)
+        producers, orders = dict(self._producers), tuple(self.orders)
+        return FrozenLogState(end_offset, tuple(self.terms), producers, self._data_end, orders)
 
     def _evict(self) -> tuple[int, ProducerState]:
         if self._order_lost:
@@ -321,7 +348,7 @@ class LogState:
 
 def thaw(frozen: FrozenLogState) -> LogState:
     """Return a mutable state that continues from a frozen one."""
-    return LogState(frozen.terms, frozen.producers, frozen.data_end)
+    return LogState(frozen.terms, frozen.producers, frozen.data_end, frozen.orders)
 
 
 def _rebuilding_error() -> StreamlogError:
@@ -345,6 +372,7 @@ def restore_log_state(data: bytes, where: str) -> tuple[LogState, int]:
     """
     try:
         message = batch_pb2.LogStateSnapshot.FromString(data)
+        orders = [Order.decode(body) for body in message.cleaning_orders]
     except DecodeError as error:
         raise DamagedFile(where, f"not a LogStateSnapshot: {error}") from error
     if message.format_version > STATE_VERSION:
@@ -368,4 +396,4 @@ def restore_log_state(data: bytes, where: str) -> tuple[LogState, int]:
         )
         producers[entry.producer_id] = ProducerState(entry.producer_epoch, batches, first)
     terms = [(term.term, term.start_offset) for term in message.terms]
-    return LogState(terms, producers, message.data_end_offset), message.end_offset
+    return LogState(terms, producers, message.data_end_offset, orders), message.end_offset

@@ -134,7 +134,7 @@ class Segment:
         base: int,
         end: int,
         position: int | None,
-        visit: Callable[[BatchHeader], object],
+        visit: Callable[[BatchHeader, bytes], object],
     ) -> Segment:
         """Open a segment and check all its frames up to `end`, where the file will later be cut.
 
@@ -441,7 +441,7 @@ class Segment:
                     self.base,
                     interval=directory.settings().index_interval_bytes,
                     stop_offset=self.end,
-                    visit=directory.check_term,
+                    visit=lambda header, _: directory.check_term(header),
                 )
         except UnknownVersion:
             raise

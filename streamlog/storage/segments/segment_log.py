@@ -33,12 +33,8 @@ from replication.types import EntryMeta, LogPosition, Position, Term
 from streamlog.model.batch import BatchHeader, iterate_frames, read_header
 from streamlog.storage.segments.log_state import LogState, restore_log_state
 from streamlog.storage.segments.log_tail import LogTail, TailFrame
-from streamlog.storage.segments.retention import (
-    RetentionPolicy,
-    SegmentExtent,
-    is_stale,
-    retained_from,
-)
+from streamlog.storage.segments.orders import begins_segment
+from streamlog.storage.segments.retention import RetentionPolicy, SegmentExtent, is_stale
 from streamlog.storage.segments.saved_states import SavedStates
 from streamlog.storage.segments.segment import Segment
 from streamlog.storage.segments.segment_directory import SegmentDirectory
@@ -189,10 +185,11 @@ class SegmentLog:
         """Append frames in memory, where they are readable at once. They all go to one segment.
 
         An entry that moves the log's start begins a new segment, so that every replica can remove
-        the files of the deleted records in the same way.
+        the files of the deleted records in the same way. So does a first frame that
+        `orders.begins_segment`.
         """
         total = sum(map(len, frames))
-        moves_start = False
+        moves_start = bool(entries) and entries[0].control and begins_segment(frames[0])
         for entry in entries:
             moves_start |= entry.log_start is not None
         if self._must_roll(total, moves_start):
@@ -229,7 +226,7 @@ class SegmentLog:
                     frame,
                     index.open_crc,
                     index.max_timestamp_ms,
-                    state.apply(header),
+                    state.apply(header, frame),
                 )
             )
             active.append(header, frame, end)
@@ -292,7 +289,7 @@ class SegmentLog:
         first = removed[-1] if removed and removed[-1].base == end else None
         if first is None:
             self.state.forget()
-        self.state.truncate_terms(end)
+        self.state.truncate(end)
         self.states.truncate(end)
         while self.active.base > end:
             self.segments.pop().retire()
@@ -352,8 +349,8 @@ class SegmentLog:
         if directory.truncations != moment:
             return
         for frame in self.tail.frames_from(end):
-            for _, header in iterate_frames(frame):
-                state.apply(header)
+            for at, header in iterate_frames(frame):
+                state.apply(header, frame, at)
         self.state.adopt(state)
 
     # Writing.
@@ -466,10 +463,11 @@ class SegmentLog:
 
     # The start.
 
-    async def retained_from(self, policy: RetentionPolicy, now_ms: int) -> Position:
-        """Return the first offset that the policy keeps. Raises LogCorrupt.
+    async def extents(self, policy: RetentionPolicy, now_ms: int) -> list[SegmentExtent]:
+        """Describe the segments, or return nothing if the log changed meanwhile. Raises LogCorrupt.
 
-        This also closes a stale active segment, so that a later call can let it expire.
+        This also closes the active segment if it is stale, so that a later call describes it as a
+        closed one, which can expire or be cleaned.
         """
         extents: list[SegmentExtent] = []
         for segment in list(self.segments):
@@ -481,11 +479,11 @@ class SegmentLog:
             extents.append(SegmentExtent(segment.end, segment.size, latest, segment.created_at_ms))
         active = self.active
         if not extents or extents[-1].end != active.end:
-            return self.start.end
+            return []
         age_ms = self.directory.settings().segment_age_ms
         if active.end > active.base and is_stale(extents[-1], policy, age_ms, now_ms):
             self.roll()
-        return Position(retained_from(extents, self.start.end, policy, now_ms))
+        return extents
 
     async def move_start(self, start: Position) -> None:
         """Move the start to the last batch boundary at or below `start`. Raises LogCorrupt.
@@ -504,7 +502,7 @@ class SegmentLog:
         self.start_state = start_state
         self.start = self.position_at(boundary)
         self.directory.truncations += 1
-        self.state.forget_terms_below(boundary)
+        self.state.forget_below(boundary)
         dropped = [s for s in self.segments[:-1] if s.end <= boundary]
         del self.segments[: len(dropped)], self._bases[: len(dropped)]
         for segment in dropped:
@@ -542,10 +540,10 @@ class SegmentLog:
             frames = await self._read(Position(end), Position(offset), FOLD_BYTES, below_start=True)
             if not frames:
                 break
-            for _, header in iterate_frames(frames):
+            for at, header in iterate_frames(frames):
                 if (frame_end := header.positions()[1]) > offset:
                     return state, end
-                state.apply(header)
+                state.apply(header, frames, at)
                 end = frame_end
         return state, end
 

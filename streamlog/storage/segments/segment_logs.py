@@ -2,6 +2,7 @@
 
     groups/<group id, 16 hex digits>/<generation, 8 hex digits>/             segments
     groups/<group id, 16 hex digits>/<generation, 8 hex digits>.snapshot     state machine snapshot
+    groups/<group id, 16 hex digits>/<generation, 8 hex digits>.history/     cleaned records
     groups/<group id, 16 hex digits>/<generation, 8 hex digits>.installing/  install in progress
 
 Generation 1 is the log that was created on this node, and each snapshot install takes the next
@@ -36,6 +37,7 @@ from streamlog.storage.segments.segment_scan import scan_segment
 
 GROUPS_DIRECTORY: Final = "groups"
 _INSTALLING: Final = ".installing"
+_HISTORY: Final = ".history"
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +122,7 @@ class SegmentLogs:
                 base,
                 interval=self.settings_of(creation).index_interval_bytes,
                 stop_offset=end,
-                visit=lambda header: terms.append(header.term),
+                visit=lambda header, _: terms.append(header.term),
             )
         except DamagedFile as error:
             raise LogCorrupt(creation.group_id, error.path, error.detail) from error
@@ -151,6 +153,11 @@ def snapshot_path(group_id: GroupId, generation: int) -> str:
     return log_directory(group_id, generation) + ".snapshot"
 
 
+def history_directory(group_id: GroupId, generation: int) -> str:
+    """Return the directory of the history for one generation of a group's log."""
+    return log_directory(group_id, generation) + _HISTORY
+
+
 def group_of(name: str) -> GroupId | None:
     """Return the group id for a name in the `groups` directory, or None for any other name."""
     try:
@@ -166,7 +173,7 @@ def copies_beside(names: Sequence[str], generation: int) -> list[str]:
     """
     found: list[str] = []
     for name in names:
-        stem = name.removesuffix(".snapshot").removesuffix(_INSTALLING)
+        stem = name.removesuffix(".snapshot").removesuffix(_INSTALLING).removesuffix(_HISTORY)
         try:
             other = len(stem) == 8 and int(stem, 16) != generation
         except ValueError:

@@ -11,6 +11,7 @@ from replication.ports import Clock, Disk, Worker
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.segments.file_cache import OPEN_FILES_MAX, FileCache
 from streamlog.storage.segments.log_tail import TAIL_BYTES_MAX, TailMemory
+from streamlog.storage.segments.orders import OrderedLogs
 from streamlog.storage.segments.segment_index import SegmentIndex
 
 INDEX_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -84,6 +85,7 @@ class SegmentResources:
     tail_memory: TailMemory
     indexes: IndexCache
     damage: DamageReports
+    ordered: OrderedLogs
     worker: Worker
 
     @staticmethod
@@ -104,5 +106,6 @@ class SegmentResources:
             TailMemory(tail_bytes_max),
             IndexCache(index_bytes_max),
             DamageReports(),
+            OrderedLogs(),
             worker or Worker(),
         )

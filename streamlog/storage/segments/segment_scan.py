@@ -60,11 +60,11 @@ async def scan_segment(
     interval: int,
     stop_offset: int,
     stop_position: int | None = None,
-    visit: Callable[[BatchHeader], object] | None = None,
+    visit: Callable[[BatchHeader, bytes], object] | None = None,
 ) -> ScannedSegment:
     """Check frames until `stop_offset` or `stop_position` is reached.
 
-    `visit` is called with each header after its frame was checked, and may raise CorruptFrame.
+    `visit` is called with each header and frame after the check, and may raise CorruptFrame.
     Raises DamagedFile if the file ends early or a check fails, UnknownVersion, or OSError.
     """
     path = file.path
@@ -95,7 +95,7 @@ async def scan_segment(
             control = header.format_and_flags & CONTROL
             index.append(end, begin + at, frame, None if control else header.max_timestamp_ms)
             if visit is not None:
-                visit(header)
+                visit(header, frame)
             _, end = header.positions()
             at += header.frame_bytes
     except CorruptFrame as error:

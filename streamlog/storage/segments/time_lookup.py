@@ -27,8 +27,7 @@ async def find_timestamp(
 ) -> tuple[Offset, int] | None:
     """Return the offset and timestamp of the first record at or after `timestamp_ms`, or None.
 
-    The search begins at the batch boundary `start`, or at the log's start if that is higher. Raises
-    LogCorrupt.
+    The search begins at `start`, or at the log's start if that is higher. Raises LogCorrupt.
     """
     end = Position(log.active.end)
     at = max(start, log.start.end)
@@ -93,7 +92,7 @@ async def _find_in_batch(
         return first, header.first_timestamp_ms
     search = partial(_search, header, payload, first, timestamp_ms)
     try:
-        if header.version == KAFKA_FORMAT_VERSION:
+        if header.version == KAFKA_FORMAT_VERSION or is_sparse(header):
             return await log.directory.resources.worker.run(search)
         return search()
     except MalformedPayload as error:

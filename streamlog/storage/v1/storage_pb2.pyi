@@ -179,3 +179,65 @@ class Checkpoint(_message.Message):
     outdated_lsn: int
     journal_has_gaps: bool
     def __init__(self, generation: _Optional[int] = ..., begin_lsn: _Optional[int] = ..., first_file_sequence: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupCheckpoint, _Mapping]]] = ..., deleted_groups: _Optional[_Iterable[int]] = ..., clean_stop: bool = ..., first_file_lsn: _Optional[int] = ..., directory_id_high: _Optional[int] = ..., directory_id_low: _Optional[int] = ..., released_below_sequence: _Optional[int] = ..., heard: _Optional[_Iterable[_Union[HeardJournal, _Mapping]]] = ..., outdated_lsn: _Optional[int] = ..., journal_has_gaps: bool = ...) -> None: ...
+
+class CleaningOrder(_message.Message):
+    __slots__ = ("position", "start_offset", "data_start_offset", "rewrite_below", "compact_below", "required_below", "tombstones_below", "marks", "erasure_salt", "erased_digests")
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    START_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    DATA_START_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    REWRITE_BELOW_FIELD_NUMBER: _ClassVar[int]
+    COMPACT_BELOW_FIELD_NUMBER: _ClassVar[int]
+    REQUIRED_BELOW_FIELD_NUMBER: _ClassVar[int]
+    TOMBSTONES_BELOW_FIELD_NUMBER: _ClassVar[int]
+    MARKS_FIELD_NUMBER: _ClassVar[int]
+    ERASURE_SALT_FIELD_NUMBER: _ClassVar[int]
+    ERASED_DIGESTS_FIELD_NUMBER: _ClassVar[int]
+    position: int
+    start_offset: int
+    data_start_offset: int
+    rewrite_below: int
+    compact_below: int
+    required_below: int
+    tombstones_below: int
+    marks: _containers.RepeatedCompositeFieldContainer[CleaningMark]
+    erasure_salt: bytes
+    erased_digests: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, position: _Optional[int] = ..., start_offset: _Optional[int] = ..., data_start_offset: _Optional[int] = ..., rewrite_below: _Optional[int] = ..., compact_below: _Optional[int] = ..., required_below: _Optional[int] = ..., tombstones_below: _Optional[int] = ..., marks: _Optional[_Iterable[_Union[CleaningMark, _Mapping]]] = ..., erasure_salt: _Optional[bytes] = ..., erased_digests: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class CleaningMark(_message.Message):
+    __slots__ = ("offset", "since_ms")
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    offset: int
+    since_ms: int
+    def __init__(self, offset: _Optional[int] = ..., since_ms: _Optional[int] = ...) -> None: ...
+
+class HistoryManifest(_message.Message):
+    __slots__ = ("start_offset", "end_position", "compacted_offset", "files")
+    START_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    END_POSITION_FIELD_NUMBER: _ClassVar[int]
+    COMPACTED_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    FILES_FIELD_NUMBER: _ClassVar[int]
+    start_offset: int
+    end_position: int
+    compacted_offset: int
+    files: _containers.RepeatedCompositeFieldContainer[HistoryFile]
+    def __init__(self, start_offset: _Optional[int] = ..., end_position: _Optional[int] = ..., compacted_offset: _Optional[int] = ..., files: _Optional[_Iterable[_Union[HistoryFile, _Mapping]]] = ...) -> None: ...
+
+class HistoryFile(_message.Message):
+    __slots__ = ("serial", "base_offset", "end_offset", "size_bytes", "created_at_ms", "max_timestamp_ms", "first_tombstone_offset")
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
+    BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    END_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CREATED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    MAX_TIMESTAMP_MS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_TOMBSTONE_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    serial: int
+    base_offset: int
+    end_offset: int
+    size_bytes: int
+    created_at_ms: int
+    max_timestamp_ms: int
+    first_tombstone_offset: int
+    def __init__(self, serial: _Optional[int] = ..., base_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., max_timestamp_ms: _Optional[int] = ..., first_tombstone_offset: _Optional[int] = ...) -> None: ...

@@ -322,7 +322,7 @@ class LogFiles:
         if computed is not None and batch.header.term < computed.last_term:
             computed = self._computed = None
         if computed is not None:
-            computed.apply(batch.header)
+            computed.apply(batch.header, batch.frame)
 
     async def _compare(self, end: int) -> None:
         """Compare the saved state at `end` with the computed one, and continue from it if they

@@ -15,7 +15,7 @@ from hypothesis.stateful import (
 )
 
 from replication.types import Position
-from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy
+from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy, retained_from
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
 from streamlog.storage.segments.time_lookup import find_record, find_timestamp
 from tests.support.simulated.segment_harness import Batch, ModelLog, SegmentHarness, turns
@@ -202,7 +202,9 @@ class SegmentLogMachine(RuleBasedStateMachine):
     def look_for_retention(self, age_ms: int, size_bytes: int) -> None:
         """Closes a stale segment; what it names is a boundary, and everything can still be read."""
         policy = RetentionPolicy(age_ms, size_bytes)
-        kept_from = self.h.run(self.h.log.retained_from(policy, 1_800_000_000_000))
+        now_ms = 1_800_000_000_000
+        extents = self.h.run(self.h.log.extents(policy, now_ms))
+        kept_from = retained_from(extents, self.h.model.start, policy, now_ms)
         assert kept_from in self.h.model.boundaries()
         if policy == RetentionPolicy(UNLIMITED, UNLIMITED):
             assert kept_from == self.h.model.start

@@ -108,6 +108,9 @@ class MemoryGroup:
     def ask_for_snapshot(self, through: Position) -> bool:
         return self.snapshots is not None and self.snapshots.save_snapshot_soon(through)
 
+    def propose_control(self, draft: EntryDraft) -> Proposal:
+        raise NotImplementedError
+
     async def move_log_start(self, start: Position) -> None:
         raise NotImplementedError
 

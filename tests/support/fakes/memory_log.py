@@ -188,8 +188,19 @@ class MemoryLog:
         membership: Membership,
         log_state: bytes,
         snapshot: bytes | None,
+        history: bytes = b"",
     ) -> LogInstaller:
         raise NotImplementedError
+
+    async def copy_history(self) -> None:
+        return None
+
+    orders = ()
+
+    @property
+    def records(self) -> MemoryLog:
+        """The log has no history and no slots, so it can stand in for its StoredRecords."""
+        return self
 
     def log_state(self, end: Position) -> bytes:
         return b""

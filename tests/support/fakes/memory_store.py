@@ -212,11 +212,15 @@ class MemoryReplicaLog:
         membership: Membership,
         log_state: bytes,
         snapshot: bytes | None,
+        history: bytes = b"",
     ) -> LogInstaller:
         await asyncio.sleep(0.001)
         contents = Contents(self.creation, start=start, base_membership=membership)
         contents.snapshot = None if snapshot is None else (start, snapshot)
         return _Installer(self, self._store, contents)
+
+    async def copy_history(self) -> None:
+        return None
 
     def log_state(self, end: Position) -> bytes:
         assert end == self.start.end
@@ -238,6 +242,9 @@ class _Installer:
             return self._contents.start
         meta, _ = entries[-1]
         return LogPosition(meta.term, meta.end)
+
+    async def write_history(self, frames: bytes) -> None:
+        raise NotImplementedError
 
     async def write(self, frames: bytes) -> None:
         metas, cut = self._store.codec.split(self._log.creation, frames)

@@ -142,7 +142,7 @@ class ModelLog:
         state = LogState()
         for entry in self.entries:
             if entry.end <= end:
-                state.apply(read_header(entry.frame))
+                state.apply(read_header(entry.frame), entry.frame)
         return state
 
     def find_timestamp(self, timestamp_ms: int) -> tuple[int, int] | None:
@@ -297,10 +297,10 @@ class SegmentHarness:
         assert log.term_at(Position(model.end + 1)) is None
         if log.state.exact:
             expected = model.state(model.end)
-            expected.forget_terms_below(model.start)
+            expected.forget_below(model.start)
             assert frozen(log.state, model.end) == frozen(expected, model.end)
         expected = model.state(model.start)
-        expected.forget_terms_below(model.start)
+        expected.forget_below(model.start)
         found = batch_pb2.LogStateSnapshot.FromString(log.log_state(Position(model.start)))
         wanted = batch_pb2.LogStateSnapshot.FromString(frozen(expected, model.start))
         assert found.producers == wanted.producers

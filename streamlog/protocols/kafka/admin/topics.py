@@ -172,7 +172,7 @@ async def _await_propagation(parts: Parts, names: Sequence[str], timeout_ms: int
 async def delete_records(
     parts: Parts, request: Request[trim.DeleteRecordsRequest]
 ) -> trim.DeleteRecordsResponse:
-    """Delete the records below each offset. The batch that contains the offset stays whole."""
+    """Delete the records below each offset."""
 
     async def trimmed(
         name: str, wanted: trim.DeleteRecordsPartition

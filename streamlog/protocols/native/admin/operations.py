@@ -13,6 +13,7 @@ from streamlog.cluster.metadata.records import Assignment
 from streamlog.cluster.metadata.state import NodeCondition, Partition
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.leaders import known_leader
+from streamlog.partitions.orders import start_offset
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.v1 import admin_service_pb2 as pb
 
@@ -118,7 +119,7 @@ class OperationsService:
         stored, sent = group.replica_progress(), group.copied
         move.progress_known = True
         offset_at = group.creation.offset_at
-        move.start_offset, move.end_offset = offset_at(group.start), offset_at(group.log.end.end)
+        move.start_offset, move.end_offset = start_offset(group), offset_at(group.log.end.end)
         for replica in partition.replicas:
             if not group.membership.is_voter(replica.replica_id):
                 own = replica.replica_id

@@ -13,6 +13,7 @@ from replication.types import METADATA_GROUP
 from streamlog.cluster.local_replicas import KIND
 from streamlog.cluster.problems import NodeProblems
 from streamlog.cluster.view import ClusterView
+from streamlog.partitions.orders import start_offset
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.group.group_log import GroupLog
@@ -104,7 +105,7 @@ class ReplicaService:
             topic=topic,
             partition=group.creation.partition,
             role=self._role(group),
-            start_offset=group.creation.offset_at(group.start),
+            start_offset=start_offset(group),
             end_offset=group.creation.offset_at(log.end.end),
             committed_end_offset=group.creation.offset_at(group.commit_end),
             size_bytes=log.size_bytes,

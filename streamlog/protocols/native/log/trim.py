@@ -1,7 +1,8 @@
 """Serves TrimPartitions, which deletes the records below an offset at an operator's request.
 
 As with retention, the leader moves the log's start with a control entry that every replica applies.
-The response is sent when that entry is committed.
+The response is sent when that entry is committed. Below cluster version 9, the batch that contains
+the offset stays whole.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from functools import partial
 
 from replication.types import Offset
 from streamlog.cluster.view import ClusterView
+from streamlog.model.cluster_version import COMPACTION
 from streamlog.model.errors import StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.partitions.partition import Partition
@@ -43,18 +45,21 @@ async def trim_partitions(
         except StreamlogError as error:
             blank.error.CopyFrom(to_proto(error))
             return blank
+        is_exact = view.state is not None and view.state.cluster_version >= COMPACTION
         return await answered_by_leader(
-            partitions, blank, partial(_fill, trim.before_offset, timeout_ms / 1_000)
+            partitions, blank, partial(_fill, trim.before_offset, is_exact, timeout_ms / 1_000)
         )
 
     results = await each_in_order("trims", request.trims, one)
     return log_service_pb2.TrimPartitionsResponse(results=results)
 
 
-async def _fill(before: int, timeout_s: float, partition: Partition, result: Trimmed) -> None:
+async def _fill(
+    before: int, is_exact: bool, timeout_s: float, partition: Partition, result: Trimmed
+) -> None:
     start = partition.start
     async with asyncio.timeout(timeout_s):
-        result.start_offset = moved = await partition.trim(Offset(before))
+        result.start_offset = moved = await partition.trim(Offset(before), is_exact=is_exact)
     if moved > start:
         _LOG.info(
             "log_trimmed",

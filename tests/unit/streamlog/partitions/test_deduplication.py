@@ -239,7 +239,7 @@ def test_a_log_that_can_not_be_read_takes_no_ids(make, monkeypatch):
 
     world = make()
     with monkeypatch.context() as patch:
-        patch.setattr(type(world.partition().log), "offset_for_timestamp", damaged)
+        patch.setattr(type(world.partition().log.records), "find", damaged)
         assert [world.produce("a").error.reason for _ in range(2)] == ["OVERLOADED", "CORRUPT_LOG"]
     world.run(2)
     assert world.send("a") == [0]

@@ -45,14 +45,9 @@ SPECS = [
 class TimedLog(MemoryLog):
     """Each record's timestamp is ten times its offset."""
 
-    async def offset_for_timestamp(
-        self, timestamp_ms: int, start: Position
-    ) -> tuple[Position, int] | None:
-        at = max(start, Position(-(-timestamp_ms // 10)))
-        return (at, 10 * at) if at < self.end.end else None
-
-    async def record_at(self, offset: Position, end: Position) -> tuple[Position, int] | None:
-        return (offset, 10 * offset) if offset < end else None
+    async def find(self, offset, end, timestamp_ms=None):
+        at = max(offset, -(-(timestamp_ms or 0) // 10))
+        return (at, 10 * at) if at < end else None
 
 
 def created() -> ClusterView:

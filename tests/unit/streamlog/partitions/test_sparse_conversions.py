@@ -7,7 +7,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from replication.types import Position
+from replication.types import Offset
 from streamlog.client.arrow.batches import record_batch
 from streamlog.client.scan import BatchSlice
 from streamlog.model.batch import RECORDS_PER_BATCH_MAX, read_header
@@ -78,7 +78,7 @@ def test_records_that_contradict_the_header_are_corrupt(deltas, count, kafka):
 
 def test_record_ids_keep_their_offsets():
     frame = sparse_draft([2, 3, 7], 10).frame(BASE, 1, FIRST_MS)
-    batches, end = _stored_ids(frame, Position(0), "holder")
+    batches, end = _stored_ids(frame, Offset(0), "holder")
     found = [pair for each in batches for pair in enumerate(each.ids, each.base_offset)]
     assert (found, end) == ([(102, b"2"), (103, b"3"), (107, b"7")], 110)
 

@@ -78,6 +78,8 @@ def test_the_live_settings_are_these() -> None:
         "auto.create.topics",
         "balance.leaders",
         "balance.replicas",
+        "cleaner.bytes.per.second",
+        "cleaner.memory.bytes",
         "clock.offset.max.ms",
         "connection.inflight.bytes",
         "default.partitions",

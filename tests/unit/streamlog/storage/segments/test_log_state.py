@@ -41,7 +41,7 @@ def of_one_producer(batches: int, *, size: int = 2) -> LogState:
     """A producer wrote so many batches, beginning at sequence and offset 0."""
     state = LogState()
     for n in range(batches):
-        state.apply(batch(n * size, size, producer=(7, 0, n * size)))
+        state.apply(batch(n * size, size, producer=(7, 0, n * size)), b"")
     return state
 
 
@@ -81,14 +81,14 @@ def test_a_newer_epoch_begins_anew_and_fences_the_older() -> None:
     state = of_one_producer(2)
     assert state.check_sequence(7, 1, 0, 1) == Fresh()
     assert reason_of(state, 7, 1, 4, 1) is Reason.OUT_OF_ORDER_SEQUENCE
-    state.apply(batch(4, producer=(7, 1, 0)))
+    state.apply(batch(4, producer=(7, 1, 0)), b"")
     assert reason_of(state, 7, 0, 4, 1) is Reason.PRODUCER_FENCED
 
 
 def test_sequences_wrap() -> None:
     """After 2^31 - 1 comes 0."""
     state = LogState()
-    state.apply(batch(0, 2, producer=(7, 0, SEQUENCE_COUNT - 1)))
+    state.apply(batch(0, 2, producer=(7, 0, SEQUENCE_COUNT - 1)), b"")
     assert state.check_sequence(7, 0, 1, 1) == Fresh()
     assert state.check_sequence(7, 0, SEQUENCE_COUNT - 1, 2) == Duplicate(0, 1, 1_000)
 
@@ -98,13 +98,13 @@ def test_undo_is_exact() -> None:
     state = of_one_producer(6)
     before = state.freeze(12)
     undos = [
-        state.apply(batch(12, 2, producer=(7, 0, 12), term=2)),
-        state.apply(batch(14, 1, producer=(8, 0, 0), term=3)),
-        state.apply(batch(15, 1, producer=(7, 1, 0), term=3)),
+        state.apply(batch(12, 2, producer=(7, 0, 12), term=2), b""),
+        state.apply(batch(14, 1, producer=(8, 0, 0), term=3), b""),
+        state.apply(batch(15, 1, producer=(7, 1, 0), term=3), b""),
     ]
     for undo in reversed(undos):
         state.undo(undo)
-    state.truncate_terms(12)
+    state.truncate(12)
     assert state.freeze(12) == before
 
 
@@ -113,7 +113,7 @@ def test_what_was_applied_while_the_state_was_not_exact_can_not_be_undone() -> N
     Undoing it as if it did once left batches in the window that the log did not hold."""
     state = of_one_producer(2)
     state.forget()
-    undo = state.apply(batch(4, 2, producer=(7, 0, 4)))
+    undo = state.apply(batch(4, 2, producer=(7, 0, 4)), b"")
     rebuilt = of_one_producer(3)
     state.adopt(rebuilt)
     assert state.check_sequence(7, 0, 4, 2) == Duplicate(4, 5, 1_004)
@@ -127,7 +127,7 @@ def test_what_was_applied_while_the_state_was_not_exact_can_not_be_undone() -> N
 def test_a_snapshot_says_all() -> None:
     """Serialized and restored, or frozen and thawed, the state answers as before."""
     state = of_one_producer(6)
-    state.apply(batch(12, 3, producer=(8, 2, 0), term=4))
+    state.apply(batch(12, 3, producer=(8, 2, 0), term=4), b"")
     frozen = state.freeze(15)
     assert frozen is not None
     restored, end = restore_log_state(frozen.serialize(), "here")
@@ -143,9 +143,9 @@ def test_terms_tell_who_wrote_an_offset() -> None:
     """Also after the log lost its beginning, as far as it still holds something."""
     state = LogState()
     for base, term in ((0, 1), (10, 3), (20, 4)):
-        state.apply(batch(base, 10, term=term))
+        state.apply(batch(base, 10, term=term), b"")
     assert [state.term_of(offset) for offset in (0, 9, 10, 19, 20, 29)] == [1, 1, 3, 3, 4, 4]
-    state.forget_terms_below(15)
+    state.forget_below(15)
     assert state.terms == [(3, 10), (4, 20)]
-    state.truncate_terms(20)
+    state.truncate(20)
     assert state.last_term == 3

@@ -372,12 +372,12 @@ def test_look_ups_and_trims_inside_of_a_batch(world):
     base = world.produce(batch(KINDS, "snappy")).base_offset
     world.produce(batch(KINDS))
     world.trim(base + 2)
-    assert world.look_up(EARLIEST) == (base, -1)
+    assert world.look_up(EARLIEST) == (base + 2, -1)
     assert world.look_up(BASE_MS + 6) == world.look_up(MAX_TIMESTAMP) == (base + 2, BASE_MS + 900)
     assert world.look_up(BASE_MS + 901) == (-1, -1)
     of_lag = {"topic_id": world.topic_id, "spec": OFFSET_SPEC_RECORD, "offset": base + 1}
     (answer,) = world.call("ListOffsets", world.admin, queries=[of_lag]).answers
-    assert (answer.offset, answer.timestamp_ms) == (base + 1, BASE_MS - 70)
+    assert (answer.offset, answer.timestamp_ms) == (base + 2, BASE_MS + 900)
 
 
 @pytest.mark.long

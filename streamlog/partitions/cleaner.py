@@ -1,0 +1,199 @@
+"""Carries out the cleaning orders of all replicas on this node, one at a time and at a limited rate.
+
+For each replica, the cleaner removes deleted history files, runs a pass if one is due
+(`streamlog/storage/group/cleaning`), and then releases the cleaned part of the Raft log. A follower
+that needs released entries must get a whole copy instead. A leader therefore waits a while for its
+followers, so that the restart of a node costs no copy.
+
+The cleaner looks only at replicas whose log has received an order, so it costs an idle node nothing.
+A failure concerns one replica. It is logged and shown in `backlog`, and the cleaner tries again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from dataclasses import dataclass
+from typing import Final, cast
+
+from replication.errors import OffsetOutOfRange, ReplicationError
+from replication.group import GroupHost, ReplicatedGroup
+from replication.ports import Clock, Random
+from replication.types import GroupId
+from streamlog.cluster.view import ClusterView
+from streamlog.model.record_set import MalformedPayload
+from streamlog.model.settings.live import LiveSettings
+from streamlog.model.settings.topic import UNLIMITED, TopicConfig
+from streamlog.storage.group.cleaning import CleaningSettings, drop_deleted, is_due
+from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.history.history import HistoryClosed
+from streamlog.storage.segments.orders import Order, OrderedLogs, committed_order
+
+PAUSE_MS: Final = 250
+"""How often the cleaner looks at replicas that wait for a commit, a follower or a reader."""
+FOLLOWER_WAIT_MS: Final = 300_000
+"""The longest time for which a leader keeps cleaned entries for a follower."""
+ERASURE_WAIT_MS: Final = 5_000
+"""The same if those entries hold erased records."""
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class Backlog:
+    """The state of a replica that has unfinished work. Times are monotonic milliseconds."""
+
+    due_since_ms: float | None = None
+    """Since when a pass has been due without one finishing, or None if none is due."""
+    failure: str = ""
+    """Why the last attempt failed, or "" if it did not."""
+    retry_at_ms: float = 0.0
+    held_since_ms: float | None = None
+    """Since when the leader has kept cleaned entries for a follower."""
+
+
+class Cleaner:
+    """Cleans the replicas of one node."""
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        view: ClusterView,
+        host: GroupHost,
+        ordered: OrderedLogs,
+        clock: Clock,
+        random: Random,
+    ) -> None:
+        self._settings, self._view, self._host, self._ordered = settings, view, host, ordered
+        self._clock, self._random = clock, random
+        self._paced_until_ms = 0.0
+        self.backlog: dict[GroupId, Backlog] = {}
+        self.passes = 0
+        """The number of passes that have finished since the node started."""
+        self.read_bytes = 0
+        """The stored bytes that passes have read since the node started."""
+        self.removed_records = 0
+        """The number of records that passes have removed from this node's replicas."""
+
+    async def run(self) -> None:
+        """Clean until cancelled."""
+        while True:
+            for group_id in self._ordered.take():
+                self.backlog.setdefault(group_id, Backlog())
+            for group_id in sorted(self.backlog, key=self._urgency):
+                await asyncio.sleep(0)
+                if await self._attend(group_id, self.backlog[group_id]):
+                    del self.backlog[group_id]
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PAUSE_MS / 1_000 if self.backlog else None):
+                    await self._ordered.wait()
+
+    def _urgency(self, group_id: GroupId) -> int:
+        """Put first the replicas that cannot serve readers, and those with an erasure."""
+        group = self._host.groups.get(group_id)
+        if group is None or not (log := cast("GroupLog", group.log)).orders:
+            return 1
+        records = log.records
+        erases = any(each.erasure and each.position > records.cleaned_end for each in log.orders)
+        return 0 if erases or not records.has_compacted_required else 1
+
+    async def _attend(self, group_id: GroupId, backlog: Backlog) -> bool:
+        """Do the replica's next piece of work, and return whether nothing is left to do."""
+        group = self._host.groups.get(group_id)
+        if group is None or not cast("GroupLog", group.log).orders:
+            return True
+        if self._clock.monotonic_ms() < backlog.retry_at_ms:
+            return False
+        try:
+            is_done = await self._clean(group, backlog)
+        except (HistoryClosed, OffsetOutOfRange):
+            return False  # The log was replaced, or the records were deleted meanwhile.
+        except (ReplicationError, MalformedPayload, OSError) as error:
+            if not backlog.failure:
+                _LOG.warning("cleaning_failed", extra={**self._names(group), "reason": str(error)})
+            backlog.failure = str(error)
+            backlog.retry_at_ms = self._clock.monotonic_ms() + self._settings.now.retention_check_ms
+            return False
+        backlog.failure = ""
+        return is_done
+
+    async def _clean(self, group: ReplicatedGroup, backlog: Backlog) -> bool:
+        log = cast("GroupLog", group.log)
+        records = log.records
+        records.check_whole()
+        order = committed_order(records.orders, group.commit_end)
+        await drop_deleted(records, order)
+        if is_due(records, order):
+            if backlog.due_since_ms is None:
+                backlog.due_since_ms = self._clock.monotonic_ms()
+            await self._run_pass(group, order)
+        if log.records is not records or is_due(records, order):
+            return False
+        backlog.due_since_ms = None
+        if not self._may_release(group, backlog):
+            return False
+        backlog.held_since_ms = None
+        log.release_cleaned()
+        return order == records.last_order and not records.history.has_unlisted_files
+
+    async def _run_pass(self, group: ReplicatedGroup, order: Order) -> None:
+        log, began_ms = cast("GroupLog", group.log), self._clock.monotonic_ms()
+        cleaning = await log.begin_cleaning(order, self._settings_of(group), self._pace)
+        try:
+            await cleaning.run()
+        finally:
+            self.removed_records += cleaning.removed
+        self.passes += 1
+        _LOG.info(
+            "log_cleaned",
+            extra={
+                **self._names(group),
+                "end": log.records.history.end_offset,
+                "removed": cleaning.removed,
+                "size_bytes": log.records.history.size_bytes,
+                "duration_ms": round(self._clock.monotonic_ms() - began_ms),
+            },
+        )
+
+    def _may_release(self, group: ReplicatedGroup, backlog: Backlog) -> bool:
+        """Return whether the cleaned entries may leave the Raft log now."""
+        log, now_ms = cast("GroupLog", group.log), self._clock.monotonic_ms()
+        history = log.records.history
+        end = history.manifest.end
+        if end <= log.start.end:
+            return True
+        if history.copies or end > group.commit_end:
+            backlog.held_since_ms = None  # The receiver of a copy gets its time afterwards.
+            return False
+        if min(group.replica_progress().values(), default=end) >= end:
+            return True
+        if backlog.held_since_ms is None:
+            backlog.held_since_ms = now_ms
+        erases = any(each.erasure and log.start.end < each.position <= end for each in log.orders)
+        return now_ms - backlog.held_since_ms >= (ERASURE_WAIT_MS if erases else FOLLOWER_WAIT_MS)
+
+    async def _pace(self, size_bytes: int) -> None:
+        """Count a read, and sleep long enough to keep to the rate."""
+        self.read_bytes += size_bytes
+        now_ms = self._clock.monotonic_ms()
+        pause_ms = max(0.0, self._paced_until_ms - now_ms)
+        due_ms = 1_000 * size_bytes / self._settings.now.cleaner_bytes_per_second
+        self._paced_until_ms = now_ms + pause_ms + due_ms
+        await asyncio.sleep(pause_ms / 1_000)
+
+    def _settings_of(self, group: ReplicatedGroup) -> CleaningSettings:
+        topic = self._view.topic_by_id(group.creation.topic_id)
+        config = TopicConfig() if topic is None else topic.config
+        expires = config.deletes and config.retention_ms != UNLIMITED
+        return CleaningSettings(
+            file_bytes=config.segment_bytes,
+            file_age_ms=min(config.segment_ms, config.retention_ms) if expires else None,
+            compression_level=0 if config.compression_type == "none" else config.compression_level,
+            map_bytes=self._settings.now.cleaner_memory_bytes,
+            secret=self._random.getrandbits(128).to_bytes(16),
+        )
+
+    def _names(self, group: ReplicatedGroup) -> dict[str, object]:
+        topic = self._view.topic_by_id(group.creation.topic_id)
+        return {"topic": topic.name if topic else "", "partition": group.creation.partition}

@@ -1,0 +1,130 @@
+"""Decides what a leader's next cleaning order is. It does no I/O.
+
+**Compaction** begins when the closed segments that are not compacted make up the topic's dirty
+ratio, or when the oldest of them exceeds the maximum lag. It then covers every segment that is old
+enough, which may include the active one.
+
+**A tombstone** goes through three stages, and a mark remembers when each began:
+1. Compaction up to it is ordered. Replicas get a grace period to carry that out.
+2. Compaction up to it is required, so a replica that still has older records of its key serves no
+   reader. From then on, no reader can get such a record.
+3. `delete.retention.ms` later, the tombstone is removed. A reader that got an older record has had
+   that long to reach the tombstone, whichever replicas it read from.
+
+The leader asks no replica how far it is, so one that is away delays nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import pairwise, zip_longest
+from typing import Final
+
+from replication.types import GroupCreation, Offset, Position
+from streamlog.model.settings.topic import HOUR_MS, UNLIMITED, TopicConfig
+from streamlog.storage.segments.orders import Mark, Order
+from streamlog.storage.segments.retention import SegmentExtent
+from streamlog.storage.segments.segment_index import NO_TIMESTAMP
+
+GRACE_MS_MAX: Final = HOUR_MS
+"""The grace period is `delete.retention.ms`, but at most this long."""
+MARKS_MAX: Final = 32
+
+
+def cleanable_end(
+    last: Order,
+    extents: Sequence[SegmentExtent],
+    creation: GroupCreation,
+    config: TopicConfig,
+    now_ms: int,
+    held: int | None = None,
+) -> Position | None:
+    """Return the position up to which to compact or merge now, or None if that is not due.
+
+    Args:
+        last: The partition's last order, which the leader has carried out.
+        extents: The leader's files, of which the last is the active segment.
+        creation: Converts the positions.
+        config: The topic's settings.
+        now_ms: The time of the cluster clock.
+        held: The first offset that a queue still needs, if any.
+    """
+    done = last.compact_below if config.compacts else creation.offset_at(last.rewrite_below)
+    # A record must keep its id for as long as the partition has to recognize that id.
+    lag_ms = max(config.min_compaction_lag_ms, config.deduplication_window_ms)
+    clean_bytes = dirty_bytes = 0
+    end, oldest_ms = None, now_ms
+    for extent, following in zip_longest(extents, extents[1:]):
+        end_offset = creation.offset_at(Position(extent.end))
+        if end_offset <= max(done, last.start):
+            clean_bytes += extent.size_bytes
+            continue
+        newest_ms = extent.max_timestamp_ms
+        if newest_ms > now_ms:  # A timestamp in the future must not hold compaction back forever.
+            newest_ms = following.created_at_ms if following else now_ms
+        if (lag_ms and newest_ms > now_ms - lag_ms) or (held is not None and end_offset > held):
+            break
+        end = Position(extent.end)
+        if following is not None and newest_ms != NO_TIMESTAMP:
+            dirty_bytes += extent.size_bytes
+            oldest_ms = min(oldest_ms, extent.created_at_ms)
+    max_lag_ms = config.max_compaction_lag_ms
+    is_due = (
+        not config.compacts
+        or dirty_bytes >= config.min_cleanable_dirty_ratio * (clean_bytes + dirty_bytes)
+        or (max_lag_ms != UNLIMITED and now_ms - oldest_ms >= max_lag_ms)
+    )
+    return end if dirty_bytes and is_due else None
+
+
+def next_order(
+    last: Order,
+    end: Position | None,
+    first_tombstone: Offset | None,
+    creation: GroupCreation,
+    config: TopicConfig,
+    now_ms: int,
+) -> Order | None:
+    """Return the order to give after `last`, or None if none is needed.
+
+    `end` is the result of `cleanable_end`, and `first_tombstone` the first in the leader's history.
+    """
+    order = _aged(last, config.delete_retention_ms, now_ms) if config.compacts else last
+    if end is None:
+        has_tombstones = first_tombstone is not None and first_tombstone < order.required_below
+        return order if has_tombstones and order != last else None
+    order = replace(order, rewrite_below=max(order.rewrite_below, end))
+    if not config.compacts:
+        return order
+    offset = creation.offset_at(end)
+    return replace(
+        order, compact_below=offset, marks=_thinned((*order.marks, Mark(offset, now_ms)))
+    )
+
+
+def _aged(order: Order, retention_ms: int, now_ms: int) -> Order:
+    """Move the marks that have waited long enough to their next stages."""
+    required, grace_ms = order.required_below, min(retention_ms, GRACE_MS_MAX)
+    marks = [mark for mark in order.marks if mark.offset <= required]
+    ordered = order.marks[len(marks) :]
+    if ripe := [mark.offset for mark in ordered if now_ms - mark.since_ms >= grace_ms]:
+        required = ripe[-1]
+        marks.append(Mark(required, now_ms))
+    expired = [mark.offset for mark in marks if now_ms - mark.since_ms >= retention_ms]
+    removed = max(expired, default=order.tombstones_below)
+    marks += [mark for mark in ordered if mark.offset > required]
+    kept = tuple(mark for mark in marks if mark.offset > removed)
+    return replace(order, required_below=required, tombstones_below=removed, marks=kept)
+
+
+def _thinned(marks: tuple[Mark, ...]) -> tuple[Mark, ...]:
+    """Drop a mark if there are too many. Its tombstones then wait for the next mark.
+
+    The chosen mark is the one whose neighbours are closest in time, so that the marks spread evenly.
+    """
+    if len(marks) <= MARKS_MAX:
+        return marks
+    gaps = [abs(later.since_ms - earlier.since_ms) for earlier, later in pairwise(marks)]
+    dropped = min(range(1, len(gaps)), key=lambda index: gaps[index - 1] + gaps[index])
+    return marks[:dropped] + marks[dropped + 1 :]

@@ -1,0 +1,128 @@
+"""Gives a partition's cleaning orders, and moves its start. Only its leader can do either.
+
+`streamlog/storage/segments/orders` defines the orders. `retention` decides when to give one, and
+`cleaner` carries them out on each replica.
+
+Invariant: once a partition has a history, its start moves by an order before its Raft log's start
+does. Raft ignores a start below that of a replica's own log, so a replica would otherwise keep
+deleted records in its history.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Final, cast
+
+from replication.errors import LogCorrupt, NotLeader, OffsetOutOfRange
+from replication.group import ReplicatedGroup
+from replication.types import Offset, Position
+from streamlog.storage.entry_codec import order_draft
+from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.segments.orders import Erasure, Order
+
+ERASED_KEYS_MAX: Final = 1_000
+"""The most keys that one order erases."""
+
+
+def start_offset(group: ReplicatedGroup) -> Offset:
+    """Return the first offset that a partition's replica retains."""
+    log = cast("GroupLog", group.log)
+    if not log.orders:
+        return group.creation.offset_at(group.start)
+    return log.records.start(group.start, group.commit_end)[0]
+
+
+class Orders:
+    """Changes what one partition retains, one change at a time.
+
+    Each method returns when its change is committed. It raises NotLeader unless this replica is an
+    established leader, and LeadershipLost if the outcome is unknown.
+    """
+
+    __slots__ = ("_group", "_lock", "_log")
+
+    def __init__(self, group: ReplicatedGroup) -> None:
+        self._group = group
+        self._log = cast("GroupLog", group.log)
+        self._lock = asyncio.Lock()
+
+    async def move_start(self, position: Position, *, is_exact: bool = False) -> None:
+        """Delete the records below the offset of a committed position.
+
+        The batch that contains the offset stays whole, unless `is_exact` is set or the partition
+        has a history. Both need cluster version 9.
+        """
+        group, log = self._group, self._log
+        offset = group.creation.offset_at(position)
+        async with self._lock:
+            if log.records.last_order.rewrite_below:
+                await self._order_start(position)
+            try:
+                await group.move_log_start(position)
+            except OffsetOutOfRange:
+                if position >= log.start.end:  # Otherwise the cleaner has moved it further.
+                    raise
+            if is_exact and offset > start_offset(group):
+                await self._order_start(position)
+
+    async def give(self, plan: Callable[[Order], Order | None]) -> Order | None:
+        """Give the order that `plan` derives from the last one, and return it.
+
+        The order that `plan` gets already has the position of the new entry.
+        """
+        async with self._lock:
+            return await self._give(plan)
+
+    async def erase(self, keys: Sequence[bytes], salt: bytes) -> Position:
+        """Order every replica to remove all present records of 1 to ERASED_KEYS_MAX keys.
+
+        `salt` is random. Return the order's position, which `StoredRecords.has_erased` takes.
+        """
+        erasure = Erasure.of(keys, salt)
+        order = await self.give(
+            lambda last: replace(last, rewrite_below=last.position, erasure=erasure)
+        )
+        assert order is not None
+        return order.position
+
+    async def _order_start(self, position: Position) -> None:
+        start = self._group.creation.offset_at(position)
+        data_start = await self._data_end_before(position)
+        await self._give(
+            lambda last: (
+                replace(last, start=start, data_start=data_start)
+                if start > start_offset(self._group) and start >= last.start
+                else None
+            )
+        )
+
+    async def _give(self, plan: Callable[[Order], Order | None]) -> Order | None:
+        group, log = self._group, self._log
+        term, last = group.term, log.records.last_order
+        if not last.rewrite_below:
+            # So far the Raft log has determined the start. A caller may have left a move behind.
+            start = max([group.start, *(start for _, start in log.log_starts)])
+            if (offset := group.creation.offset_at(start)) > last.start:
+                last = replace(last, start=offset, data_start=await self._data_end_before(start))
+        if not group.established or group.term != term:
+            raise NotLeader(group.creation.group_id, group.term, group.leader)
+        if (order := plan(replace(last, position=log.end.end, erasure=None))) is not None:
+            clock = log.segment_log.directory.resources.clock
+            draft = order_draft(group.creation, order, clock.wall_ms())
+            await asyncio.shield(group.propose_control(draft).committed)
+        return order
+
+    async def _data_end_before(self, position: Position) -> Offset:
+        """Return the offset after the last record below a position, or else the position's own."""
+        creation = self._group.creation
+        if not creation.slot_bits and position >= self._log.start.end:
+            try:
+                state, boundary = await self._log.segment_log.state_at(position)
+            except (LogCorrupt, OffsetOutOfRange, OSError):
+                pass  # Damage must not prevent the deletion of the damaged records.
+            else:
+                if boundary == position:
+                    return Offset(state.data_end)
+        return creation.offset_at(position)

@@ -1,0 +1,233 @@
+"""Carries out a committed cleaning order on one replica, one file at a time.
+
+A *pass* has two steps:
+1. It maps the keys of the range that is not compacted yet. If the map fills up first, the pass ends
+   there, and further passes follow.
+2. It sieves the history's files and then the Raft log's segments, in ascending order. Small files
+   are joined. Each result replaces its sources in a commit of its own, so a pass needs the spare disk
+   space of one file. A file that would lose nothing is only read.
+
+Every commit leaves a correct history, so a crash loses only work. The ascending order is what keeps
+a deleted key deleted: its older records are durably gone before its tombstone goes.
+
+Invariant: the history's end passes an erasure's position only when that erasure is carried out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final, NamedTuple
+
+from replication.errors import invariant
+from replication.types import Offset, Position
+from streamlog.storage.group.group_files import LogHost
+from streamlog.storage.group.records import StoredRecords
+from streamlog.storage.history.history_file import FileWriter, HistoryFile
+from streamlog.storage.history.sieve import KeyMap, Rewriter, Rules
+from streamlog.storage.segments.orders import Order
+
+READ_BYTES: Final = 256 << 10
+FILES_MAX: Final = 1_000
+"""A history has about this many files at most. If necessary, they are larger than segments."""
+FILE_BYTES_MAX: Final = 1 << 30
+
+
+@dataclass(frozen=True, slots=True)
+class CleaningSettings:
+    """The settings of one pass. They affect how records are stored, but not which ones survive."""
+
+    file_bytes: int
+    file_age_ms: int | None
+    """Files whose creation lies further apart are not joined, so that retention can delete them."""
+    compression_level: int
+    """The zstd level, or 0 to leave uncompressed records uncompressed."""
+    map_bytes: int
+    secret: bytes
+    """Sixteen random bytes, so that nobody can choose keys whose digests collide."""
+
+
+class _Source(NamedTuple):
+    """A file of the history, or the part of a segment that is to be cleaned."""
+
+    base: Offset
+    end: Offset
+    size_bytes: int
+    created_at_ms: int
+    file: HistoryFile | None
+
+
+def is_due(records: StoredRecords, order: Order) -> bool:
+    """Return whether the order asks for a pass on this replica."""
+    history = records.history
+    tombstone = history.first_tombstone
+    return (
+        records.cleaned_end < order.rewrite_below
+        or max(history.manifest.compacted, order.start) < order.compact_below
+        or (tombstone is not None and tombstone < order.tombstones_below)
+    )
+
+
+async def drop_deleted(records: StoredRecords, order: Order) -> None:
+    """Remove the history's files that lie below the order's start, or that nothing lists."""
+    history = records.history
+    if history.files and history.files[0].info.end <= order.start:
+        kept = [file for file in history.files if file.info.end > order.start]
+        await history.commit(replace(history.manifest, start=order.start), kept)
+    await history.remove_unlisted()
+
+
+class CleaningPass:
+    """One pass over one replica's records. Only one may run for a replica at a time."""
+
+    def __init__(
+        self,
+        records: StoredRecords,
+        order: Order,
+        settings: CleaningSettings,
+        host: LogHost,
+        pace: Callable[[int], Awaitable[None]],
+    ) -> None:
+        """`order` is committed, and a checkpoint covers the log up to its `rewrite_below`.
+
+        `pace` is awaited with the size of each read, and may pause the pass.
+        """
+        self._records, self._history, self._order = records, records.history, order
+        self._settings, self._host, self._pace = settings, host, pace
+        self._worker = host.segment_logs.resources.worker
+        self._start = max(order.start, self._history.manifest.start)
+        self.removed = 0
+        """The number of records that the pass has removed so far."""
+
+    async def run(self) -> None:
+        """Run the pass.
+
+        Raises DiskFull, LogCorrupt, MalformedPayload, HistoryClosed or StorageFailed, and
+        OffsetOutOfRange if the records are deleted meanwhile. A later pass continues the work.
+        """
+        records, history, order = self._records, self._history, self._order
+        offset_at = records.creation.offset_at
+        erasures = tuple(
+            (offset_at(each.position), each.erasure)
+            for each in records.orders
+            if each.erasure and history.manifest.end < each.position <= order.position
+        )
+        keys, mapped = await self._map_keys()
+        end = order.rewrite_below
+        if mapped < order.compact_below:
+            end = records.creation.first_position(mapped)
+        rules = Rules(self._start, keys, min(order.tombstones_below, mapped), erasures)
+        for group in self._groups(await self._sources(offset_at(end))):
+            if not await self._is_unchanged(group, rules, mapped):
+                await self._replace(group, await self._rewrite(group, rules))
+        end = max(end, history.manifest.end)
+        manifest = replace(history.manifest, start=self._start, end=end, compacted=mapped)
+        await history.commit(manifest, history.files)
+
+    async def _map_keys(self) -> tuple[KeyMap | None, Offset]:
+        """Return the map, and the offset below which the pass compacts."""
+        offset, end = max(self._history.manifest.compacted, self._start), self._order.compact_below
+        if offset >= end:
+            return None, max(self._history.manifest.compacted, end)
+        keys = KeyMap(self._settings.map_bytes, offset, end, self._settings.secret)
+        while offset < end and not keys.is_full:
+            offset = await self._worker.run(
+                partial(keys.add, await self._read(offset, end), offset)
+            )
+        return keys, min(offset, end)
+
+    async def _sources(self, end: Offset) -> list[_Source]:
+        sources = [
+            _Source(
+                file.info.base, file.info.end, file.info.size_bytes, file.info.created_at_ms, file
+            )
+            for file in self._history.files
+        ]
+        offset_at = self._records.creation.offset_at
+        base = max(self._history.end_offset, self._start)
+        for segment in self._records.segments.segments:
+            if (stop := min(offset_at(Position(segment.end)), end)) > base:
+                sources.append(_Source(base, stop, segment.size, segment.created_at_ms, None))
+                base = stop
+        return sources
+
+    @property
+    def _file_bytes(self) -> int:
+        wanted = max(self._settings.file_bytes, 2 * self._history.size_bytes // FILES_MAX)
+        return min(wanted, FILE_BYTES_MAX)
+
+    def _groups(self, sources: Sequence[_Source]) -> Iterator[list[_Source]]:
+        """Yield runs of sources that are to become one file."""
+        group: list[_Source] = []
+        size_bytes, file_bytes, age_ms = 0, self._file_bytes, self._settings.file_age_ms
+        for source in sources:
+            if group and (
+                size_bytes + source.size_bytes > file_bytes
+                or (age_ms is not None and source.created_at_ms - group[0].created_at_ms > age_ms)
+            ):
+                yield group
+                group, size_bytes = [], 0
+            group.append(source)
+            size_bytes += source.size_bytes
+        if group:
+            yield group
+
+    async def _is_unchanged(self, group: Sequence[_Source], rules: Rules, mapped: Offset) -> bool:
+        """Return whether the group is one file of the history that loses no record."""
+        offset, end, _, _, file = group[0]
+        if len(group) > 1 or file is None:
+            return False
+        tombstone = file.info.first_tombstone
+        if tombstone is not None and tombstone < rules.tombstones_below:
+            return False
+        if not rules.erasures and (rules.keys is None or offset >= mapped):
+            return True
+        reached: Offset | None = offset
+        while reached is not None and reached < end:
+            frames = await self._read(reached, end)
+            reached = await self._worker.run(partial(rules.survives_to, frames))
+        return reached is not None
+
+    async def _rewrite(self, group: Sequence[_Source], rules: Rules) -> list[HistoryFile]:
+        """Write the group's surviving records. They need several files only if they have grown."""
+        files: list[HistoryFile] = []
+        offset, end = max(group[0].base, self._start), group[-1].end
+        identity, level = (
+            self._records.segments.directory.identity,
+            self._settings.compression_level,
+        )
+        while offset < end:
+            rewriter = Rewriter(rules, identity, offset, level)
+            writer = self._history.new_file(offset, group[0].created_at_ms)
+            while rewriter.end < end and writer.size_bytes < self._file_bytes:
+                frames = await self._read(rewriter.end, end)
+                await self._write(writer, await self._worker.run(partial(rewriter.feed, frames)))
+            await self._write(writer, await self._worker.run(rewriter.finish))
+            async with self._history.changing():
+                files.append(await writer.finish(rewriter.first_tombstone))
+            offset, self.removed = writer.end, self.removed + rewriter.removed
+        invariant(offset == end, "a source ends where a batch does", offset=offset, end=end)
+        return files
+
+    async def _replace(self, group: Sequence[_Source], new: Sequence[HistoryFile]) -> None:
+        history, base, end = self._history, group[0].base, group[-1].end
+        before = [file for file in history.files if file.info.end <= base]
+        after = [file for file in history.files if file.info.base >= end]
+        position = max(history.manifest.end, self._records.creation.first_position(end))
+        manifest = replace(history.manifest, start=self._start, end=position)
+        await history.commit(manifest, [*before, *new, *after])
+        await history.remove_unlisted()
+
+    async def _read(self, offset: Offset, end: Offset) -> bytes:
+        position = self._records.creation.first_position(end)
+        frames = await self._records.read(offset, position, READ_BYTES)
+        await self._pace(len(frames))
+        return frames
+
+    async def _write(self, writer: FileWriter, frames: bytes) -> None:
+        if frames:
+            self._host.space.check(len(frames))
+            self._host.space.appended(len(frames))
+            async with self._history.changing():
+                await writer.append(frames)

@@ -1,0 +1,200 @@
+"""Presents a partition's history and its Raft log as one sequence of records, by offset.
+
+An offset below the history's end is read from the history, and any other from the Raft log. The Raft
+log may still hold the same range for followers that lag, but no reader gets it from there.
+
+Without a history, the partition begins where its Raft log does, or where an order has put the start
+inside the first batch. With one, each replica moves the start of its Raft log by itself, so only the
+orders say where the partition begins.
+
+Invariant: a replica whose history does not reach its Raft log serves nothing, and sends no copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from replication.errors import LogCorrupt, OffsetOutOfRange
+from replication.types import GroupCreation, Offset, Position
+from streamlog.model.batch import with_offsets
+from streamlog.storage.damage import DamagedRange
+from streamlog.storage.group.log_start import LogStart
+from streamlog.storage.history.history import History
+from streamlog.storage.history.history_copy import OutgoingHistory
+from streamlog.storage.segments.orders import NO_ORDER, Order, committed_order
+from streamlog.storage.segments.retention import RetentionPolicy, SegmentExtent
+from streamlog.storage.segments.segment_log import SegmentLog
+from streamlog.storage.segments.time_lookup import find_record, find_timestamp
+
+
+class StoredRecords:
+    """The records of one generation of one log. A snapshot install replaces this object."""
+
+    def __init__(
+        self, creation: GroupCreation, segments: SegmentLog, history: History, start: LogStart
+    ) -> None:
+        self.creation = creation
+        self.segments = segments
+        self.history = history
+        self.orders: Sequence[Order] = segments.state.orders
+        """The log's orders, committed or not. The sequence follows the log."""
+        self._start = start
+
+    # Bounds.
+
+    @property
+    def last_order(self) -> Order:
+        """The newest order, committed or not."""
+        return self.orders[-1] if self.orders else NO_ORDER
+
+    def start(self, raft_start: Position, commit_end: Position) -> tuple[Offset, Offset | None]:
+        """Return the first retained offset, and its `Order.data_start` if an order has set it."""
+        order = committed_order(self.orders, commit_end)
+        if not self.last_order.rewrite_below:
+            start = self.creation.offset_at(raft_start)
+            return (order.start, order.data_start) if order.start > start else (start, None)
+        if not order.rewrite_below:  # After a restart, a replica has yet to learn the commit.
+            order = next(each for each in self.orders if each.rewrite_below)
+        start = self.history.manifest.start
+        return (order.start, order.data_start) if order.start >= start else (start, start)
+
+    @property
+    def cleaned_end(self) -> Position:
+        """The position below which the Raft log has nothing left to clean."""
+        return max(self.history.manifest.end, self._start.wanted.end)
+
+    @property
+    def has_compacted_required(self) -> bool:
+        """Whether this replica has compacted as far as the last order requires of all replicas."""
+        order = self.last_order
+        return max(self.history.manifest.compacted, order.start) >= order.required_below
+
+    def is_servable(self, commit_end: Position) -> bool:
+        """Return whether readers may use this replica. Raises LogCorrupt.
+
+        They may not while other replicas are free to remove tombstones whose keys still have older
+        records here. A reader that moved to another replica would otherwise miss the deletion.
+        """
+        self.check_whole()
+        return self.has_compacted_required and self.history.manifest.end <= commit_end
+
+    def check_whole(self) -> None:
+        """Report it and raise LogCorrupt if retained records are in neither part."""
+        order, history = self.last_order, self.history
+        raft_start = self.creation.offset_at(self._start.wanted.end)
+        if order.rewrite_below and max(order.start, history.end_offset) < raft_start:
+            group_id, directory = self.creation.group_id, self.segments.directory
+            detail = f"has no records from offset {history.end_offset} to {raft_start}"
+            if not directory.closed:
+                end = self._start.wanted.end
+                directory.resources.damage.report(
+                    DamagedRange(group_id, Position(0), end, history.path, detail, of_snapshot=True)
+                )
+            raise LogCorrupt(group_id, history.path, detail)
+
+    def has_erased(self, position: Position) -> bool:
+        """Return whether no file here holds a record that the order at `position` erases."""
+        history = self.history
+        is_rewritten = history.manifest.end >= position or not history.files
+        has_older_files = history.has_unlisted_files or self.segments.segments[0].base < position
+        return is_rewritten and not has_older_files and not self._start.is_moving
+
+    async def extents(self, policy: RetentionPolicy, now_ms: int) -> list[SegmentExtent]:
+        """Describe the files that readers use, by positions, as `SegmentLog.extents` does."""
+        if not (raw := await self.segments.extents(policy, now_ms)):
+            return []
+        manifest, position = self.history.manifest, self.creation.first_position
+        cleaned = [
+            SegmentExtent(
+                position(file.end), file.size_bytes, file.max_timestamp_ms, file.created_at_ms
+            )
+            for file in manifest.files
+        ]
+        return [*cleaned, *(each for each in raw[:-1] if each.end > manifest.end), raw[-1]]
+
+    # Reading. Control entries that take no offset are left out.
+
+    def read_nowait(self, offset: Offset, end: Position, max_bytes: int) -> bytes | None:
+        """Read like `read`, or return None if that would have to wait for the disk."""
+        if offset < self.history.end_offset:
+            self._check_retained(offset)
+            file = self.history.file_of(offset)
+            return file.log.read_nowait(Position(offset), Position(file.info.end), max_bytes)
+        frames = self.segments.read_nowait(self._within(offset, end), end, max_bytes)
+        return frames and with_offsets(frames, self.creation.slot_bits)
+
+    async def read(self, offset: Offset, end: Position, max_bytes: int) -> bytes:
+        """Return frames up to about `max_bytes`, beginning with the one that holds the offset.
+
+        `end` bounds what is read from the Raft log. Raises LogCorrupt, OffsetOutOfRange or OSError.
+        """
+        history = self.history
+        if offset >= history.end_offset:
+            try:
+                frames = await self.segments.read(self._within(offset, end), end, max_bytes)
+                return with_offsets(frames, self.creation.slot_bits)
+            except OffsetOutOfRange:
+                if offset >= history.end_offset:  # Otherwise it has just moved to the history.
+                    raise
+        self._check_retained(offset)
+        with history.using(file := history.file_of(offset)):
+            return await file.read(offset, max_bytes)
+
+    async def find(
+        self, offset: Offset, end: Position, timestamp_ms: int | None = None
+    ) -> tuple[Offset, int] | None:
+        """Return the offset and timestamp of the first record from `offset` on, or None.
+
+        With `timestamp_ms`, only records at or after that time count, and the result may lie above
+        `end`. Raises LogCorrupt.
+        """
+        history = self.history
+        while True:
+            cleaned_end = history.end_offset
+            with history.using(*(files := history.files)):
+                for file in files:
+                    start, file_end = Position(offset), Position(file.info.end)
+                    if found := await _find(file.log, start, file_end, timestamp_ms):
+                        return found
+            start = self._within(max(offset, cleaned_end), end)
+            found = await _find(self.segments, start, end, timestamp_ms)
+            if history.end_offset == cleaned_end:
+                return found
+
+    def _within(self, offset: Offset, end: Position) -> Position:
+        """Return a position within the entry that takes this offset, or `end` if that is its own."""
+        creation = self.creation
+        return end if offset == creation.offset_at(end) else creation.last_position(offset)
+
+    def _check_retained(self, offset: Offset) -> None:
+        history = self.history
+        first = history.files[0].info.base if history.files else history.end_offset
+        if offset < first:
+            raise OffsetOutOfRange(offset, first, history.end_offset)
+
+    # Copying.
+
+    async def copy_history(self) -> OutgoingHistory | None:
+        """Implement replication.log.ReplicaLog.copy_history."""
+        if not self.last_order.rewrite_below:
+            return None
+        self.check_whole()
+        copy = OutgoingHistory(self.history, self.segments.position_at(self.cleaned_end))
+        try:
+            state, end = await self.segments.state_at(copy.start.end)
+        except BaseException:
+            copy.close()
+            raise
+        state.forget_below(end)
+        frozen = state.freeze(end)
+        assert frozen is not None
+        copy.log_state = frozen.serialize()
+        return copy
+
+
+async def _find(
+    log: SegmentLog, start: Position, end: Position, timestamp_ms: int | None
+) -> tuple[Offset, int] | None:
+    if timestamp_ms is None:
+        return await find_record(log, start, end)
+    return await find_timestamp(log, timestamp_ms, start)

@@ -1,0 +1,270 @@
+"""Holds the manifest and the files of one replica's history, and replaces files atomically.
+
+    <generation>.history/manifest      a sealed file with the magic "SLHISTRY"
+    <generation>.history/<serial>/     one segment file with its indexes
+
+Crash safety depends on this order:
+1. The new files are fsynced, and so is the directory that holds them.
+2. The new manifest is renamed over the old one. This is the commit point.
+3. Files that the manifest no longer lists are removed, once nobody reads them.
+
+A crash leaves files that the manifest does not list, and `open` finds them. A manifest that is
+missing or damaged leaves the history empty. `streamlog/storage/group/records` then finds out whether
+any records are lost.
+
+Invariants:
+- The files are contiguous, and the last one ends at the offset of the position `end`.
+- Nothing is written or removed after `close` has returned, so the owner can remove the directory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from replication.errors import ReplicationError, StorageFailed
+from replication.types import GroupCreation, Offset, Position
+from streamlog.storage.history.history_file import FileDirectory, FileInfo, FileWriter, HistoryFile
+from streamlog.storage.log_file import read_log_file, write_log_file
+from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
+from streamlog.storage.segments.segment_logs import SegmentLogs, group_directory, history_directory
+from streamlog.storage.v1 import storage_pb2
+
+MANIFEST: Final = "manifest"
+MANIFEST_MAGIC: Final = b"SLHISTRY"
+
+
+class HistoryClosed(ReplicationError):
+    """The log was deleted, replaced by a snapshot install, or closed because the node stops."""
+
+
+@dataclass(frozen=True, slots=True)
+class Manifest:
+    """The content of a history. `HistoryManifest` in storage.proto describes the fields."""
+
+    start: Offset = Offset(0)
+    end: Position = Position(0)
+    compacted: Offset = Offset(0)
+    files: tuple[FileInfo, ...] = ()
+
+    def encode(self) -> bytes:
+        """Return the serialized HistoryManifest."""
+        message = storage_pb2.HistoryManifest(
+            start_offset=self.start, end_position=self.end, compacted_offset=self.compacted
+        )
+        for file in self.files:
+            message.files.add(
+                serial=file.serial,
+                base_offset=file.base,
+                end_offset=file.end,
+                size_bytes=file.size_bytes,
+                created_at_ms=file.created_at_ms,
+                max_timestamp_ms=file.max_timestamp_ms,
+                first_tombstone_offset=file.first_tombstone,
+            )
+        return message.SerializeToString()
+
+    @classmethod
+    def decode(cls, content: bytes) -> Manifest:
+        """Parse a serialized HistoryManifest. Raises DecodeError."""
+        message = storage_pb2.HistoryManifest.FromString(content)
+        files = tuple(
+            FileInfo(
+                file.serial,
+                Offset(file.base_offset),
+                Offset(file.end_offset),
+                file.size_bytes,
+                file.created_at_ms,
+                file.max_timestamp_ms,
+                Offset(file.first_tombstone_offset)
+                if file.HasField("first_tombstone_offset")
+                else None,
+            )
+            for file in message.files
+        )
+        start, compacted = Offset(message.start_offset), Offset(message.compacted_offset)
+        return cls(start, Position(message.end_position), compacted, files)
+
+
+_EMPTY: Final = Manifest()
+
+
+class History:
+    """The history of one generation of one log. Only one task at a time may change it."""
+
+    def __init__(
+        self,
+        logs: SegmentLogs,
+        creation: GroupCreation,
+        generation: int,
+        on_failed: Callable[[StorageFailed], None],
+    ) -> None:
+        """Make an empty history. `on_failed` is called if a write to the disk fails."""
+        self._logs, self._creation, self._on_failed = logs, creation, on_failed
+        self.path = history_directory(creation.group_id, generation)
+        self.manifest = _EMPTY
+        self.files: tuple[HistoryFile, ...] = ()
+        self.end_offset = Offset(0)
+        """The offset below which records are read from the history."""
+        self.first_tombstone: Offset | None = None
+        self.copies = 0
+        """The number of snapshot installs that are sending this history."""
+        self.closed = False
+        self._unlisted: dict[str, HistoryFile | None] = {}
+        """The paths to remove, each with its file if a reader may still use it."""
+        self._serial = 0
+        self._lock = asyncio.Lock()
+
+    async def open(self, log_end: Position) -> None:
+        """Load the manifest of a log that ends at `log_end`. Raises StorageFailed or OSError."""
+        disk = self._logs.disk
+        if not (names := await disk.list_directory(self.path)):
+            return
+        # If the previous process was killed, the manifest's name may exist only in the page cache.
+        await disk.sync_directory(self.path)
+        manifest = await self._stored_manifest()
+        if manifest is not None and manifest.end <= log_end:
+            files = [HistoryFile(self._directory(info.serial), info) for info in manifest.files]
+            self._adopt(manifest, files)
+        self._serial = max((int(name) for name in names if name.isdecimal()), default=0)
+        self._serial = max([self._serial, *(info.serial for info in self.manifest.files)])
+        listed = {file.directory.path for file in self.files}
+        paths = (f"{self.path}/{name}" for name in names if name.isdecimal())
+        self._unlisted = {path: None for path in paths if path not in listed}
+
+    async def close(self) -> None:
+        """Wait for a change that is in progress, and close the files."""
+        self.closed = True
+        async with self._lock:
+            for file in (*self.files, *self._unlisted.values()):
+                if file is not None:
+                    await file.log.close()
+            if self._serial:
+                await self._logs.resources.files.forget_directory(self.path)
+
+    # Reading.
+
+    @property
+    def size_bytes(self) -> int:
+        """The total size of the segment files."""
+        return sum(info.size_bytes for info in self.manifest.files)
+
+    @property
+    def has_unlisted_files(self) -> bool:
+        """Whether files that the manifest does not list are still on the disk."""
+        return bool(self._unlisted)
+
+    def file_of(self, offset: Offset) -> HistoryFile:
+        """Return the file that holds the offset, which must lie within the files."""
+        return self.files[bisect_right(self.files, offset, key=lambda file: file.info.base) - 1]
+
+    @contextmanager
+    def using(self, *files: HistoryFile) -> Iterator[None]:
+        """Keep these files on the disk during a `with` block, even if they are replaced."""
+        for file in files:
+            file.users += 1
+        try:
+            yield
+        finally:
+            for file in files:
+                file.users -= 1
+
+    # Changing. Each method raises HistoryClosed or StorageFailed.
+
+    @asynccontextmanager
+    async def changing(self) -> AsyncIterator[None]:
+        """Allow a `with` block to write into the directory, and handle a failure of the disk."""
+        async with self._lock:
+            if self.closed:
+                raise HistoryClosed(f"the log of group {self._creation.group_id} was closed")
+            try:
+                yield
+            except OSError as error:
+                failure = StorageFailed(f"writing {self.path}", str(error))
+                self._on_failed(failure)
+                raise failure from error
+
+    def new_file(self, base: Offset, created_at_ms: int) -> FileWriter:
+        """Begin a file, which `remove_unlisted` removes unless it is committed before.
+
+        Its methods must be called within `changing`.
+        """
+        self._serial += 1
+        writer = FileWriter(self._directory(self._serial), self._serial, base, created_at_ms)
+        self._unlisted[writer.directory.path] = None
+        return writer
+
+    async def commit(self, manifest: Manifest, files: Sequence[HistoryFile]) -> None:
+        """Durably replace the manifest by one that lists `files` and is otherwise `manifest`."""
+        manifest, disk = (
+            replace(manifest, files=tuple(file.info for file in files)),
+            self._logs.disk,
+        )
+        async with self.changing():
+            # If this call is cancelled, either manifest may be the valid one. Keep the files of both.
+            for file in files:
+                self._unlisted.pop(file.directory.path, None)
+            if self.manifest is _EMPTY:
+                await disk.make_directory(self.path)
+                await disk.sync_directory(group_directory(self._creation.group_id))
+            await disk.sync_directory(self.path)
+            await self._store(manifest)
+            kept = {info.serial for info in manifest.files}
+            for file in self.files:
+                if file.info.serial not in kept:
+                    self._unlisted[file.directory.path] = file
+            self._adopt(manifest, files)
+
+    async def remove_unlisted(self) -> None:
+        """Durably remove the files that the manifest does not list, except those that are in use."""
+        unused = [path for path, file in self._unlisted.items() if file is None or not file.users]
+        if not unused:
+            return
+        async with self.changing():
+            for path in unused:
+                if (file := self._unlisted[path]) is not None:
+                    await file.log.close()
+                await self._logs.resources.files.forget_directory(path)
+                await self._logs.disk.remove_tree(path)
+            await self._logs.disk.make_directory(self.path)
+            await self._logs.disk.sync_directory(self.path)
+            for path in unused:
+                del self._unlisted[path]
+
+    async def scrub_manifest(self) -> None:
+        """Read the manifest from the disk, and write it again if it is damaged."""
+        async with self.changing():
+            if self.manifest is not _EMPTY and await self._stored_manifest() != self.manifest:
+                await self._store(self.manifest)
+
+    def _adopt(self, manifest: Manifest, files: Sequence[HistoryFile]) -> None:
+        self.manifest, self.files = manifest, tuple(files)
+        self.end_offset = self._creation.offset_at(manifest.end)
+        tombstones = (info.first_tombstone for info in manifest.files)
+        self.first_tombstone = next((each for each in tombstones if each is not None), None)
+
+    def _directory(self, serial: int) -> FileDirectory:
+        logs, creation = self._logs, self._creation
+        settings = partial(logs.settings_of, creation)
+        path = f"{self.path}/{serial:010d}"
+        return FileDirectory(logs.resources, path, logs.identity(creation), settings)
+
+    async def _store(self, manifest: Manifest) -> None:
+        path, identity = f"{self.path}/{MANIFEST}", self._logs.identity(self._creation)
+        await write_log_file(self._logs.disk, path, MANIFEST_MAGIC, identity, manifest.encode())
+
+    async def _stored_manifest(self) -> Manifest | None:
+        """Return the manifest on the disk, or None if it is missing or damaged."""
+        path, identity = f"{self.path}/{MANIFEST}", self._logs.identity(self._creation)
+        try:
+            content = await read_log_file(self._logs.disk, path, MANIFEST_MAGIC, identity)
+        except UnknownVersion as error:
+            raise StorageFailed("reading a history", str(error)) from error
+        except DamagedFile:
+            return None
+        return None if content is None else Manifest.decode(content)

@@ -1,0 +1,95 @@
+"""Sends and receives a whole history in a snapshot install.
+
+The sender names its manifest, and then sends the frames of the listed files in order. The receiver
+writes the same files for the next generation of its log. They count only once that generation does.
+
+Invariant: a replica never joins a part of one history to a part of another. That is how a deleted
+key would come back: one part has an old value, and the other has lost the tombstone.
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+from google.protobuf.message import DecodeError
+
+from replication.errors import LogCorrupt
+from replication.types import GroupId, LogPosition, Offset
+from streamlog.model.batch import iterate_frames
+from streamlog.storage.history.history import History, Manifest
+from streamlog.storage.history.history_file import FileWriter, HistoryFile
+
+
+class OutgoingHistory:
+    """Implements replication.log.HistoryCopy, for the history as it is when this is created."""
+
+    def __init__(self, history: History, start: LogPosition) -> None:
+        self.start = start
+        self.log_state = b""
+        """The creator sets this, after the files are safe from removal."""
+        self.manifest = history.manifest.encode()
+        self._history = history
+        self._unsent = list(reversed(history.files))
+        self._offset = history.files[0].info.base if history.files else Offset(0)
+        self._using = ExitStack()
+        self._using.enter_context(history.using(*history.files))
+        history.copies += 1
+
+    async def read(self, max_bytes: int) -> bytes:
+        if not self._unsent:
+            return b""
+        file = self._unsent[-1]
+        frames = await file.read(self._offset, max_bytes)
+        for _, header in iterate_frames(frames):
+            self._offset = Offset(header.end_offset)
+        if self._offset == file.info.end:
+            self._unsent.pop()
+        return frames
+
+    def close(self) -> None:
+        self._history.copies -= 1
+        self._using.close()
+
+
+class IncomingHistory:
+    """Writes a received history into an empty one."""
+
+    def __init__(self, history: History, group_id: GroupId, manifest: bytes) -> None:
+        """`manifest` is empty if the sender has no history. Raises LogCorrupt."""
+        self.history = history
+        self._group_id = group_id
+        try:
+            self._manifest = Manifest.decode(manifest)
+        except DecodeError as error:
+            raise self._mismatch(f"its manifest is malformed: {error}") from error
+        self._files: list[HistoryFile] = []
+        self._writer: FileWriter | None = None
+
+    async def write(self, frames: bytes) -> None:
+        """Store the next frames, which all belong to one file. Raises LogCorrupt or StorageFailed."""
+        if len(self._files) == len(self._manifest.files):
+            raise self._mismatch("it has more frames than its manifest lists")
+        info = self._manifest.files[len(self._files)]
+        writer = self._writer = self._writer or self.history.new_file(info.base, info.created_at_ms)
+        async with self.history.changing():
+            await writer.append(frames)
+            if writer.end < info.end:
+                return
+            if (writer.end, writer.size_bytes) != (info.end, info.size_bytes):
+                raise self._mismatch(f"a file ends at offset {writer.end}, which {info} does not")
+            self._files.append(await writer.finish(info.first_tombstone))
+            self._writer = None
+
+    def check_complete(self) -> None:
+        """Raise LogCorrupt unless all files have arrived."""
+        if (count := len(self._files)) < len(self._manifest.files):
+            raise self._mismatch(f"only {count} of {len(self._manifest.files)} files arrived")
+
+    async def finish(self) -> None:
+        """Make the history durable. Raises LogCorrupt or StorageFailed."""
+        self.check_complete()
+        if self._manifest.end:
+            await self.history.commit(self._manifest, self._files)
+
+    def _mismatch(self, detail: str) -> LogCorrupt:
+        return LogCorrupt(self._group_id, "a history that is being received", detail)

@@ -1,0 +1,145 @@
+"""Writes and reads one file of a history.
+
+The file is an ordinary segment with its indexes, whose positions are offsets. Its frames are
+contiguous, because removed records leave holes inside frames. It never changes once it is written.
+Each file has a directory of its own, because a file and its replacement begin at the same offset.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from replication.errors import LogCorrupt
+from replication.types import LogPosition, Offset, Position, Term
+from streamlog.model.batch import CorruptFrame, check_frame, iterate_frames
+from streamlog.storage.damage import DamagedRange
+from streamlog.storage.segments.segment import Segment
+from streamlog.storage.segments.segment_directory import SegmentDirectory
+from streamlog.storage.segments.segment_log import SegmentLog
+
+SYNC_BYTES: Final = 8 << 20
+"""A file is fsynced after this many bytes. One huge fsync would delay those of the journal."""
+
+
+@dataclass(frozen=True, slots=True)
+class FileInfo:
+    """What the manifest says about one file. `HistoryFile` in storage.proto describes the fields."""
+
+    serial: int
+    base: Offset
+    end: Offset
+    size_bytes: int
+    created_at_ms: int
+    max_timestamp_ms: int
+    first_tombstone: Offset | None
+
+
+class FileDirectory(SegmentDirectory):
+    """The directory of one history file."""
+
+    is_damaged = False
+
+    def damaged(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
+        """Report the damage as that of a snapshot, so that the whole log is replaced by a copy.
+
+        Another replica's bytes cannot repair one file. That replica may have removed a tombstone
+        whose key still has a record in an earlier file here.
+        """
+        group_id = self.identity.group_id
+        if not self.closed:
+            self.is_damaged = True
+            self.resources.damage.report(
+                DamagedRange(group_id, Position(0), Position(0), where, detail, of_snapshot=True)
+            )
+        return LogCorrupt(group_id, where, detail)
+
+
+class HistoryFile:
+    """A complete file. `log` reads it, and checks every byte as for any segment."""
+
+    def __init__(self, directory: FileDirectory, info: FileInfo) -> None:
+        self.directory = directory
+        self.info = info
+        self.users = 0
+        """The number of reads and copies that use the file. It is not removed while there are any."""
+        self.log = SegmentLog(directory, LogPosition(Term(0), Position(info.base)))
+        self.log.add_segment(
+            Segment(
+                directory,
+                info.base,
+                info.end,
+                info.size_bytes,
+                info.created_at_ms,
+                sealed=True,
+                index_saved=True,
+                file_extent=info.size_bytes,
+                last_timestamp_ms=info.max_timestamp_ms,
+            )
+        )
+
+    async def read(self, offset: Offset, max_bytes: int) -> bytes:
+        """Return at least one frame, beginning with the one that holds the offset.
+
+        Raises LogCorrupt or OSError.
+        """
+        return await self.log.read(Position(offset), Position(self.info.end), max_bytes)
+
+
+class FileWriter:
+    """Writes a new file from its beginning. Nothing refers to the file until a manifest lists it."""
+
+    def __init__(
+        self, directory: FileDirectory, serial: int, base: Offset, created_at_ms: int
+    ) -> None:
+        self.directory = directory
+        self._serial = serial
+        self._created_at_ms = created_at_ms
+        self._segment = Segment.create(directory, base)
+        self._synced_bytes = 0
+
+    @property
+    def end(self) -> Offset:
+        """The offset at which the next frame must begin."""
+        return Offset(self._segment.end)
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the file so far."""
+        return self._segment.size
+
+    async def append(self, frames: bytes) -> None:
+        """Check and write whole frames that begin at `end`. Raises LogCorrupt or OSError."""
+        segment, directory, begin = self._segment, self.directory, self._segment.size
+        try:
+            for at, header in iterate_frames(frames):
+                check_frame(frames, at, header)
+                directory.check_frame_place(header, segment.end, at)
+                segment.append(header, frames[at : at + header.frame_bytes], header.end_offset)
+        except CorruptFrame as error:
+            raise LogCorrupt(directory.identity.group_id, directory.path, error.detail) from error
+        if not segment.file_extent:
+            await directory.resources.disk.make_directory(directory.path)
+        await segment.write(begin, [frames])
+        if segment.size - self._synced_bytes >= SYNC_BYTES:
+            self._synced_bytes = segment.size
+            await directory.sync()
+
+    async def finish(self, first_tombstone: Offset | None) -> HistoryFile:
+        """Make the file and its indexes durable within its directory. Raises OSError."""
+        segment = self._segment
+        segment.seal()
+        await self.directory.sync()
+        await segment.save_index()
+        self.directory.resources.indexes.forget(segment)
+        assert segment.max_timestamp_ms is not None
+        info = FileInfo(
+            self._serial,
+            Offset(segment.base),
+            self.end,
+            segment.size,
+            self._created_at_ms,
+            segment.max_timestamp_ms,
+            first_tombstone,
+        )
+        return HistoryFile(self.directory, info)

@@ -1,0 +1,159 @@
+"""Defines cleaning orders: the control entries with which a leader tells replicas what to remove.
+
+The leader alone looks at clocks and settings (`streamlog/partitions/cleaning_plan`), and each
+replica carries out the committed orders in its own time (`streamlog/storage/history`). An order
+repeats the limits of all earlier ones, so the newest committed order says everything, except for
+erasures. A log's orders are part of its log state, so they survive restarts and snapshot installs.
+
+Invariant: no limit ever decreases, and `tombstones_below <= required_below <= compact_below`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from replication.types import EntryMeta, GroupId, Offset, Position
+from streamlog.model.batch import BatchHeader, read_header
+from streamlog.storage.v1 import storage_pb2
+from streamlog.v1 import batch_pb2
+
+
+class Mark(NamedTuple):
+    """An offset up to which compaction was ordered, and since when (Unix milliseconds).
+
+    Once the offset is required of all replicas, the time is that at which it became so.
+    """
+
+    offset: Offset
+    since_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class Erasure:
+    """Names the keys to erase by salted digests, so that the order does not store the keys again."""
+
+    salt: bytes
+    digests: frozenset[bytes]
+
+    @classmethod
+    def of(cls, keys: Sequence[bytes], salt: bytes) -> Erasure:
+        """Return the erasure of these keys."""
+        return cls(salt, frozenset(hashlib.sha256(salt + key).digest() for key in keys))
+
+    def covers(self, key: bytes) -> bool:
+        """Return whether this is one of the erased keys."""
+        return hashlib.sha256(self.salt + key).digest() in self.digests
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """One cleaning order. `CleaningOrder` in storage.proto describes the fields."""
+
+    position: Position = Position(0)
+    start: Offset = Offset(0)
+    data_start: Offset = Offset(0)
+    rewrite_below: Position = Position(0)
+    compact_below: Offset = Offset(0)
+    required_below: Offset = Offset(0)
+    tombstones_below: Offset = Offset(0)
+    marks: tuple[Mark, ...] = ()
+    erasure: Erasure | None = None
+
+    def encode(self) -> bytes:
+        """Return the serialized CleaningOrder."""
+        return storage_pb2.CleaningOrder(
+            position=self.position,
+            start_offset=self.start,
+            data_start_offset=self.data_start,
+            rewrite_below=self.rewrite_below,
+            compact_below=self.compact_below,
+            required_below=self.required_below,
+            tombstones_below=self.tombstones_below,
+            marks=[storage_pb2.CleaningMark(offset=at, since_ms=ms) for at, ms in self.marks],
+            erasure_salt=self.erasure.salt if self.erasure else b"",
+            erased_digests=sorted(self.erasure.digests) if self.erasure else (),
+        ).SerializeToString()
+
+    @classmethod
+    def decode(cls, body: bytes) -> Order:
+        """Parse a serialized CleaningOrder. Raises DecodeError."""
+        message = storage_pb2.CleaningOrder.FromString(body)
+        digests = frozenset(message.erased_digests)
+        return cls(
+            Position(message.position),
+            Offset(message.start_offset),
+            Offset(message.data_start_offset),
+            Position(message.rewrite_below),
+            Offset(message.compact_below),
+            Offset(message.required_below),
+            Offset(message.tombstones_below),
+            tuple(Mark(Offset(mark.offset), mark.since_ms) for mark in message.marks),
+            Erasure(message.erasure_salt, digests) if digests else None,
+        )
+
+
+NO_ORDER: Final = Order()
+"""The order that is in force before the first one. It asks for nothing."""
+
+
+def order_in(header: BatchHeader, buffer: bytes, at: int) -> Order | None:
+    """Return the order in the checked frame at byte `at`, or None if the frame is something else."""
+    if not header.control:
+        return None
+    record = batch_pb2.ControlRecord.FromString(header.payload(buffer, at))
+    is_order = record.type == batch_pb2.CONTROL_TYPE_CLEANING_ORDER
+    return Order.decode(record.body) if is_order else None
+
+
+def runs_between_segments(frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> list[slice]:
+    """Divide consecutive frames so that each one that `begins_segment` is the first of its run."""
+    cuts = [
+        at for at in range(1, len(frames)) if entries[at].control and begins_segment(frames[at])
+    ]
+    return [slice(begin, end) for begin, end in pairwise([0, *cuts, len(frames)])]
+
+
+def begins_segment(frame: bytes) -> bool:
+    """Return whether the frame is an order to rewrite everything before it.
+
+    Every replica begins a new segment with such an entry. It can then delete all segments that hold
+    the rewritten records, which an erasure depends on.
+    """
+    order = order_in(read_header(frame), frame, 0)
+    return order is not None and order.rewrite_below == order.position
+
+
+def committed_order(orders: Sequence[Order], commit_end: Position) -> Order:
+    """Return the newest of a log's orders that lies below `commit_end`."""
+    for order in reversed(orders):
+        if order.position < commit_end:
+            return order
+    return NO_ORDER
+
+
+class OrderedLogs:
+    """Tells a node's cleaner which logs have received an order, or were opened with one."""
+
+    def __init__(self) -> None:
+        self._group_ids: dict[GroupId, None] = {}
+        self._added = asyncio.Event()
+
+    def add(self, group_id: GroupId) -> None:
+        """Note that this log may have something to clean."""
+        self._group_ids[group_id] = None
+        self._added.set()
+
+    async def wait(self) -> None:
+        """Wait until `take` has something to return."""
+        await self._added.wait()
+
+    def take(self) -> list[GroupId]:
+        """Return the logs that were added since the last call."""
+        group_ids, self._group_ids = list(self._group_ids), {}
+        self._added.clear()
+        return group_ids

@@ -1,0 +1,331 @@
+"""Compaction, exact trims and erasure on whole nodes in virtual time."""
+
+import random
+
+import pytest
+
+from jepsen_like.sim.ports.scheduler import silence
+from replication.errors import LogCorrupt, OffsetOutOfRange
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions import cleaner
+from tests.support.simulated.compacted_world import CompactedWorld
+
+NOT_COMPACTED = {"cleanup.policy": "delete", "max.compaction.lag.ms": None}
+
+
+@pytest.fixture
+def make_world():
+    worlds = []
+
+    def make(*arguments, **options):
+        worlds.append(CompactedWorld(*arguments, **options))
+        return worlds[-1]
+
+    with silence():
+        yield make
+        for world in worlds:
+            world.dispose()
+
+
+def fill(world, keys=40, batches=12, size=300, first=0):
+    """Write random keys with values that do not compress, and return all the records."""
+    rng, written = random.Random(first), []
+    for _ in range(batches):
+        pairs = [(b"k%d" % (first + rng.randrange(keys)), rng.randbytes(size)) for _ in range(20)]
+        written += [(at, *pair) for at, pair in zip(world.put(*pairs), pairs, strict=True)]
+    return written
+
+
+def latest(written):
+    return sorted({key: (at, key, value) for at, key, value in written}.values())
+
+
+def files(world, number, part):
+    group = f"groups/{world.replica(number).creation.group_id:016x}/"
+    return [path for path in world.node(number).disk.files() if group in path and part in path]
+
+
+def installs(world, number):
+    return world.parts(number).raft.counters.installs_received
+
+
+@pytest.mark.parametrize("slot_bits", [0, 2, 12])
+def test_every_replica_keeps_the_latest_record_of_each_key_at_its_offset(make_world, slot_bits):
+    world, written = make_world(nodes=3, slot_bits=slot_bits), []
+    for _ in range(3):
+        written += fill(world)
+        world.run(5)
+        assert [world.records(number) for number in world.up()] == [latest(written)] * 3
+        world.restart()
+    assert world.records() == latest(written)
+    assert world.replica(world.leader()).start == 0
+    assert [installs(world, number) for number in world.up()] == [0, 0, 0]
+
+
+def test_compaction_frees_the_disk_of_every_replica(make_world):
+    world = make_world(nodes=3)
+    fill(world, keys=2)
+    world.run(5)
+    for number in world.up():
+        disk = world.node(number).disk
+        assert sum(len(disk.content(path)) for path in files(world, number, ".segment")) < 4_000
+
+
+def test_more_keys_than_fit_into_memory_take_several_passes(make_world):
+    world = make_world({"max.compaction.lag.ms": None, **NOT_COMPACTED}, cleaner_memory_bytes=1024)
+    written = fill(world, keys=100)
+    world.configure(cleanup_policy="compact")
+    world.run(20)
+    assert world.records() == latest(written)
+    assert world.parts(1).data.cleaner.passes > 3
+
+
+def test_nothing_is_compacted_before_a_segment_is_closed_or_within_the_minimum_lag(make_world):
+    world = make_world({"max.compaction.lag.ms": None, "min.compaction.lag.ms": "1m"})
+    written = fill(world, batches=1)
+    world.run(120)
+    written += fill(world)
+    world.run(50)
+    assert [each for each in world.records() if each[0] >= 20] == written[20:]
+    world.run(15)
+    assert world.records() == latest(written)
+
+
+def test_the_dirty_ratio_decides_when_to_compact_again(make_world):
+    world = make_world({"max.compaction.lag.ms": None, "min.cleanable.dirty.ratio": "0.4"})
+    written = fill(world, keys=10_000)
+    world.run(5)
+    passes = world.parts(1).data.cleaner.passes
+    written += fill(world, batches=3)
+    world.run(5)
+    assert world.parts(1).data.cleaner.passes == passes
+    written += fill(world)
+    world.run(5)
+    assert len(world.records()) < len(written)
+
+
+def test_a_tombstone_stays_for_its_retention_and_then_goes(make_world):
+    world = make_world({"delete.retention.ms": "20s"}, nodes=3)
+    world.put((b"gone", b"1"), (b"kept", b"2"), (b"gone", None))
+    world.run(38)  # The grace period and the retention take 20 seconds each.
+    assert world.records() == [(1, b"kept", b"2"), (2, b"gone", None)]
+    world.run(10)
+    assert [world.records(number) for number in world.up()] == [[(1, b"kept", b"2")]] * 3
+    assert world.replica(world.leader()).readable_end == 3
+
+
+def test_a_deleted_key_does_not_come_back_from_a_replica_that_was_away(make_world, monkeypatch):
+    monkeypatch.setattr(cleaner, "FOLLOWER_WAIT_MS", 2_000)
+    world = make_world({"delete.retention.ms": "2s"}, nodes=3)
+    written = [(world.put((b"gone", b"old"))[0], b"gone", b"old"), *fill(world, keys=1_000)]
+    world.run(5)
+    world.stop(away := world.follower())
+    world.put((b"gone", None))
+    written = [*written[1:], *fill(world, first=5_000)]
+    world.run(12)
+    world.start(away)
+    world.run(10)
+    assert installs(world, away) == 1
+    assert len(files(world, away, ".history/0")) > 3
+    for _ in range(2):
+        assert world.records(away) == latest(written)
+        world.restart()
+
+
+def test_a_replica_that_returns_soon_needs_no_copy(make_world):
+    world = make_world(nodes=3)
+    world.stop(away := world.follower())
+    written = fill(world)
+    world.run(30)
+    world.start(away)
+    world.run(10)
+    assert (installs(world, away), world.records(away)) == (0, latest(written))
+
+
+def test_a_replica_serves_no_value_whose_tombstone_others_may_have_removed(make_world):
+    world = make_world({"delete.retention.ms": "2s"}, nodes=3)
+    slow = world.follower()
+    world.parts(slow).data.cleaner._paced_until_ms = world.parts(slow).clock.monotonic_ms() + 30_000
+    world.put((b"gone", b"old"), (b"gone", None))
+    world.run(15)
+    assert world.records() == []
+    with pytest.raises(StreamlogError) as refused:
+        world.records(slow)
+    assert refused.value.reason is Reason.OFFSET_NOT_AVAILABLE
+    world.run(20)
+    assert world.records(slow) == []
+
+
+@pytest.mark.parametrize("damaged", [".segment", "manifest"])
+def test_a_damaged_history_is_never_served_and_is_replaced_as_a_whole(make_world, damaged):
+    world = make_world(nodes=3)
+    written = fill(world, keys=1_000)
+    world.run(5)
+    number = world.follower()
+    path = next(path for path in files(world, number, ".history/") if path.endswith(damaged))
+    world.node(number).disk.flip_bits(path, 100)
+    if damaged == ".segment":
+        with pytest.raises(LogCorrupt):
+            world.records(number)
+    else:
+        world.stop(number)
+        world.start(number)
+    world.run(8)
+    assert (installs(world, number), world.records(number)) == (1, latest(written))
+    assert not world.parts(number).store.damage.open
+
+
+def test_a_lost_history_is_an_error_and_not_a_gap(make_world):
+    world = make_world()
+    fill(world)
+    world.run(5)
+    (path,) = files(world, 1, "manifest")
+    world.stop(1)
+    world.node(1).disk.flip_bits(path, 30)
+    world.start(1)
+    world.run(5)
+    with pytest.raises(LogCorrupt, match="has no records from offset 0 to 240"):
+        world.records()
+    assert files(world, 1, ".history/0")
+
+
+@pytest.mark.parametrize("damaged", [".segment", "manifest"])
+def test_scrubbing_finds_damage_in_a_history(make_world, damaged):
+    world = make_world(nodes=3, scrub_interval_ms=10_000)
+    written = fill(world)
+    world.run(5)
+    number = world.follower()
+    path = next(path for path in files(world, number, ".history/") if path.endswith(damaged))
+    world.node(number).disk.flip_bits(path, 100)
+    world.run(30)
+    assert installs(world, number) == (damaged == ".segment")
+    world.restart()
+    assert (world.records(number), installs(world, number)) == (latest(written), 0)
+
+
+def test_records_are_found_by_time_and_by_offset_across_holes(make_world):
+    world = make_world()
+    now_ms = world.parts(1).clock.wall_ms()
+    sent = [
+        {"key": key, "value": b"v", "timestamp_ms": now_ms + n}
+        for n, key in enumerate([b"a", b"b", b"a"])
+    ]
+    world.call("Publish", world.admin, topic="c", records=sent)
+    world.run(5)
+    world.call(
+        "Publish", world.admin, topic="c", records=[{"key": b"c", "timestamp_ms": now_ms + 9}]
+    )
+    partition = world.replica(1)
+    found = [world.at(1, partition.offset_for_timestamp(now_ms + n)) for n in (0, 2, 3)]
+    assert found == [(1, now_ms + 1), (2, now_ms + 2), (3, now_ms + 9)]
+    assert world.at(1, partition.record_at(0)) == (1, now_ms + 1)
+
+
+@pytest.mark.parametrize("config", [NOT_COMPACTED, {}], ids=["log", "history"])
+def test_a_trim_inside_a_batch_hides_exactly_the_records_before_it(make_world, config):
+    world = make_world(config, nodes=3)
+    written = fill(world, keys=1_000_000)
+    world.run(5)
+    assert (world.trim(107), world.trim(50)) == (107, 107)
+    for _ in range(2):
+        world.run(5)
+        for number in world.up():
+            assert world.records(number) == written[107:]
+        leader = world.replica(world.leader())
+        assert world.at(world.leader(), leader.data_start()) == 107
+        assert world.at(world.leader(), leader.offset_for_timestamp(0))[0] == 107
+        with pytest.raises(OffsetOutOfRange):
+            leader.has_more(106)
+        world.restart()
+    assert (world.trim(240), world.put((b"new", b"1"))) == (240, [240])
+    world.run(5)
+    assert [world.records(number) for number in world.up()] == [[(240, b"new", b"1")]] * 3
+
+
+@pytest.mark.parametrize(("policy", "expires"), [("compact", False), ("compact,delete", True)])
+def test_retention_applies_only_if_the_policy_deletes(make_world, policy, expires):
+    world = make_world({"cleanup.policy": policy, "retention.ms": "10s"}, nodes=3)
+    old = fill(world, batches=1)
+    for _ in range(9):  # The small history is rewritten again and again.
+        world.run(3)
+        new = fill(world, batches=1, keys=1, first=100)
+    world.run(3)
+    for number in world.up():
+        assert world.records(number) == latest(new if expires else old + new)
+
+
+def test_small_batches_of_an_uncompacted_topic_are_merged_on_request(make_world):
+    world = make_world({**NOT_COMPACTED, "merge.batches": "true", "segment.ms": "5s"})
+    written = [(world.put((b"same", b"v" * 100))[0], b"same", b"v" * 100) for _ in range(50)]
+    world.run(10)
+    (merged,) = world.headers()
+    assert (world.records(), merged.frame_bytes < 1_000) == (written, True)
+    world.configure(cleanup_policy="compact")
+    world.run(10)
+    assert world.records() == written[-1:]
+
+
+def test_a_producer_and_record_ids_are_remembered_across_a_cleaning(make_world):
+    world = make_world({"deduplication.window.ms": "1m"})
+    record = {"key": b"k", "value": b"1", "record_id": b"id"}
+    world.call("Publish", world.admin, topic="c", records=[record])
+    world.put((b"k", b"2"), (b"other", b"3"))
+    world.at(1, world.replica(1).orders.erase([b"other"], b"salt"))
+    world.run(5)
+    world.restart()
+    (again,) = world.call("Publish", world.admin, topic="c", records=[record]).results
+    assert (again.offset, len(world.records())) == (0, 2)
+    world.run(65)
+    assert world.records() == [(1, b"k", b"2")]
+
+
+def test_a_queue_that_holds_retention_back_holds_compaction_back_too(make_world):
+    world = make_world()
+    world.create(bindings=[{"topic": "c"}], hold_retention="true")
+    written = fill(world, keys=2, batches=2)
+    world.run(10)
+    assert world.records() == written
+    assert world.settle("ACK", world.receive()) == "OK"
+    world.run(10)
+    assert world.records() == latest(written)
+
+
+@pytest.mark.parametrize("config", [NOT_COMPACTED, {}], ids=["log", "history"])
+def test_an_erasure_removes_the_earlier_records_of_a_key_from_every_replica(make_world, config):
+    world = make_world({**config, "compression.type": "none"}, nodes=3)
+    world.stop(away := world.follower())
+    world.put((b"secret-key", b"secret-value"), (b"other", b"1"))
+    world.run(5)
+    position = world.at(
+        world.leader(), world.replica(world.leader()).orders.erase([b"secret-key"], b"salt")
+    )
+    world.put((b"later", b"2"))
+    world.start(away)
+    world.wait(lambda: all(world.replica(n).log.records.has_erased(position) for n in world.up()))
+    for number in world.up():
+        disk = world.node(number).disk
+        assert not any(b"secret" in disk.content(path) for path in files(world, number, ""))
+    world.put((b"secret-key", b"new"))
+    world.run(5)
+    kept = [(1, b"other", b"1"), (2, b"later", b"2"), (3, b"secret-key", b"new")]
+    assert [world.records(number) for number in world.up()] == [kept] * 3
+
+
+def test_the_cleaner_keeps_to_its_rate(make_world):
+    world = make_world(NOT_COMPACTED, cleaner_bytes_per_second=65_536)
+    fill(world, keys=1_000_000, batches=20, size=2_000)
+    world.configure(cleanup_policy="compact")
+    world.run(15)
+    assert 0.8 < world.parts(1).data.cleaner.read_bytes / (15 * 65_536) < 1.2
+
+
+def test_a_topic_can_be_deleted_while_it_is_cleaned(make_world):
+    world = make_world(NOT_COMPACTED, cleaner_bytes_per_second=65_536)
+    fill(world, keys=1_000_000, size=1_000)
+    group = f"groups/{world.replica(1).creation.group_id:016x}"
+    world.configure(cleanup_policy="compact")
+    world.wait(lambda: bool(files(world, 1, ".history/0")))
+    world.call("DeleteTopic", world.admin, name="c")
+    world.run(10)
+    assert [path for path in world.node(1).disk.files() if group in path] == []
+    assert not world.parts(1).data.cleaner.backlog

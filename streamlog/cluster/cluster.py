@@ -186,6 +186,15 @@ class Cluster:
         self._tasks: list[Task[None]] = []
         self.failure: Exception | None = None
 
+    @property
+    def has_current_metadata(self) -> bool:
+        """Whether this node hears the metadata leader, and has applied what it knows as committed."""
+        if self.runtime is None or not self.caught_up.is_set():
+            return False
+        group = self.runtime.group
+        is_led = group.leader in self._host.live_nodes() and not group.installing
+        return is_led and self.view.metadata_offset >= group.commit_end
+
     def services(self) -> Sequence[Service]:
         """Return the services for other nodes. They must be listening before `start`."""
         return [

@@ -63,7 +63,7 @@ class DataPlane:
             config.node_id, view, raft, self.partitions, ports.network, log_task_failure
         )
         self.racks = Racks(config.node_id, view, raft, self.leader_calls, self._tasks)
-        self.retention = Retention(view, raft, self.partitions, clock)
+        self.retention = Retention(cluster, raft, self.partitions, clock)
         self.cleaner = Cleaner(settings, view, raft, ordered, clock, ports.random)
         settings.on_change(self._resize_budgets)
 

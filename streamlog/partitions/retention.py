@@ -7,7 +7,8 @@ gives the orders to compact or merge (`cleaning_plan`), which `cleaner` carries 
 
 Nothing is deleted by age, or compacted, while the time is uncertain (`replication.cluster_clock`).
 A queue can hold both back (`streamlog.queues.holds`), so nothing is removed while the holds are
-unknown.
+unknown. Nor is anything removed while this node is out of touch with the metadata leader, because a
+topic may have become compacted, or got a longer retention, without the node knowing.
 """
 
 from __future__ import annotations
@@ -15,14 +16,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Final, cast
 
 from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
 from replication.types import Offset, Position
+from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
-from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import StreamlogError
 from streamlog.partitions.cleaning_plan import cleanable_end, next_order
 from streamlog.partitions.orders import start_offset
@@ -30,7 +32,12 @@ from streamlog.partitions.partitions import Partitions
 from streamlog.storage.group.cleaning import is_due
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.orders import Order
-from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy, retained_from
+from streamlog.storage.segments.retention import (
+    UNLIMITED,
+    RetentionPolicy,
+    SegmentExtent,
+    retained_from,
+)
 
 GROUPS_AT_ONCE: Final = 100
 """The number of Raft groups to check before yielding to the event loop."""
@@ -38,7 +45,8 @@ GROUPS_AT_ONCE: Final = 100
 Holds = Mapping[tuple[int, int], int]
 """The lowest offset to keep, by topic id and partition."""
 
-_AskHolds = Callable[[], Awaitable[Holds | None]]
+_AskHolds = Callable[[Topic], Awaitable[Holds | None]]
+"""Returns the holds, or None if nothing may be removed under these settings of the topic now."""
 _KEEP_ALL: Final = RetentionPolicy(UNLIMITED, UNLIMITED)
 
 _LOG = logging.getLogger(__name__)
@@ -48,9 +56,10 @@ class Retention:
     """Applies retention to the partitions that have a replica on this node."""
 
     def __init__(
-        self, view: ClusterView, host: GroupHost, partitions: Partitions, clock: ClusterClock
+        self, cluster: Cluster, host: GroupHost, partitions: Partitions, clock: ClusterClock
     ) -> None:
-        self._view, self._host, self._partitions, self._clock = view, host, partitions, clock
+        self._cluster, self._view = cluster, cluster.view
+        self._host, self._partitions, self._clock = host, partitions, clock
         self.removed_offsets = 0
         """The total by which this node has advanced log start offsets as a leader."""
         self.gather_holds: Callable[[], Awaitable[Holds | None]] = _no_holds
@@ -61,10 +70,15 @@ class Retention:
         # The queues are asked once in a round, and only if there is something to delete.
         answers: list[Holds | None] = []
 
-        async def holds() -> Holds | None:
+        async def holds(topic: Topic) -> Holds | None:
             if not answers:
-                answers.append(await self.gather_holds())
-            return answers[0]
+                if self._cluster.has_current_metadata:
+                    answers.append(await self.gather_holds())
+                else:
+                    answers.append(None)
+                    _LOG.warning("retention_waits_for_metadata")
+            now = self._view.topic_by_id(topic.topic_id)
+            return answers[0] if now is not None and now.config == topic.config else None
 
         for count, group in enumerate(list(self._host.groups.values())):
             if count % GROUPS_AT_ONCE == 0:
@@ -104,7 +118,7 @@ class Retention:
     async def _delete_below(
         self, start: Position, group: ReplicatedGroup, topic: Topic, holds: _AskHolds
     ) -> None:
-        if (kept := await holds()) is None:
+        if (kept := await holds(topic)) is None:
             return
         creation = group.creation
         if (held := kept.get((topic.topic_id, creation.partition))) is not None:
@@ -133,23 +147,22 @@ class Retention:
         records = cast("GroupLog", group.log).records
         if is_due(records, last := records.last_order):
             return
-        extents = await records.extents(_KEEP_ALL, now_ms)
-        held = None
-        if config.compacts and cleanable_end(last, extents, creation, config, now_ms):
-            if (kept := await holds()) is None:
-                return
-            held = kept.get((topic.topic_id, creation.partition))
-            # An order frees the most if it directly follows the last entry that it covers.
-            extents = await records.extents(_KEEP_ALL, now_ms)
 
-        def plan(base: Order) -> Order | None:
+        def plan(extents: list[SegmentExtent], held: int | None, base: Order) -> Order | None:
             if group.term != term or records.last_order is not last:
                 return None
             end = cleanable_end(base, extents, creation, config, now_ms, held)
             return next_order(base, end, records.history.first_tombstone, creation, config, now_ms)
 
-        if plan(last) is not None:
-            await self._partitions.leader_in(topic, creation.partition).orders.give(plan)
+        if plan(await records.extents(_KEEP_ALL, now_ms), None, last) is None:
+            return
+        if (kept := await holds(topic)) is None:
+            return
+        held = kept.get((topic.topic_id, creation.partition)) if config.compacts else None
+        # Look again, because an order frees the most if it follows the last entry that it covers.
+        extents = await records.extents(_KEEP_ALL, now_ms)
+        orders = self._partitions.leader_in(topic, creation.partition).orders
+        await orders.give(partial(plan, extents, held))
 
 
 async def _no_holds() -> Holds:

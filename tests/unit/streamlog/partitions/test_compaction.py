@@ -329,3 +329,20 @@ def test_a_topic_can_be_deleted_while_it_is_cleaned(make_world):
     world.run(10)
     assert [path for path in world.node(1).disk.files() if group in path] == []
     assert not world.parts(1).data.cleaner.backlog
+
+
+def test_a_leader_that_may_have_missed_a_change_of_the_policy_deletes_nothing(make_world):
+    world = make_world({**NOT_COMPACTED, "retention.ms": "10s"}, nodes=3)
+    written = fill(world, keys=1_000_000, batches=1)
+    leader = world.parts(world.leader())
+
+    async def stop_hearing_metadata():
+        leader.cluster.runtime.group.stop(None)
+
+    world.at(world.leader(), stop_hearing_metadata())
+    world.run(3)
+    world.call(
+        "AlterTopic", world.admin, world.follower(), name="c", set={"cleanup.policy": "compact"}
+    )
+    world.run(10)
+    assert (world.parts(world.leader()), world.records()) == (leader, written)

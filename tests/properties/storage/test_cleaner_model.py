@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from jepsen_like.sim.ports.disk import SimDisk
 from replication.raft.effects import LeaderNoOp
-from replication.types import Offset, Term, WriteSequence
+from replication.types import Offset, Position, Term, WriteSequence
 from streamlog.model import batch as format_
 from streamlog.model.batch import iterate_frames
 from streamlog.model.kafka_records import records_of
@@ -320,7 +320,7 @@ class Program:
         start = self.model.start = max(self.model.start, round(share * self.end_offset))
         await self.replica.order(start=start, data_start=start)
         below = [each for each in self.boundaries if self.creation.offset_at(each) <= start]
-        self.replica.log.log_start_committed(max(below, default=0))
+        self.replica.log.log_start_committed(Position(max(below, default=0)))
 
     async def erase(self, key):
         self.model.erased_below[key], position = self.end_offset, self.replica.log.end.end
@@ -414,10 +414,10 @@ def test_a_crash_at_any_step_does_not_bring_a_deleted_key_back(steps, map_bytes)
     assert len(program.crashes) > 50
 
 
-PATIENT = {"deadline": None, "suppress_health_check": list(HealthCheck)}
+PATIENT = settings(deadline=None, suppress_health_check=list(HealthCheck))
 
 
-@settings(max_examples=40, **PATIENT)
+@settings(PATIENT, max_examples=40)
 @given(PROGRAMS, SHAPES)
 @example(IN_THE_LOG, Shape(map_bytes=1))
 def test_the_cleaner_leaves_the_records_of_the_model(steps, shape):
@@ -426,7 +426,7 @@ def test_the_cleaner_leaves_the_records_of_the_model(steps, shape):
 
 @pytest.mark.parametrize("examples", tiered([5, 150], ci=1))
 def test_the_cleaner_survives_a_crash_at_every_step(examples):
-    @settings(max_examples=examples, **PATIENT)
+    @settings(PATIENT, max_examples=examples)
     @given(PROGRAMS, SHAPES)
     def holds(steps, shape):
         check(steps, shape, crashes=True)

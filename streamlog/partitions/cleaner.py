@@ -121,7 +121,6 @@ class Cleaner:
     async def _clean(self, group: ReplicatedGroup, backlog: Backlog) -> bool:
         log = cast("GroupLog", group.log)
         records = log.records
-        records.check_whole()
         order = committed_order(records.orders, group.commit_end)
         await drop_deleted(records, order)
         if is_due(records, order):

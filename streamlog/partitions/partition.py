@@ -238,21 +238,21 @@ class Partition:
         Returns at least one whole batch, or None if the caller must use `read`.
         """
         try:
-            return self._served_records().read_nowait(offset, self.group.commit_end, max_bytes)
+            return self._records_at(offset).read_nowait(offset, self.group.commit_end, max_bytes)
         except OffsetOutOfRange:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
 
     async def read(self, offset: Offset, max_bytes: int) -> bytes:
         """Read like `read_nowait`, from disk if necessary. Raises LogCorrupt, OffsetOutOfRange."""
         try:
-            return await self._served_records().read(offset, self.group.commit_end, max_bytes)
+            return await self._records_at(offset).read(offset, self.group.commit_end, max_bytes)
         except OffsetOutOfRange:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
 
-    def _served_records(self) -> StoredRecords:
-        """Return the records for a reader. Raises OFFSET_NOT_AVAILABLE or LogCorrupt."""
+    def _records_at(self, offset: Offset) -> StoredRecords:
+        """Return the records for a reader at the offset. Raises OFFSET_NOT_AVAILABLE or LogCorrupt."""
         records = self.log.records
-        if records.orders and not records.is_servable(self.group.commit_end):
+        if records.orders and not records.serves(offset, self.group.commit_end):
             raise StreamlogError(
                 Reason.OFFSET_NOT_AVAILABLE,
                 f"this replica of partition {self.number} must catch up with its compaction first",
@@ -342,7 +342,9 @@ class Partition:
     async def _find(
         self, offset: Offset, timestamp_ms: int | None = None
     ) -> tuple[Offset, int] | None:
-        return await self._served_records().find(offset, self.group.commit_end, timestamp_ms)
+        if (records := self.log.records).orders:
+            records.check_whole()
+        return await records.find(offset, self.group.commit_end, timestamp_ms)
 
     def _check_established(self) -> None:
         if not self.group.established:

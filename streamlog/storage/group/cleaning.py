@@ -70,12 +70,19 @@ def is_due(records: StoredRecords, order: Order) -> bool:
 
 
 async def drop_deleted(records: StoredRecords, order: Order) -> None:
-    """Remove the history's files that lie below the order's start, or that nothing lists."""
+    """Remove the history's files that lie below the order's start, or that nothing lists.
+
+    Raises LogCorrupt if records are lost, because the unlisted files may then be their last trace.
+    """
+    records.check_whole()
     history = records.history
     if history.files and history.files[0].info.end <= order.start:
         kept = [file for file in history.files if file.info.end > order.start]
         await history.commit(replace(history.manifest, start=order.start), kept)
     await history.remove_unlisted()
+    if not history.closed and not any(file.directory.is_damaged for file in history.files):
+        damage = records.segments.directory.resources.damage
+        damage.close(records.creation.group_id, Position(0), repaired=False, of_snapshot=True)
 
 
 class CleaningPass:
@@ -164,6 +171,8 @@ class CleaningPass:
         for source in sources:
             if group and (
                 size_bytes + source.size_bytes > file_bytes
+                # Do not write a large file again only to add a little to it.
+                or size_bytes > max(file_bytes // 8, 4 * source.size_bytes)
                 or (age_ms is not None and source.created_at_ms - group[0].created_at_ms > age_ms)
             ):
                 yield group

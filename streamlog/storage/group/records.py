@@ -69,14 +69,16 @@ class StoredRecords:
         order = self.last_order
         return max(self.history.manifest.compacted, order.start) >= order.required_below
 
-    def is_servable(self, commit_end: Position) -> bool:
-        """Return whether readers may use this replica. Raises LogCorrupt.
+    def serves(self, offset: Offset, commit_end: Position) -> bool:
+        """Return whether a reader at this offset may use this replica. Raises LogCorrupt.
 
-        They may not while other replicas are free to remove tombstones whose keys still have older
+        It may not while other replicas are free to remove tombstones whose keys still have older
         records here. A reader that moved to another replica would otherwise miss the deletion.
         """
         self.check_whole()
-        return self.has_compacted_required and self.history.manifest.end <= commit_end
+        if offset < self.history.end_offset and commit_end < self.history.manifest.end:
+            return False  # After a restart, a replica has yet to learn the commit.
+        return offset >= self.last_order.required_below or self.has_compacted_required
 
     def check_whole(self) -> None:
         """Report it and raise LogCorrupt if retained records are in neither part."""

@@ -252,7 +252,9 @@ class History:
         logs, creation = self._logs, self._creation
         settings = partial(logs.settings_of, creation)
         path = f"{self.path}/{serial:010d}"
-        return FileDirectory(logs.resources, path, logs.identity(creation), settings)
+        directory = FileDirectory(logs.resources, path, logs.identity(creation), settings)
+        directory.slot_bits = creation.slot_bits
+        return directory
 
     async def _store(self, manifest: Manifest) -> None:
         path, identity = f"{self.path}/{MANIFEST}", self._logs.identity(self._creation)

@@ -38,6 +38,8 @@ class FileInfo:
 class FileDirectory(SegmentDirectory):
     """The directory of one history file."""
 
+    slot_bits = 0
+    """Those of the Raft log, in whose positions damage is reported."""
     is_damaged = False
 
     def damaged(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
@@ -49,8 +51,9 @@ class FileDirectory(SegmentDirectory):
         group_id = self.identity.group_id
         if not self.closed:
             self.is_damaged = True
+            reach = Position(end << self.slot_bits)
             self.resources.damage.report(
-                DamagedRange(group_id, Position(0), Position(0), where, detail, of_snapshot=True)
+                DamagedRange(group_id, Position(0), reach, where, detail, of_snapshot=True)
             )
         return LogCorrupt(group_id, where, detail)
 

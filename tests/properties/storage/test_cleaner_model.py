@@ -169,7 +169,6 @@ class Replica:
         records, shape = self.log.records, self.shape
         order = records.last_order
         sizes = CleaningSettings(shape.file_bytes, None, 1, shape.map_bytes, bytes(16))
-        records.check_whole()
         await drop_deleted(records, order)
         while is_due(records, order):
             await (await self.log.begin_cleaning(order, sizes, pace)).run()

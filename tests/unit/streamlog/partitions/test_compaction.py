@@ -9,6 +9,7 @@ from replication.errors import LogCorrupt, OffsetOutOfRange
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions import cleaner
 from tests.support.simulated.compacted_world import CompactedWorld
+from tests.support.tiers import tiered
 
 NOT_COMPACTED = {"cleanup.policy": "delete", "max.compaction.lag.ms": None}
 
@@ -49,7 +50,7 @@ def installs(world, number):
     return world.parts(number).raft.counters.installs_received
 
 
-@pytest.mark.parametrize("slot_bits", [0, 2, 12])
+@pytest.mark.parametrize("slot_bits", tiered([12, 2, 0], quick=1))
 def test_every_replica_keeps_the_latest_record_of_each_key_at_its_offset(make_world, slot_bits):
     world, written = make_world(nodes=3, slot_bits=slot_bits), []
     for _ in range(3):
@@ -62,6 +63,7 @@ def test_every_replica_keeps_the_latest_record_of_each_key_at_its_offset(make_wo
     assert [installs(world, number) for number in world.up()] == [0, 0, 0]
 
 
+@pytest.mark.long
 def test_compaction_frees_the_disk_of_every_replica(make_world):
     world = make_world(nodes=3)
     fill(world, keys=2)
@@ -104,6 +106,7 @@ def test_the_dirty_ratio_decides_when_to_compact_again(make_world):
     assert len(world.records()) < len(written)
 
 
+@pytest.mark.long
 def test_a_tombstone_stays_for_its_retention_and_then_goes(make_world):
     world = make_world({"delete.retention.ms": "20s"}, nodes=3)
     world.put((b"gone", b"1"), (b"kept", b"2"), (b"gone", None))
@@ -114,6 +117,7 @@ def test_a_tombstone_stays_for_its_retention_and_then_goes(make_world):
     assert world.replica(world.leader()).readable_end == 3
 
 
+@pytest.mark.long
 def test_a_deleted_key_does_not_come_back_from_a_replica_that_was_away(make_world, monkeypatch):
     monkeypatch.setattr(cleaner, "FOLLOWER_WAIT_MS", 2_000)
     world = make_world({"delete.retention.ms": "2s"}, nodes=3)
@@ -132,6 +136,7 @@ def test_a_deleted_key_does_not_come_back_from_a_replica_that_was_away(make_worl
         world.restart()
 
 
+@pytest.mark.long
 def test_a_replica_that_returns_soon_needs_no_copy(make_world):
     world = make_world(nodes=3)
     world.stop(away := world.follower())
@@ -142,6 +147,7 @@ def test_a_replica_that_returns_soon_needs_no_copy(make_world):
     assert (installs(world, away), world.records(away)) == (0, latest(written))
 
 
+@pytest.mark.long
 def test_a_replica_serves_no_value_whose_tombstone_others_may_have_removed(make_world):
     world = make_world({"delete.retention.ms": "2s"}, nodes=3)
     slow = world.follower()
@@ -152,10 +158,14 @@ def test_a_replica_serves_no_value_whose_tombstone_others_may_have_removed(make_
     with pytest.raises(StreamlogError) as refused:
         world.records(slow)
     assert refused.value.reason is Reason.OFFSET_NOT_AVAILABLE
+    world.put((b"new", b"1"))
+    world.run(1)
+    assert b"new" in world.at(slow, world.replica(slow).read(2, 1_000))
     world.run(20)
-    assert world.records(slow) == []
+    assert world.records(slow) == [(2, b"new", b"1")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("damaged", [".segment", "manifest"])
 def test_a_damaged_history_is_never_served_and_is_replaced_as_a_whole(make_world, damaged):
     world = make_world(nodes=3)
@@ -190,6 +200,25 @@ def test_a_lost_history_is_an_error_and_not_a_gap(make_world):
 
 
 @pytest.mark.parametrize("damaged", [".segment", "manifest"])
+def test_a_trim_gives_up_the_damaged_part_of_an_only_replica(make_world, damaged):
+    world = make_world()
+    written = fill(world, keys=1_000_000)
+    world.run(5)
+    path = next(path for path in files(world, 1, ".history/") if path.endswith(damaged))
+    world.node(1).disk.flip_bits(path, 100)
+    world.restart()
+    with pytest.raises(LogCorrupt):
+        world.records()
+    (report,) = world.parts(1).store.damage.open.values()
+    start = world.trim(world.replica(1).creation.offset_at(report.end))
+    written += fill(world, keys=1_000_000, first=1_000_000)
+    world.run(5)
+    assert (world.records(), world.parts(1).store.damage.open) == (written[start:], {})
+    assert start == 240 if damaged == "manifest" else 0 < start < 240
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("damaged", [".segment", "manifest"])
 def test_scrubbing_finds_damage_in_a_history(make_world, damaged):
     world = make_world(nodes=3, scrub_interval_ms=10_000)
     written = fill(world)
@@ -221,6 +250,7 @@ def test_records_are_found_by_time_and_by_offset_across_holes(make_world):
     assert world.at(1, partition.record_at(0)) == (1, now_ms + 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("config", [NOT_COMPACTED, {}], ids=["log", "history"])
 def test_a_trim_inside_a_batch_hides_exactly_the_records_before_it(make_world, config):
     world = make_world(config, nodes=3)
@@ -242,6 +272,7 @@ def test_a_trim_inside_a_batch_hides_exactly_the_records_before_it(make_world, c
     assert [world.records(number) for number in world.up()] == [[(240, b"new", b"1")]] * 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("policy", "expires"), [("compact", False), ("compact,delete", True)])
 def test_retention_applies_only_if_the_policy_deletes(make_world, policy, expires):
     world = make_world({"cleanup.policy": policy, "retention.ms": "10s"}, nodes=3)
@@ -290,6 +321,7 @@ def test_a_queue_that_holds_retention_back_holds_compaction_back_too(make_world)
     assert world.records() == latest(written)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("config", [NOT_COMPACTED, {}], ids=["log", "history"])
 def test_an_erasure_removes_the_earlier_records_of_a_key_from_every_replica(make_world, config):
     world = make_world({**config, "compression.type": "none"}, nodes=3)
@@ -331,6 +363,7 @@ def test_a_topic_can_be_deleted_while_it_is_cleaned(make_world):
     assert not world.parts(1).data.cleaner.backlog
 
 
+@pytest.mark.long
 def test_a_leader_that_may_have_missed_a_change_of_the_policy_deletes_nothing(make_world):
     world = make_world({**NOT_COMPACTED, "retention.ms": "10s"}, nodes=3)
     written = fill(world, keys=1_000_000, batches=1)

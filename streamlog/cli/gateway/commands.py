@@ -59,7 +59,7 @@ def sqs(
     endpoint = Endpoint.of(bind, https_cert_file, https_key_file)
     if no_signatures and endpoint.is_exposed and not insecure:
         raise CommandFailed(
-            f"with --no-signatures, whoever reaches {bind} could read and delete every queue;"
+            f"with --no-signatures, any client of {bind} could read and delete every queue;"
             " give --keys-file instead, or add --insecure",
             EXIT_USAGE,
         )

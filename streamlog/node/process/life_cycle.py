@@ -146,11 +146,11 @@ def _is_removed(node: Node, node_id: int) -> bool:
     return state is not None and node_id in state.removed_nodes
 
 
-def _warn_if_open(config: NodeConfig) -> None:
+def _warn_if_unsecured(config: NodeConfig) -> None:
     if missing := missing_to_be_secured(config):
         note = (
-            "whoever reaches this node may read and change everything;"
-            " `streamlog cluster status` names the next step"
+            "This node is unsecured, so anyone who can connect to it can read and change all data."
+            " Run `streamlog cluster status` to see the next step in securing the cluster."
         )
         _LOG.warning("node_is_open", extra={"lacks": ", ".join(missing), "note": note})
 
@@ -242,7 +242,7 @@ async def _run(
         await asyncio.wait([starting, stopping, failing], return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
-            _warn_if_open(node.settings.now)
+            _warn_if_unsecured(node.settings.now)
             _LOG.info("node_started", extra={"address": node.address, "listeners": node.addresses})
             await asyncio.wait([stopping, failing], return_when=asyncio.FIRST_COMPLETED)
     finally:

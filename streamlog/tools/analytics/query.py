@@ -4,7 +4,7 @@ A topic becomes a table when DuckDB reports that a table of its name is missing,
 parses SQL. Before a statement that reads the catalog, such as `show tables`, every topic gets a
 table.
 
-Invariant: every scan of a table reads the same splits anew. So both sides of a self-join see the
+Invariant: every scan of a table reads the same splits again. So both sides of a self-join see the
 same records, whatever is written meanwhile.
 """
 

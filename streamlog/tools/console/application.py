@@ -180,7 +180,7 @@ class Console:
                 return RedirectResponse(visit.url(LOGIN, next=visit.here()), 303)
             raise Refused(
                 403,
-                "the cluster has no logins, so whoever reaches this console could do anything."
+                "the cluster has no logins, so any visitor of this console could do anything."
                 " Secure the cluster, or start the console on loopback or with --insecure.",
             )
         return await _act(page, visit) if is_post else await page.show(visit)

@@ -200,7 +200,7 @@ class Source:
         return not read.isdisjoint(topics) if read else bool(response.members)
 
     def assign(self, offsets: Offsets, *, again: bool = False) -> None:
-        """Also read these partitions. With `again`, they are assigned already and start anew at the
+        """Also read these partitions. With `again`, they are assigned already and restart at the
         offsets.
         """
         wanted = [kafka.TopicPartition(*pair, offset) for pair, offset in offsets.items()]

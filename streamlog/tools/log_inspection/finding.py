@@ -24,7 +24,7 @@ LOST_ADVICE: Final = (
     "start the node: new replicas take the place of its own, from the others; where those that are "
     "left are no majority: 'streamlog partition force-recover'"
 )
-INDEX_ADVICE: Final = "move the index files of this segment away: the node makes them anew"
+INDEX_ADVICE: Final = "move the index files of this segment away: the node recreates them"
 WHOLE_NODE_ADVICE: Final = "verify the node's whole data directory: that tells what to do"
 NEWER_ADVICE: Final = "use the version of the software that wrote it"
 

@@ -144,7 +144,7 @@ class JournalCheck:
         elif sequence >= first and sequence >= end_sequence:
             findings.damaged(path, wrong, NODE_ADVICE)
         elif sequence < first and header is not None and header.sequence != sequence:
-            findings.note(path, f"{wrong}: it was being used anew", Verdict.NORMAL)
+            findings.note(path, f"{wrong}: it was being reused", Verdict.NORMAL)
         else:
             why = "all frames are whole" if sequence >= first else "a checkpoint has what it told"
             findings.note(path, f"{wrong}; {why}", Verdict.REBUILT)

@@ -58,7 +58,7 @@ from streamlog.tools.log_inspection.segment_batches import (
 
 Result = TypeVar("Result")
 
-_STATE_ADVICE: Final = "move the file away: the node makes it anew from the segments"
+_STATE_ADVICE: Final = "move the file away: the node recreates it from the segments"
 
 
 @dataclass(frozen=True, slots=True)

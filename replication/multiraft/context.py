@@ -13,6 +13,7 @@ from replication.multiraft.copy_rate import CopyRate
 from replication.multiraft.counters import ReplicationCounters
 from replication.multiraft.elections import ElectionSchedule
 from replication.multiraft.liveness import Liveness
+from replication.multiraft.lost_leaderships import LostLeaderships
 from replication.multiraft.outstanding_writes import OutstandingWrites
 from replication.multiraft.rounds import Rounds
 from replication.multiraft.settings import ReplicationSettings
@@ -46,6 +47,7 @@ class NodeContext:
     budget: NodeBudget
     writes: OutstandingWrites
     counters: ReplicationCounters
+    lost_leaderships: LostLeaderships
     log_reads: asyncio.Semaphore
     copy_rate: CopyRate
     announce: Callable[[Announcement], None]

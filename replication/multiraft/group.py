@@ -309,6 +309,7 @@ class Group(ReplicaDriver):
         self.role, self.term, self.leader_replica = effect.role, effect.term, effect.leader
         if was_leader:
             self.node.counters.leaderships_lost += 1
+            self._report_unplanned_loss(was_term)
             self._stepped_down(was_term)
         if effect.role is Role.LEADER:
             self.established = False
@@ -322,6 +323,25 @@ class Group(ReplicaDriver):
         leader = self.leader
         self._queue_notification(
             lambda observer: observer.role_changed(effect.role, effect.term, leader)
+        )
+
+    def _report_unplanned_loss(self, term: Term) -> None:
+        """Report the end of a working leadership, unless it was handed over or its voter removed."""
+        node, membership = self.node, self.membership
+        is_replaced = self.term > term
+        is_handed_over = is_replaced and self._requests.transferring
+        if not self.established or is_handed_over or not membership.is_voter(self.replica_id):
+            return
+        node.lost_leaderships.note(
+            self.group_id,
+            node.clock.monotonic_ms(),
+            disk_stalled=node.disk_stalled,
+            is_replaced=is_replaced,
+            silent_nodes=(
+                voter.node_id
+                for voter in (*membership.voters, *membership.old_voters)
+                if voter.replica_id != self.replica_id and voter.replica_id not in self.core.live
+            ),
         )
 
     def _stepped_down(self, term: Term) -> None:

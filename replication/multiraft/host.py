@@ -6,6 +6,7 @@ This module only connects the following components and routes incoming messages 
 - `Liveness` sends heartbeats and tracks which nodes are live.
 - `ElectionSchedule` starts elections.
 - `Group` drives one replica.
+- `LostLeaderships` logs why leaderships have ended.
 - `InstallSender` and `InstallReceiver` perform snapshot installs.
 - `LeaderDirectory` tracks the leaders on other nodes.
 
@@ -40,6 +41,7 @@ from replication.multiraft.group import Group
 from replication.multiraft.install_receiver import InstallReceiver
 from replication.multiraft.install_sender import InstallSender
 from replication.multiraft.liveness import Liveness
+from replication.multiraft.lost_leaderships import LostLeaderships
 from replication.multiraft.outstanding_writes import OutstandingWrites
 from replication.multiraft.rounds import Rounds
 from replication.multiraft.settings import ReplicationSettings
@@ -184,6 +186,7 @@ class MultiRaft:
             ),
             writes=OutstandingWrites(),
             counters=ReplicationCounters(),
+            lost_leaderships=LostLeaderships(settings),
             log_reads=asyncio.Semaphore(settings.log_reads_max),
             copy_rate=copy_rate,
             announce=self._announce,
@@ -494,6 +497,7 @@ class MultiRaft:
 
     def _before_beat(self, now_ms: float, lateness_ms: float) -> None:
         """Refresh the peers, compare clocks, and step down if the disk is stalled."""
+        self._node.lost_leaderships.beat(now_ms, lateness_ms, self._groups)
         if lateness_ms:
             self._node.writes.shift(lateness_ms)
         self._peers.refresh()

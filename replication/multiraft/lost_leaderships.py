@@ -1,0 +1,111 @@
+"""Explains in one warning why this node has lost leaderships that it did not hand over.
+
+One fault usually ends all leaderships of a node, so the losses are gathered for an election timeout
+before they are logged. Losses that follow a warning are part of the next one.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Container, Iterable
+from enum import StrEnum
+from math import inf
+from typing import Final, assert_never
+
+from replication.multiraft.settings import ReplicationSettings
+from replication.types import GroupId, NodeId
+
+WARNING_INTERVAL_MS: Final = 10_000
+"""The shortest time between two warnings."""
+PAUSE_BLAMED_TIMEOUTS: Final = 3
+"""A pause of the process explains the losses of this many election timeouts after it."""
+
+_LOG = logging.getLogger(__name__)
+
+
+class Cause(StrEnum):
+    """The causes of a loss. If several apply, the first is reported, as it explains the others."""
+
+    DISK_STALLED = "disk_stalled"
+    PROCESS_PAUSED = "process_paused"
+    QUORUM_LOST = "quorum_lost"
+    REPLACED = "replaced"
+
+
+class LostLeaderships:
+    """Gathers the unplanned ends of a node's leaderships. It runs on the heartbeat timer."""
+
+    def __init__(self, settings: ReplicationSettings) -> None:
+        self._timeout_ms = settings.election_timeout_ms
+        self._interval_ms = settings.heartbeat_interval_ms
+        self._lost: dict[GroupId, Cause] = {}
+        self._silent_nodes: dict[NodeId, None] = {}
+        self._blamed_pause_ms = 0.0
+        self._due_ms, self._warned_ms = inf, -inf
+        self._beat_ms = inf
+        self._pause_ms, self._pause_ended_ms = 0.0, -inf
+
+    def note(
+        self,
+        group_id: GroupId,
+        now_ms: float,
+        *,
+        disk_stalled: bool,
+        is_replaced: bool,
+        silent_nodes: Iterable[NodeId],
+    ) -> None:
+        """Record a loss. `is_replaced` says that the replica has learned of a later term."""
+        # After a pause, the peers' messages may be handled before the overdue heartbeat.
+        pause_ms = max(self._recent_pause_ms(now_ms), now_ms - self._beat_ms - self._interval_ms)
+        if disk_stalled:
+            cause = Cause.DISK_STALLED
+        elif pause_ms >= self._timeout_ms / 2:
+            cause = Cause.PROCESS_PAUSED
+            self._blamed_pause_ms = max(self._blamed_pause_ms, pause_ms)
+        elif is_replaced:
+            cause = Cause.REPLACED
+        else:
+            cause = Cause.QUORUM_LOST
+            self._silent_nodes.update(dict.fromkeys(silent_nodes))
+        self._lost[group_id] = cause
+        if self._due_ms == inf:
+            self._due_ms = max(now_ms + self._timeout_ms, self._warned_ms + WARNING_INTERVAL_MS)
+
+    def beat(self, now_ms: float, lateness_ms: float, groups: Container[GroupId]) -> None:
+        """Note how late this heartbeat is, and log the warning if it is due."""
+        self._beat_ms = now_ms
+        if lateness_ms > self._recent_pause_ms(now_ms):
+            self._pause_ms, self._pause_ended_ms = lateness_ms, now_ms
+        if now_ms < self._due_ms:
+            return
+        # The leader of a deleted group loses its quorum if the followers are removed first.
+        lost = [cause for group_id, cause in self._lost.items() if group_id in groups]
+        if causes := [cause for cause in Cause if cause in lost]:
+            self._warned_ms = now_ms
+            reason = "; ".join(map(self._explain, causes))
+            _LOG.warning(
+                "leaderships_lost",
+                extra={"count": len(lost), "cause": ",".join(causes), "reason": reason},
+            )
+        self._lost, self._silent_nodes, self._blamed_pause_ms, self._due_ms = {}, {}, 0.0, inf
+
+    def _recent_pause_ms(self, now_ms: float) -> float:
+        is_recent = now_ms - self._pause_ended_ms < PAUSE_BLAMED_TIMEOUTS * self._timeout_ms
+        return self._pause_ms if is_recent else 0.0
+
+    def _explain(self, cause: Cause) -> str:
+        match cause:
+            case Cause.DISK_STALLED:
+                return f"a write waited for the disk for more than {self._timeout_ms:.0f} ms"
+            case Cause.PROCESS_PAUSED:
+                return (
+                    f"this node sent no heartbeats for {self._blamed_pause_ms:.0f} ms, because its"
+                    " event loop was blocked or its process did not run"
+                )
+            case Cause.QUORUM_LOST:
+                nodes = ", ".join(f"node {node_id}" for node_id in sorted(self._silent_nodes))
+                return f"no majority of the replicas responded (no response from {nodes})"
+            case Cause.REPLACED:
+                return "the other replicas did not hear from this node, and held an election"
+            case _:
+                assert_never(cause)

@@ -140,8 +140,10 @@ class ClusterMetadata:
         self.policy = call_policy(policy)
         self._bootstrap = parse_bootstrap(bootstrap)
         self.environment = environment_of(client_id, security, environment)
-        self.connections = Connections(self.environment, client_id)
+        self.connections = Connections(self.environment, client_id, self._is_reported_down)
         self._addresses: dict[int, str] = {}
+        self._spare_addresses: Sequence[str] = ()
+        """The advertised addresses that are tried only after all others."""
         self._live: dict[int, None] = {}
         self._topics: dict[str, TopicView] = {}
         self._names: dict[int, str] = {}
@@ -421,13 +423,10 @@ class ClusterMetadata:
                 remaining_ms = retries.remaining_ms
                 if remaining_ms <= 0:
                     break
+                attempt_ms = min(remaining_ms, node_timeout_ms, self.policy.request_timeout_ms)
                 try:
-                    answer = await connection.unary(
-                        request,
-                        response,
-                        min(remaining_ms, node_timeout_ms, self.policy.request_timeout_ms)
-                        + wait_ms,
-                    )
+                    call = connection.unary(request, response, attempt_ms + wait_ms)
+                    answer = await (connection.watch.wait(call) if idempotent else call)
                 except ClientError as failure:
                     if failure.code == DEADLINE_EXCEEDED and isinstance(failure, ConnectionLost):
                         self.note_silent(connection.address)
@@ -448,7 +447,7 @@ class ClusterMetadata:
                 raise error or self._no_answer()
 
     def candidates(self) -> list[Connection]:
-        """Return the live nodes in rotating order, and then the bootstrap addresses.
+        """Return the live nodes in rotating order, then the bootstrap and the spare addresses.
 
         With `bootstrap_first`, the bootstrap addresses come first. Silent nodes come last.
         """
@@ -456,7 +455,8 @@ class ClusterMetadata:
         live = [self._addresses[node_id] for node_id in self._live if node_id in self._addresses]
         order: dict[str, None] = {}
         groups = (live, self._bootstrap)
-        for addresses in reversed(groups) if self.policy.bootstrap_first else groups:
+        first = reversed(groups) if self.policy.bootstrap_first else groups
+        for addresses in (*first, self._spare_addresses):
             start = self._turn % len(addresses) if addresses else 0
             for address in (*addresses[start:], *addresses[:start]):
                 order[address] = None
@@ -469,6 +469,32 @@ class ClusterMetadata:
     def note_silent(self, address: str) -> None:
         """Ask this node last for a while, because each call to a frozen node costs a timeout."""
         self._avoided_until_ms[address] = self.environment.clock.monotonic_ms() + AVOID_MS
+
+    async def learn_spare_addresses(self, connection: Connection) -> None:
+        """Ask a node for the others, to have somewhere to go if the bootstrap addresses fail.
+
+        This is for an owner that looks up no topics, and may be unable to reach the advertised
+        addresses. A failure is ignored.
+        """
+        if (answer := await _ask_for_nodes(connection)) is not None:
+            self._spare_addresses = [node.address for node in answer.nodes if node.address]
+
+    async def _is_reported_down(self, silent: Connection) -> bool:
+        """Return whether the first other node that answers has lost contact with this one."""
+        for connection in self.candidates():
+            if connection is silent or (silent.node_id and connection.node_id == silent.node_id):
+                continue
+            if (answer := await _ask_for_nodes(connection)) is None:
+                self.note_silent(connection.address)
+                continue
+            is_down = any(
+                not node.live and (node.node_id == silent.node_id or node.address == silent.address)
+                for node in answer.nodes
+            )
+            if is_down:
+                self.note_silent(silent.address)
+            return is_down
+        return False
 
     # Learning ------------------------------------------------------------------------------
 
@@ -513,6 +539,15 @@ class ClusterMetadata:
                 node_id=partition.leader_node_id,
                 term=partition.leader_term,
             )
+
+
+async def _ask_for_nodes(connection: Connection) -> GetMetadataResponse | None:
+    try:
+        return await connection.unary(
+            GetMetadataRequest(), GetMetadataResponse, NODE_TIMEOUT_MS_FIRST
+        )
+    except ClientError:
+        return None
 
 
 def _more_informative(new: ClientError, old: ClientError | None) -> ClientError:

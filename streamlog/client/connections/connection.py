@@ -12,11 +12,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
 from streamlog.client.arguments import check_text
+from streamlog.client.connections.node_watch import NodeWatch
 from streamlog.client.errors import (
     ClientError,
     ConnectionLost,
@@ -38,6 +40,7 @@ PROTOCOL_VERSION_MAX: Final = 1
 CLIENT_SOFTWARE: Final = "streamlog-python/0.1.0"
 LOG_SERVICE: Final = "/streamlog.v1.LogService/"
 HANDSHAKE_TIMEOUT_MS: Final = 5_000
+PING_TIMEOUT_MS: Final = 500
 BATCH_BYTES_MAX_DEFAULT: Final = 1024 * 1024
 MESSAGE_BYTES_MAX_DEFAULT: Final = 4 * 1024 * 1024
 
@@ -64,6 +67,9 @@ class Connection:
         self._pool = pool
         self._limits: NodeLimits | None = None
         self._handshake_lock = asyncio.Lock()
+        self.node_id = 0
+        """The id that the node gave in its last handshake, or 0 before the first."""
+        self.watch = NodeWatch(address, self._answers_ping, partial(pool.is_reported_down, self))
 
     async def ready(self) -> NodeLimits:
         """Make the handshake if necessary. Raises a ClientError that is never indefinite."""
@@ -106,6 +112,7 @@ class Connection:
 
     async def close(self) -> None:
         """End all calls."""
+        await self.watch.close()
         await self._channel.close()
 
     async def _call(
@@ -119,25 +126,39 @@ class Connection:
             if isinstance(error, ConnectionLost):
                 self.forget_handshake()
             raise error from None
+        self.watch.is_heard = True
         try:
             return response.FromString(answer)
         except DecodeError:
             message = f"{self.address} answered {method} with an invalid {response.__name__}"
             raise DataCorrupt(message, reason=Reason.MALFORMED_MESSAGE.name) from None
 
-    async def _handshake(self) -> NodeLimits:
-        request = HandshakeRequest(
+    def _handshake_request(self) -> HandshakeRequest:
+        return HandshakeRequest(
             min_protocol_version=PROTOCOL_VERSION_MIN,
             max_protocol_version=PROTOCOL_VERSION_MAX,
             client_software=CLIENT_SOFTWARE,
             client_id=self._pool.client_id,
         )
+
+    async def _answers_ping(self) -> bool:
+        """Return whether the node responds at all. A handshake never waits for a quota."""
         try:
-            answer = await self._call(request, HandshakeResponse, HANDSHAKE_TIMEOUT_MS)
+            await self._call(self._handshake_request(), HandshakeResponse, PING_TIMEOUT_MS)
+        except ClientError as error:
+            return not isinstance(error, ConnectionLost)
+        return True
+
+    async def _handshake(self) -> NodeLimits:
+        try:
+            answer = await self.watch.wait(
+                self._call(self._handshake_request(), HandshakeResponse, HANDSHAKE_TIMEOUT_MS)
+            )
         except ClientError as error:
             error.indefinite = False  # The real request has not been sent yet.
             raise
         self._pool.check_cluster(answer.cluster_id, self.address)
+        self.node_id = answer.node_id
         return NodeLimits(
             node_id=answer.node_id,
             cluster_id=answer.cluster_id,
@@ -148,12 +169,24 @@ class Connection:
         )
 
 
-class Connections:
-    """A client's connections by address. Each is created on first use."""
+async def _never_reported_down(_: Connection) -> bool:
+    return False
 
-    def __init__(self, environment: Environment, client_id: str = "") -> None:
+
+class Connections:
+    """A client's connections by address. Each is created on first use.
+
+    `is_reported_down` returns whether another node has lost contact with a connection's node.
+    """
+
+    def __init__(
+        self,
+        environment: Environment,
+        client_id: str = "",
+        is_reported_down: Callable[[Connection], Awaitable[bool]] = _never_reported_down,
+    ) -> None:
         check_text(client_id=client_id)
-        self.client_id = client_id
+        self.client_id, self.is_reported_down = client_id, is_reported_down
         self._environment = environment
         self._by_address: dict[str, Connection] = {}
         self.cluster_id = ""
@@ -180,6 +213,8 @@ class Connections:
 
     async def close(self) -> None:
         """Close every connection."""
+        for connection in list(self._by_address.values()):
+            await connection.watch.close()  # A check may open further connections.
         connections, self._by_address = list(self._by_address.values()), {}
         for connection in connections:
             await connection.close()
@@ -205,15 +240,28 @@ async def all_pages(request: Any, call: Callable[[], Awaitable[ResponseT]]) -> l
 
 async def received(
     stream: ClientStream,
-    address: str,
+    connection: Connection,
     response: type[ResponseT],
     take: Callable[[ResponseT, int], None],
+    is_waiting: Callable[[], bool] = lambda: True,
 ) -> ClientError:
-    """Pass each message and its size to `take` until the stream ends, and return why it ended."""
-    try:
+    """Pass each message and its size to `take` until the stream ends, and return why it ended.
+
+    The stream also ends if its node is down. `is_waiting` says whether a message is expected.
+    """
+    address, watch = connection.address, connection.watch
+
+    async def read() -> None:
         while (data := await stream.receive()) is not None:
+            watch.is_heard = True
             take(response.FromString(data), len(data))
+
+    try:
+        await watch.wait(read(), is_waiting)
         why = "ended the stream"
+    except ConnectionLost as error:
+        stream.cancel()
+        return error
     except TransportError as failure:
         return from_transport(failure, address)
     except DecodeError:

@@ -94,8 +94,9 @@ class LeaderCalls:
     ) -> ClientError | None:
         """Ask one leader. Return a retriable error, and raise any other."""
         timeout_ms = min(self._metadata.policy.request_timeout_ms, total_timeout_ms)
+        connection = self._metadata.connections.to(address)
         try:
-            answers = await ask(self._metadata.connections.to(address), questions, timeout_ms)
+            answers = await connection.watch.wait(ask(connection, questions, timeout_ms))
         except ClientError as error:
             if not error.retriable:
                 raise

@@ -220,7 +220,10 @@ class FetchStream:
 
     async def _receive_loop(self, call: FetchCall) -> None:
         take = partial(self._take, call)
-        self._lose(call, await received(call.call, self.address, FetchResponse, take))
+        why = await received(
+            call.call, self._connection, FetchResponse, take, lambda: bool(self._states)
+        )
+        self._lose(call, why)
 
     def _take(self, call: FetchCall, response: FetchResponse, size_bytes: int) -> None:
         key = (response.topic_id, response.partition)

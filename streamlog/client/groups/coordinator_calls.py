@@ -66,9 +66,10 @@ class CoordinatorCalls:
         while True:
             try:
                 connection = await self.find(group)
-                return await connection.unary(
+                answer = connection.unary(
                     request, response, min(max(retries.remaining_ms, 1), policy.request_timeout_ms)
                 )
+                return await (connection.watch.wait(answer) if idempotent else answer)
             except ClientError as error:
                 if not may_help(error) or (error.indefinite and not idempotent):
                     raise

@@ -1,8 +1,9 @@
 """A member's Membership stream, which is kept alive and reopened when the coordinator moves.
 
 One task opens streams and receives. A second task per stream sends heartbeats, acknowledgements and
-commits. A slow application delays neither. A coordinator that is silent for a third of the session
-is abandoned, which leaves two thirds to find the next one. `rebalance` applies the assignments.
+commits. A slow application delays neither. A coordinator is abandoned when its `NodeWatch` finds it
+down, and in any case when it is silent for a third of the session, which leaves two thirds to find
+the next one. `rebalance` applies the assignments.
 
 Invariants:
 - At most one stream is open.
@@ -61,7 +62,6 @@ class _Call:
 
     def __init__(self, stream: ClientStream, connection: Connection) -> None:
         self.stream, self.connection = stream, connection
-        self.address = connection.address
         self.over = False
         self.next_beat_ms = 0.0
         self.subscribing: int | None = None
@@ -179,7 +179,7 @@ class MembershipStream:
             return error
         self._tasks.start(self._send_loop(call))
         take = partial(self._take, call)
-        why = await received(call.stream, call.address, pb.MemberResponse, take)
+        why = await received(call.stream, call.connection, pb.MemberResponse, take)
         call.over = True
         self._call = None
         self._wake.set()

@@ -203,7 +203,10 @@ class LeaderStream:
 
     async def _receive_loop(self, stream: _OpenStream) -> None:
         take = partial(self._take, stream)
-        self._lose(stream, await received(stream.call, self.address, ProduceResponse, take))
+        why = await received(
+            stream.call, self._connection, ProduceResponse, take, lambda: bool(stream.unanswered)
+        )
+        self._lose(stream, why)
 
     def _take(self, stream: _OpenStream, response: ProduceResponse, _: int) -> None:
         oldest = next(iter(stream.unanswered), None)

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from streamlog.client.connections.backoff import RETRY_MS_FIRST, Backoff
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import Connection, received
-from streamlog.client.errors import ClientError, from_transport
+from streamlog.client.errors import ClientError, ConnectionLost, from_transport
 from streamlog.client.transport import ClientStream, TransportError
 from streamlog.model.settings.queue import SETTLE_RECEIPTS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
@@ -37,11 +37,13 @@ REFUSED_S: Final = 30.0
 
 Outcome = asyncio.Future[list[pb.SettleResult] | ClientError]
 Pending = tuple[pb.Settlement, Outcome]
+PollAnswer = pb.ConsumeResponse | None
+"""A poll's response, or None if the stream broke."""
 
 
 class _Poll(NamedTuple):
     wait_ms: int
-    answer: Callable[[pb.ConsumeResponse | None], None]
+    answer: Callable[[PollAnswer], None]
 
 
 class ConsumeStream:
@@ -77,10 +79,8 @@ class ConsumeStream:
         if self._running is None or self._running.done():
             self._running = asyncio.get_running_loop().create_task(self._keep_open())
 
-    def poll(
-        self, count: int, wait_ms: int, answer: Callable[[pb.ConsumeResponse | None], None]
-    ) -> None:
-        """Ask an open stream for messages. `answer` gets the response, or None if it breaks."""
+    def poll(self, count: int, wait_ms: int, answer: Callable[[PollAnswer], None]) -> None:
+        """Ask an open stream for messages. `answer` is called once."""
         self._poll = _Poll(wait_ms, answer)
         self._request.credit, self._request.wait_ms = count, wait_ms
         self._wake_writer()
@@ -132,14 +132,16 @@ class ConsumeStream:
         """Reconnect even if the worker is busy, because a new coordinator waits for its report."""
         backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self._metadata.environment.random)
         self._is_idle = False
+        await self._metadata.learn_spare_addresses(self._metadata.candidates()[0])
         while backoff.failures < ATTEMPTS:
             hint, self._coordinator = self._coordinator, ""
             connections, previous_id = self._metadata.connections, self._start.previous_consumer_id
-            error = await self._use(
-                connections.to(hint) if hint else self._metadata.candidates()[0]
-            )
+            connection = connections.to(hint) if hint else self._metadata.candidates()[0]
+            error = await self._use(connection)
             if self._is_idle:
                 return
+            if error is None or isinstance(error, ConnectionLost):
+                self._metadata.note_silent(connection.address)
             if self._start.previous_consumer_id != previous_id:
                 backoff.reset()
             if error is not None and not error.retriable:
@@ -155,13 +157,11 @@ class ConsumeStream:
         try:
             stream = self._stream = await connection.stream(CONSUME)
             self._quiet_s, self._start.held_receipts[:] = 0, self._uncommitted
-            work = self._read(stream, connection.address), self._write(stream), self._watch()
+            work = self._read(stream, connection), self._write(stream), self._watch()
             tasks += map(loop.create_task, work)
             await asyncio.wait([tasks[0], tasks[2]], return_when=asyncio.FIRST_COMPLETED)
             if tasks[0].done():
                 return tasks[0].result()
-            if not self._is_idle:
-                self._metadata.note_silent(connection.address)
         except ClientError as error:
             return error
         except TransportError as failure:
@@ -188,12 +188,15 @@ class ConsumeStream:
 
     # Reading.
 
-    async def _read(self, stream: ClientStream, address: str) -> ClientError:
+    async def _read(self, stream: ClientStream, connection: Connection) -> ClientError:
         def take(response: pb.ConsumeResponse, _: int) -> None:
             if stream is self._stream:
                 self._take(response)
 
-        return await received(stream, address, pb.ConsumeResponse, take)
+        def is_waiting() -> bool:
+            return bool(self.unconfirmed or self._poll or not self.is_open)
+
+        return await received(stream, connection, pb.ConsumeResponse, take, is_waiting)
 
     def _take(self, response: pb.ConsumeResponse) -> None:
         self._quiet_s = 0
@@ -213,7 +216,7 @@ class ConsumeStream:
         if response.credit_ended:
             self._answer_poll(response)
 
-    def _answer_poll(self, response: pb.ConsumeResponse | None) -> None:
+    def _answer_poll(self, response: PollAnswer) -> None:
         poll, self._poll = self._poll, None
         if poll is not None:
             poll.answer(response)

@@ -9,6 +9,7 @@ from typing import cast
 
 from streamlog.client.connections.backoff import Backoff
 from streamlog.client.connections.connection import Connection
+from streamlog.client.connections.node_watch import NodeWatch
 from streamlog.client.consume.fetch_stream import (
     FetchCall,
     FetchPolicy,
@@ -27,6 +28,10 @@ class Wire:
     def __init__(self) -> None:
         self.sent: asyncio.Queue[FetchRequest] = asyncio.Queue()
         self.coming: asyncio.Queue[FetchResponse] = asyncio.Queue()
+        self.watch = NodeWatch(self.address, self._no, self._no)
+
+    async def _no(self) -> bool:
+        return False
 
     async def stream(self, _: str) -> Wire:
         return self

@@ -1,0 +1,107 @@
+"""Ends the waits for a node that is frozen or cut off, soon after the cluster has replaced it.
+
+Such a node breaks no connection, and gRPC's keepalive may need 70 s to notice it. Silence alone
+proves nothing either, because a stream may be idle or throttled. So the client pings a node that is
+silent while somebody waits for it. It gives the node up only if the ping gets no answer, *and*
+another node reports that it has lost contact too. A slow node therefore keeps its full timeouts.
+
+All of this runs on a timer. A response only sets `is_heard`, and a busy node is never pinged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+
+from streamlog.client.errors import ConnectionLost
+from streamlog.model.errors import UNAVAILABLE
+
+TICK_S: Final = 0.5
+"""The watch counts ticks of this length, so a blocked event loop counts as only one."""
+SILENT_TICKS: Final = 2
+"""A node is pinged after this many ticks without a response."""
+REST_TICKS: Final = 6
+"""The pause after a ping that was answered. It limits the load that idle clients cause."""
+
+ResultT = TypeVar("ResultT")
+
+
+class NodeWatch:
+    """Watches one node for as long as calls or streams wait for it.
+
+    `answers` pings the node. `is_reported_down` asks another node about it. Neither may raise.
+    """
+
+    def __init__(
+        self,
+        address: str,
+        answers: Callable[[], Awaitable[bool]],
+        is_reported_down: Callable[[], Awaitable[bool]],
+    ) -> None:
+        self._address, self._answers, self._is_reported_down = address, answers, is_reported_down
+        self.is_heard = False
+        """Whether the node has responded since the last tick. The reader of a response sets it."""
+        self._waits: dict[asyncio.Timeout, Callable[[], bool]] = {}
+        self._silent_ticks = self._rest_ticks = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._checking: asyncio.Task[None] | None = None
+
+    async def wait(
+        self, work: Awaitable[ResultT], is_waiting: Callable[[], bool] = lambda: True
+    ) -> ResultT:
+        """Return the result of `work`, or cancel it and raise ConnectionLost if the node is down.
+
+        The error is retriable and indefinite. The node is not pinged for this wait while
+        `is_waiting` returns False.
+        """
+        limit = asyncio.timeout(None)
+        try:
+            async with limit:
+                self._waits[limit] = is_waiting
+                if self._timer is None:
+                    self._timer = asyncio.get_running_loop().call_later(TICK_S, self._tick)
+                return await work
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            message = f"{self._address} does not answer, and another node has lost contact with it"
+            raise ConnectionLost(
+                message, code=UNAVAILABLE, retriable=True, indefinite=True
+            ) from None
+        finally:
+            self._waits.pop(limit, None)
+            if not self._waits and self._checking is not None:
+                self._checking.cancel()
+
+    async def close(self) -> None:
+        """Stop the timer and a check that is running."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        if self._checking is not None:
+            self._checking.cancel()
+            await asyncio.wait([self._checking])
+
+    def _tick(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(TICK_S, self._tick) if self._waits else None
+        is_silent = not self.is_heard and any(is_waiting() for is_waiting in self._waits.values())
+        self.is_heard = False
+        self._silent_ticks = self._silent_ticks + 1 if is_silent else 0
+        self._rest_ticks = max(0, self._rest_ticks - 1)
+        if self._silent_ticks >= SILENT_TICKS and not self._rest_ticks and self._checking is None:
+            self._checking = loop.create_task(self._check())
+            self._checking.add_done_callback(self._checked)
+
+    async def _check(self) -> None:
+        if await self._answers():
+            self._rest_ticks = REST_TICKS
+        elif await self._is_reported_down() and self._silent_ticks and not self.is_heard:
+            now_s = asyncio.get_running_loop().time()
+            for limit in self._waits:
+                if not limit.expired():
+                    limit.reschedule(now_s)
+
+    def _checked(self, _: asyncio.Task[None]) -> None:
+        self._checking = None

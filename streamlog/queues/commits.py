@@ -36,7 +36,7 @@ class Commits:
         self._queue, self._execute, self._clock = dispatcher, execute, clock
         self.committed, self._committed_at_ms = dispatcher.head.revision, -inf
         """The last revision that is known to be committed."""
-        self.has_ended = False
+        self.has_ended = self._is_deleted = False
         self._by_ms = inf
         self._wakeup, self._is_woken = Wakeup(), False
         self._waiting: dict[int, dict[Callable[[], None], None]] = {}
@@ -75,14 +75,22 @@ class Commits:
             self.call_at(revision, ended.set)
             await ended.wait()
         if self.committed < revision:
+            self._check_not_deleted()
             why = f"the coordinator of queue {self._queue.head.name} could not commit"
             raise StreamlogError(Reason.LEADERSHIP_LOST, why)
 
     def check_running(self) -> None:
-        """Raise a retriable error if the queue has ended."""
+        """Raise UNKNOWN_QUEUE if the queue was deleted, or a retriable error if it has ended."""
         if self.has_ended:
+            self._check_not_deleted()
             name = self._queue.head.name
-            raise unavailable(f"queue {name} has moved to another node, restarted or been deleted")
+            raise unavailable(f"queue {name} is moving to another node, or is being restarted")
+
+    def _check_not_deleted(self) -> None:
+        if self._is_deleted:
+            name = self._queue.head.name
+            why = f"queue {name!r} was deleted"
+            raise StreamlogError(Reason.UNKNOWN_QUEUE, why, {"queue": name})
 
     # Methods for the queue's rounds.
 
@@ -101,6 +109,7 @@ class Commits:
         self._by_ms = inf
         if not await self._execute(change):
             return False
+        self._is_deleted = change.deleted
         self._queue.reservation.confirm()
         self.committed, self._committed_at_ms = change.head.revision, now_ms
         for function in self._waiting.pop(self.committed, ()):

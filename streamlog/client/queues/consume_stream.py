@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from streamlog.client.connections.backoff import RETRY_MS_FIRST, Backoff
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import Connection, received
-from streamlog.client.errors import ClientError, ConnectionLost, from_transport
+from streamlog.client.errors import ClientError, ConnectionLost, QueueUnknown, from_transport
 from streamlog.client.transport import ClientStream, TransportError
 from streamlog.model.settings.queue import SETTLE_RECEIPTS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
@@ -37,8 +37,8 @@ REFUSED_S: Final = 30.0
 
 Outcome = asyncio.Future[list[pb.SettleResult] | ClientError]
 Pending = tuple[pb.Settlement, Outcome]
-PollAnswer = pb.ConsumeResponse | None
-"""A poll's response, or None if the stream broke."""
+PollAnswer = pb.ConsumeResponse | QueueUnknown | None
+"""A poll's response, the error if the queue was deleted, or None if the stream broke otherwise."""
 
 
 class _Poll(NamedTuple):
@@ -196,7 +196,10 @@ class ConsumeStream:
         def is_waiting() -> bool:
             return bool(self.unconfirmed or self._poll or not self.is_open)
 
-        return await received(stream, connection, pb.ConsumeResponse, take, is_waiting)
+        error = await received(stream, connection, pb.ConsumeResponse, take, is_waiting)
+        if isinstance(error, QueueUnknown):
+            self._answer_poll(error)  # A call of Receive could not say that the queue was deleted.
+        return error
 
     def _take(self, response: pb.ConsumeResponse) -> None:
         self._quiet_s = 0

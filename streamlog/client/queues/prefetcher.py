@@ -20,7 +20,7 @@ from typing import Any, Final
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import ClientError, closed, copy_of
 from streamlog.client.queues.calls import call_queues
-from streamlog.client.queues.consume_stream import ConsumeStream, Outcome
+from streamlog.client.queues.consume_stream import ConsumeStream, Outcome, PollAnswer
 from streamlog.client.queues.message import Message, MessageSource
 from streamlog.client.queues.receipts import headers_of, record_of
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
@@ -162,8 +162,11 @@ class Prefetcher:
         self,
         polling: asyncio.Future[ClientError | None],
         sent_s: float,
-        response: pb.ConsumeResponse | None,
+        response: PollAnswer,
     ) -> None:
+        if isinstance(response, ClientError):
+            polling.set_result(response)
+            return
         if response is not None:
             at_s = sent_s + response.waited_ms / 1_000
             self._hold(

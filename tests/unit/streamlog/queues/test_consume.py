@@ -161,7 +161,7 @@ def test_a_stream_needs_a_start_and_a_queue(world):
     silent, waiting = world.open("Consume", world.admin), world.consume()
     world.ask("DeleteQueue")
     world.run(11)
-    assert (silent.end, waiting.end) == ("INVALID_REQUEST", "LEADER_NOT_AVAILABLE")
+    assert (silent.end, waiting.end) == ("INVALID_REQUEST", "UNKNOWN_QUEUE")
 
 
 def test_a_stream_ends_when_its_user_may_not_read_one_of_the_topics(world):

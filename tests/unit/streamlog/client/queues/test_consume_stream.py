@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from streamlog.client import ClientClosed
+from streamlog.client import ClientClosed, QueueUnknown
 from streamlog.client.queues import consume_stream, prefetcher
 from tests.support.simulated.client_world import simulated
 
@@ -54,6 +54,20 @@ async def test_a_worker_finds_the_coordinator_and_makes_no_more_calls(world):
         await asyncio.sleep(2 * consume_stream.IDLE_S)
         await handle(world, queue, b"b", b"c")
         assert world.calls["Receive"] == 1
+
+
+@pytest.mark.parametrize("has_stream", [True, False])
+@simulated
+async def test_a_waiting_worker_is_told_that_its_queue_was_deleted(world, monkeypatch, has_stream):
+    if not has_stream:
+        monkeypatch.setattr(consume_stream, "CONSUME", "/streamlog.v1.QueueService/Unknown")
+    async with world.client(None, as_node=True) as client:
+        receiving = asyncio.ensure_future((await working(world, client)).receive())
+        await asyncio.sleep(0.2)
+        await world.admin.delete_queue("q")
+        with pytest.raises(QueueUnknown, match="queue 'q' was deleted") as raised:
+            await receiving
+        assert (raised.value.metadata, raised.value.retriable) == ({"queue": "q"}, False)
 
 
 @simulated

@@ -119,6 +119,8 @@ class GroupLog:
             state=self._state,
         )
         self._records: StoredRecords | None = None
+        self._incoming: History | None = None
+        """The history of the latest install. It must not be written once the log is deleted."""
         self.orders: Sequence[Order] = ()
         """The log's cleaning orders, committed or not. Most logs never have one."""
         if segments is not None:
@@ -362,7 +364,7 @@ class GroupLog:
         history: bytes = b"",
     ) -> LogInstaller:
         self._refuse_copy()
-        empty = self._new_history(self._generation + 1)
+        empty = self._incoming = self._new_history(self._generation + 1)
         return await begin_install(
             self._host.segment_logs,
             self._creation,
@@ -485,6 +487,8 @@ class GroupLog:
 
     async def close(self) -> None:
         """Close the files."""
+        if self._incoming is not None:
+            await self._incoming.close()
         if self._records is not None:
             await self._records.history.close()
             await self._records.segments.close()

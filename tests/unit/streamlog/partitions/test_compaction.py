@@ -379,3 +379,20 @@ def test_a_leader_that_may_have_missed_a_change_of_the_policy_deletes_nothing(ma
     )
     world.run(10)
     assert (world.parts(world.leader()), world.records()) == (leader, written)
+
+
+@pytest.mark.long
+def test_a_topic_can_be_deleted_while_its_history_is_being_copied(make_world, monkeypatch):
+    monkeypatch.setattr(cleaner, "FOLLOWER_WAIT_MS", 1_000)
+    world = make_world(nodes=3)
+    world.stop(away := world.follower())
+    fill(world, keys=1_000_000, batches=40)
+    world.run(8)
+    group_id = world.replica(leader := world.leader()).creation.group_id
+    world.start(away)
+    world.wait(lambda: bool(files(world, away, ".history/0")))
+    world.at(away, world.parts(away).raft.remove(group_id))  # A deletion's timing is hard to hit.
+    world.call("DeleteTopic", world.admin, leader, name="c")
+    world.run(3)
+    assert world.node(away).is_serving
+    assert [path for path in world.node(away).disk.files() if f"/{group_id:016x}/" in path] == []

@@ -262,6 +262,11 @@ class HistoryCopy(Protocol):
         """The description of the history, which only the storage understands."""
         ...
 
+    @property
+    def read_end(self) -> Position:
+        """How far `read` has got, as a position in the log that the history replaces."""
+        ...
+
     async def read(self, max_bytes: int) -> bytes:
         """Return the next whole frames, or nothing at the end. Raises LogCorrupt."""
         ...

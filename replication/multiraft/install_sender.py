@@ -182,6 +182,7 @@ class InstallSender:
             if not group.membership.is_voter(begin.to):
                 await self._copy_rate.take(len(frames))
             await copy.send(frames, history=True)
+            group.copied[begin.to] = history.read_end
 
     async def _send_log(self, copy: _Copy) -> None:
         group, begin = copy.group, copy.begin

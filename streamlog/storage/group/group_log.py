@@ -373,7 +373,7 @@ class GroupLog:
             membership=membership,
             log_state=log_state,
             snapshot=snapshot,
-            incoming=IncomingHistory(empty, self._creation.group_id, history),
+            incoming=IncomingHistory(empty, history),
             take_over=self._take_over,
         )
 

@@ -105,7 +105,7 @@ class History:
         on_failed: Callable[[StorageFailed], None],
     ) -> None:
         """Make an empty history. `on_failed` is called if a write to the disk fails."""
-        self._logs, self._creation, self._on_failed = logs, creation, on_failed
+        self._logs, self.creation, self._on_failed = logs, creation, on_failed
         self.path = history_directory(creation.group_id, generation)
         self.manifest = _EMPTY
         self.files: tuple[HistoryFile, ...] = ()
@@ -181,7 +181,7 @@ class History:
         """Allow a `with` block to write into the directory, and handle a failure of the disk."""
         async with self._lock:
             if self.closed:
-                raise HistoryClosed(f"the log of group {self._creation.group_id} was closed")
+                raise HistoryClosed(f"the log of group {self.creation.group_id} was closed")
             try:
                 yield
             except OSError as error:
@@ -211,7 +211,7 @@ class History:
                 self._unlisted.pop(file.directory.path, None)
             if self.manifest is _EMPTY:
                 await disk.make_directory(self.path)
-                await disk.sync_directory(group_directory(self._creation.group_id))
+                await disk.sync_directory(group_directory(self.creation.group_id))
             await disk.sync_directory(self.path)
             await self._store(manifest)
             kept = {info.serial for info in manifest.files}
@@ -244,12 +244,12 @@ class History:
 
     def _adopt(self, manifest: Manifest, files: Sequence[HistoryFile]) -> None:
         self.manifest, self.files = manifest, tuple(files)
-        self.end_offset = self._creation.offset_at(manifest.end)
+        self.end_offset = self.creation.offset_at(manifest.end)
         tombstones = (info.first_tombstone for info in manifest.files)
         self.first_tombstone = next((each for each in tombstones if each is not None), None)
 
     def _directory(self, serial: int) -> FileDirectory:
-        logs, creation = self._logs, self._creation
+        logs, creation = self._logs, self.creation
         settings = partial(logs.settings_of, creation)
         path = f"{self.path}/{serial:010d}"
         directory = FileDirectory(logs.resources, path, logs.identity(creation), settings)
@@ -257,12 +257,12 @@ class History:
         return directory
 
     async def _store(self, manifest: Manifest) -> None:
-        path, identity = f"{self.path}/{MANIFEST}", self._logs.identity(self._creation)
+        path, identity = f"{self.path}/{MANIFEST}", self._logs.identity(self.creation)
         await write_log_file(self._logs.disk, path, MANIFEST_MAGIC, identity, manifest.encode())
 
     async def _stored_manifest(self) -> Manifest | None:
         """Return the manifest on the disk, or None if it is missing or damaged."""
-        path, identity = f"{self.path}/{MANIFEST}", self._logs.identity(self._creation)
+        path, identity = f"{self.path}/{MANIFEST}", self._logs.identity(self.creation)
         try:
             content = await read_log_file(self._logs.disk, path, MANIFEST_MAGIC, identity)
         except UnknownVersion as error:

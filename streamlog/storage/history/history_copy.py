@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from google.protobuf.message import DecodeError
 
 from replication.errors import LogCorrupt
-from replication.types import GroupId, LogPosition, Offset
+from replication.types import LogPosition, Offset, Position
 from streamlog.model.batch import iterate_frames
 from streamlog.storage.history.history import History, Manifest
 from streamlog.storage.history.history_file import FileWriter, HistoryFile
@@ -35,6 +35,10 @@ class OutgoingHistory:
         self._using.enter_context(history.using(*history.files))
         history.copies += 1
 
+    @property
+    def read_end(self) -> Position:
+        return self._history.creation.first_position(self._offset)
+
     async def read(self, max_bytes: int) -> bytes:
         if not self._unsent:
             return b""
@@ -54,10 +58,9 @@ class OutgoingHistory:
 class IncomingHistory:
     """Writes a received history into an empty one."""
 
-    def __init__(self, history: History, group_id: GroupId, manifest: bytes) -> None:
+    def __init__(self, history: History, manifest: bytes) -> None:
         """`manifest` is empty if the sender has no history. Raises LogCorrupt."""
         self.history = history
-        self._group_id = group_id
         try:
             self._manifest = Manifest.decode(manifest)
         except DecodeError as error:
@@ -92,4 +95,6 @@ class IncomingHistory:
             await self.history.commit(self._manifest, self._files)
 
     def _mismatch(self, detail: str) -> LogCorrupt:
-        return LogCorrupt(self._group_id, "a history that is being received", detail)
+        return LogCorrupt(
+            self.history.creation.group_id, "a history that is being received", detail
+        )

@@ -12,11 +12,12 @@ import logging
 from collections.abc import Sequence
 
 from replication.errors import RecoveryRefused, UnknownGroup
-from replication.group import ForcedRecovery, GroupHost
+from replication.group import ForcedRecovery, GroupHost, ReplicatedGroup
 from replication.types import METADATA_GROUP, GroupCreation, GroupId, NodeId, Replica, ReplicaId
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.orders import start_offset
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.serving.by_listener import ByListener
 from streamlog.v1 import admin_service_pb2 as pb
@@ -83,7 +84,7 @@ class RecoveryService(ByListener):
         try:
             if request.dry_run:
                 recovery = self._host.forced_recovery(group_id, [own], lost)
-                return self._answer(creation, recovery, forced=False)
+                return self._answer(group, recovery, forced=False)
             if request.accept_data_loss != consent:
                 raise StreamlogError(
                     Reason.INVALID_REQUEST,
@@ -106,15 +107,15 @@ class RecoveryService(ByListener):
                 "left_behind": [r.node_id for r in recovery.left_behind],
             },
         )
-        return self._answer(creation, recovery, forced=True)
+        return self._answer(group, recovery, forced=True)
 
     def _no_replica(self) -> StreamlogError:
         return StreamlogError(Reason.RECOVERY_REFUSED, f"node {self._node_id} has no replica of it")
 
     def _answer(
-        self, creation: GroupCreation, recovery: ForcedRecovery, *, forced: bool
+        self, group: ReplicatedGroup, recovery: ForcedRecovery, *, forced: bool
     ) -> pb.ForceRecoverResponse:
-        live = self._host.live_nodes()
+        creation, live = group.creation, self._host.live_nodes()
 
         def member(replica: Replica) -> pb.RecoveryMember:
             return pb.RecoveryMember(
@@ -127,7 +128,7 @@ class RecoveryService(ByListener):
         return pb.ForceRecoverResponse(
             group_id=recovery.group_id,
             term=recovery.term,
-            start_offset=offset_at(recovery.start),
+            start_offset=start_offset(group),
             end_offset=offset_at(recovery.end),
             end_slot=creation.slot_of(recovery.end),
             committed_end_offset=offset_at(recovery.commit_end),

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from jepsen_like.sim.ports.network import SimNetwork
 from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import LogCorrupt, OffsetOutOfRange
 from streamlog.model.errors import Reason, StreamlogError
@@ -396,3 +397,16 @@ def test_a_topic_can_be_deleted_while_its_history_is_being_copied(make_world, mo
     world.run(3)
     assert world.node(away).is_serving
     assert [path for path in world.node(away).disk.files() if f"/{group_id:016x}/" in path] == []
+
+
+@pytest.mark.long
+def test_a_forced_recovery_keeps_the_history_and_reports_its_start(make_world):
+    world = make_world(nodes=3)
+    written = fill(world)
+    world.run(5)
+    world.stop(2, 3)
+    world.run(10)
+    with_node_certificate = SimNetwork(world.fabric, "operator", world.loop, node_id=1)
+    world.channels[1] = with_node_certificate.connect(world.node(1).address)
+    answer = world.call("ForceRecoverPartition", "", topic="c", node_id=1, accept_data_loss="c/0")
+    assert (answer.start_offset, answer.end_offset, world.records()) == (0, 240, latest(written))

@@ -34,7 +34,11 @@ MOVED = re.compile(
     r"(^\s*from (?=\S+ import\b)|DESCRIPTOR, ')(replication|consumer_groups)\b", re.MULTILINE
 )
 """What names a module: an import, and in generated code the module of its classes."""
-SOURCES = ("streamlog/client/_codec.c", "streamlog/extensions/_frames.c")
+SOURCES = (
+    "streamlog/client/_codec.c",
+    "streamlog/extensions/_frames.c",
+    "streamlog/extensions/_sieve.c",
+)
 
 
 def compile_codec(root: Path) -> bool:

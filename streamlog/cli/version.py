@@ -8,14 +8,14 @@ from typing import Final
 from streamlog.cli.command import Command
 from streamlog.cli.output import Output, OutputOption, say
 from streamlog.client import compiled
-from streamlog.extensions import compiled_frames
+from streamlog.extensions import compiled_frames, compiled_sieve
 from streamlog.model.version import SOFTWARE, VERSION
 
 
 def version(output: OutputOption = Output.TABLE) -> None:
     """Print the version, and whether the compiled codec is on."""
     python = platform.python_version()
-    why_not = compiled.why_not or compiled_frames.why_not
+    why_not = compiled.why_not or compiled_frames.why_not or compiled_sieve.why_not
     state = f"off ({why_not})" if why_not else "on"
     content = {
         "version": VERSION,

@@ -91,7 +91,11 @@ def encode_payload(
 
     Raises ValueError above 64 MiB.
     """
-    plain = record_set.SerializeToString()
+    return encode_serialized(record_set.SerializeToString(), compressor)
+
+
+def encode_serialized(plain: bytes, compressor: zstandard.ZstdCompressor | None) -> EncodedPayload:
+    """Do the same as `encode_payload` for a RecordSet that is already serialized."""
     if len(plain) > PAYLOAD_BYTES_MAX:
         raise ValueError(f"record set of {len(plain)} bytes, at most {PAYLOAD_BYTES_MAX}")
     if compressor is not None and len(plain) >= COMPRESS_FROM_BYTES:

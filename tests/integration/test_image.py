@@ -63,6 +63,7 @@ def test_nothing_of_the_build_is_left_in_the_image(build: tuple[ImageBuild, Laye
     assert (packages / "streamlog/py.typed").exists()
     assert list(packages.glob("streamlog/client/_codec.*.so"))
     assert list(packages.glob("streamlog/extensions/_frames.*.so"))
+    assert list(packages.glob("streamlog/extensions/_sieve.*.so"))
     assert not (packages / "tests").exists()
 
 

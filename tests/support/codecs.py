@@ -1,4 +1,4 @@
-"""The client and the frames with the compiled codec, and without it."""
+"""The client, the frames and the cleaner with the compiled codec, and without it."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from contextlib import contextmanager
 import pytest
 
 from streamlog.client import compiled
-from streamlog.extensions import compiled_frames
+from streamlog.extensions import compiled_frames, compiled_sieve
 
-WHY_NOT = compiled.why_not or compiled_frames.why_not
+WHY_NOT = compiled.why_not or compiled_frames.why_not or compiled_sieve.why_not
 needs_codec = pytest.mark.skipif(bool(WHY_NOT), reason=f"no codec: {WHY_NOT}")
 
 
@@ -20,6 +20,7 @@ def using(codec):
         patch.setattr(compiled, "codec", codec)
         if codec is None:
             patch.setattr(compiled_frames, "codec", None)
+            patch.setattr(compiled_sieve, "codec", None)
         yield
 
 

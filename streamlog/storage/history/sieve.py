@@ -7,6 +7,10 @@ A large batch that loses nothing keeps its payload and its format. All other rec
 batches without a producer, which keep each record's offset, timestamp and content. Batches with
 an append time or with different schemas are not merged, because those are fields of the batch.
 
+The Python code here is the reference for `streamlog/extensions/_sieve.c`, which does the work per
+record where it was built. Both write the same bytes. A call that the compiled code declines is done
+in Python.
+
 Invariant: the frames that a `Rewriter` returns cover its offsets without a gap or an overlap.
 """
 
@@ -15,13 +19,30 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field, fields
+from functools import cached_property
+from itertools import pairwise
 from typing import Final
 
 from replication.types import Offset
+from streamlog.extensions import compiled_sieve
+from streamlog.extensions.compiled_sieve import CompiledRules, Decompress, KeyTable
 from streamlog.model import batch as format_
-from streamlog.model.batch import BatchDraft, BatchHeader, iterate_frames, payload_crc32c
+from streamlog.model.batch import (
+    BatchDraft,
+    BatchHeader,
+    iterate_frames,
+    payload_crc32c,
+    read_header,
+)
+from streamlog.model.kafka_compression import decompress
 from streamlog.model.kafka_records import records_of
-from streamlog.model.record_set import encode_payload, new_compressor
+from streamlog.model.record_set import (
+    MalformedPayload,
+    encode_serialized,
+    inflate,
+    new_compressor,
+    new_decompressor,
+)
 from streamlog.storage.segments.orders import Erasure
 from streamlog.storage.segments.segment_file import SegmentIdentity
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
@@ -36,7 +57,9 @@ that consumers fetch by default."""
 SPAN_MAX: Final = 1 << 30
 """The most offsets that one batch covers. Kafka's format allows 2^31."""
 KEY_BYTES: Final = 130
-"""The memory that a key takes in a KeyMap."""
+"""The memory that a key takes in a KeyMap without the compiled code."""
+LOAD_MAX: Final = 0.9
+"""The share of the compiled table's slots that keys may take. Lookups get slow near 1."""
 
 _KEPT_FLAGS: Final = format_.APPEND_TIME | format_.HAS_EXPIRY
 _DELTA_MS_MAX: Final = 2**63 - 1
@@ -51,8 +74,51 @@ def _batches(frames: bytes) -> Iterator[tuple[BatchHeader, bytes]]:
             return
 
 
-def _records(header: BatchHeader, payload: bytes) -> Iterator[Record]:
-    return iter(()) if header.control or not header.record_count else records_of(header, payload)
+def _records(header: BatchHeader, payload: bytes) -> list[Record]:
+    """Return the batch's records. Raises MalformedPayload, also if they contradict the header."""
+    if header.control or not header.record_count:
+        return []
+    records = list(records_of(header, payload))
+    deltas = [-1, *(record.offset_delta for record in records), header.span]
+    if len(records) != header.record_count or any(a >= b for a, b in pairwise(deltas)):
+        raise MalformedPayload(
+            f"the batch at offset {header.base_offset} does not have the {header.record_count}"
+            " records with ascending offsets that its header says"
+        )
+    return records
+
+
+def _new_decompress() -> Decompress:
+    """Return the function with which the compiled code decompresses, for one thread at a time."""
+    decompressor = new_decompressor()
+
+    def plain_of(frames: bytes, at: int) -> bytes | None:
+        header = read_header(frames, at)
+        payload = header.payload(frames, at)
+        try:
+            if header.version == format_.KAFKA_FORMAT_VERSION:
+                return decompress(payload, header.codec)
+            return inflate(payload, header.codec, header.uncompressed_bytes, decompressor)
+        except MalformedPayload:
+            return None
+
+    return plain_of
+
+
+class _DigestTable(dict[bytes, int]):
+    """The `KeyTable` that is used without the compiled code."""
+
+    def __init__(self, secret: bytes) -> None:
+        self._secret = secret
+
+    def put(self, key: bytes, offset: int) -> None:
+        self[self._digest(key)] = offset + 1
+
+    def end_of(self, key: bytes) -> int:
+        return self.get(self._digest(key), 0)
+
+    def _digest(self, key: bytes) -> bytes:
+        return hashlib.blake2b(key, digest_size=16, key=self._secret).digest()
 
 
 class KeyMap:
@@ -60,10 +126,13 @@ class KeyMap:
 
     def __init__(self, memory_bytes: int, start: Offset, end: Offset, secret: bytes) -> None:
         """The range is [start, end). `secret` is 16 random bytes that key the digests."""
-        self._capacity = memory_bytes // KEY_BYTES
         self._start, self._end = start, end
         self._secret = secret
-        self._latest: dict[bytes, int] = {}
+        self._codec, self._decompress = compiled_sieve.codec, _new_decompress()
+        self._capacity = memory_bytes // KEY_BYTES
+        if self._codec:
+            self._capacity = int(memory_bytes // self._codec.SLOT_BYTES * LOAD_MAX)
+        self.table = self._new_table(self._capacity)
         self.is_full = False
         """Whether a batch was left out for lack of room. The first batch is always taken."""
 
@@ -72,26 +141,45 @@ class KeyMap:
 
         Return the offset after the last frame that was added. Raises MalformedPayload.
         """
+        if self._codec and (
+            end := self._codec.map_keys(
+                frames,
+                self._decompress,
+                CALL_BYTES,
+                self.table,
+                self._capacity,
+                self._start,
+                self._end,
+            )
+        ):
+            return Offset(end)
         for header, payload in _batches(frames):
-            if self._latest and len(self._latest) + header.record_count > self._capacity:
+            if len(self.table) + header.record_count > self._capacity and self.table:
                 self.is_full = True
                 break
-            for record in _records(header, payload):
+            records = _records(header, payload)
+            if len(records) > self._capacity:
+                self.table = self._new_table(len(records))
+            for record in records:
                 at = header.base_offset + record.offset_delta
                 if self._start <= at < self._end and record.HasField("key"):
-                    self._latest[self._digest(record.key)] = at
+                    self.table.put(record.key, at)
             offset = Offset(header.end_offset)
         return offset
 
     def supersedes(self, key: bytes, offset: int) -> bool:
         """Return whether the key has a record above this offset."""
-        return self._latest.get(self._digest(key), -1) > offset
+        return self.table.end_of(key) > offset + 1
 
-    def _digest(self, key: bytes) -> bytes:
-        return hashlib.blake2b(key, digest_size=16, key=self._secret).digest()
+    def _new_table(self, keys: int) -> KeyTable:
+        if self._codec is None:
+            return _DigestTable(self._secret)
+        # The range has at most one key per offset. A half-empty table is the fastest.
+        slots = min(int(keys / LOAD_MAX), 2 * (self._end - self._start))
+        return self._codec.KeyTable(slots + 1, self._secret)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Rules:
     """Says which records a cleaning removes. A record without a key goes only by the start."""
 
@@ -100,6 +188,15 @@ class Rules:
     tombstones_below: Offset = Offset(0)
     erasures: tuple[tuple[Offset, Erasure], ...] = ()
     """Each erasure with the offset below which it applies."""
+
+    @cached_property
+    def compiled(self) -> CompiledRules:
+        """The rules as the compiled code takes them."""
+        erasures = tuple(
+            (below, each.salt, b"".join(sorted(each.digests))) for below, each in self.erasures
+        )
+        table = self.keys.table if self.keys else None
+        return self.start, table, self.tombstones_below, erasures
 
     def keeps(self, record: Record, offset: int) -> bool:
         """Return whether the record at this offset survives."""
@@ -119,6 +216,10 @@ class Rules:
 
         Raises MalformedPayload.
         """
+        if (codec := compiled_sieve.codec) and (
+            counted := codec.count_removed(frames, _new_decompress(), CALL_BYTES, self.compiled)
+        ):
+            return None if counted[0] else Offset(counted[1])
         end = None
         for header, payload in _batches(frames):
             base, end = header.base_offset, Offset(header.end_offset)
@@ -133,9 +234,11 @@ class _Merged:
 
     like: BatchHeader
     """The header of the first batch that contributed a record."""
-    flags: int
+    flags: int = 0
     was_compressed: bool = False
-    records: list[Record] = field(default_factory=list)
+    parts: list[bytes] = field(default_factory=list)
+    """Together they are the serialized RecordSet."""
+    count: int = 0
     size_bytes: int = 0
     max_timestamp_ms: int = NO_TIMESTAMP
 
@@ -143,6 +246,16 @@ class _Merged:
         like = self.like
         has_append_time = like.append_time or header.append_time
         return header is like or (not has_append_time and like.schema_id == header.schema_id)
+
+    def add(
+        self, serialized: bytes, count: int, flags: int, was_compressed: bool, latest_ms: int
+    ) -> None:
+        self.parts.append(serialized)
+        self.count += count
+        self.size_bytes += len(serialized)
+        self.flags |= flags & _KEPT_FLAGS
+        self.was_compressed |= was_compressed
+        self.max_timestamp_ms = max(self.max_timestamp_ms, latest_ms)
 
 
 class Rewriter:
@@ -152,6 +265,7 @@ class Rewriter:
         """`level` is the zstd level. With 0, records that were not compressed stay uncompressed."""
         self._rules, self._identity, self._level = rules, identity, level
         self._compressor = new_compressor(max(level, 1))
+        self._decompress = _new_decompress()
         self._base = base
         """The offset at which the next frame begins."""
         self._term = 0
@@ -168,6 +282,8 @@ class Rewriter:
 
         Raises MalformedPayload.
         """
+        if self._feed_compiled(frames):
+            return self._taken()
         for header, payload in _batches(frames):
             base, keeps = header.base_offset, self._rules.keeps
             kept = [r for r in _records(header, payload) if keeps(r, base + r.offset_delta)]
@@ -177,8 +293,7 @@ class Rewriter:
                 self.first_tombstone = next((Offset(base + r.offset_delta) for r in deletes), None)
             if len(kept) == header.record_count and base >= self._base and _is_large(header):
                 self._close(Offset(base), header.term)
-                self._frames.append(_copy_of(header, payload))
-                self._base = Offset(header.end_offset)
+                self._copy(header, payload)
             else:
                 for record in kept:
                     self._merge(header, record)
@@ -194,29 +309,71 @@ class Rewriter:
         frames, self._frames = self._frames, []
         return b"".join(frames)
 
+    def _feed_compiled(self, frames: bytes) -> bool:
+        """Do the work of `feed` with the compiled code. Return False if it declines."""
+        if not (codec := compiled_sieve.codec):
+            return False
+        building = (0, 0, 0, 0, False)
+        if merged := self._merged:
+            like = merged.like
+            building = (
+                merged.count,
+                merged.size_bytes,
+                like.schema_id,
+                like.first_timestamp_ms,
+                like.append_time,
+            )
+        bounds = (MERGED_BYTES, SPAN_MAX, self._base, self._term)
+        result = codec.rewrite(
+            frames, self._decompress, CALL_BYTES, self._rules.compiled, bounds, building
+        )
+        if result is None:
+            return False
+        pieces, removed, tombstone, end, last_term = result
+        for at, offset, closes, term, survivors in pieces:
+            header, self._term = read_header(frames, at), term
+            if closes:
+                self._close(Offset(offset), header.term)
+            if survivors[0]:
+                self._merged = self._merged or _Merged(header)
+                self._merged.add(*survivors)
+            else:
+                self._copy(header, header.payload(frames, at))
+        self.removed += removed
+        if self.first_tombstone is None and tombstone is not None:
+            self.first_tombstone = Offset(tombstone)
+        self.end, self._term = Offset(end), last_term
+        return True
+
+    def _copy(self, header: BatchHeader, payload: bytes) -> None:
+        self._frames.append(_copy_of(header, payload))
+        self._base = Offset(header.end_offset)
+
     def _merge(self, header: BatchHeader, record: Record) -> None:
-        offset, size_bytes = Offset(header.base_offset + record.offset_delta), record.ByteSize()
+        offset = Offset(header.base_offset + record.offset_delta)
+        time_ms = header.first_timestamp_ms + record.timestamp_delta_ms
+        record.offset_delta = record.timestamp_delta_ms = 0
         merged = self._merged
         if offset - self._base >= SPAN_MAX or (
             merged is not None
             and (
                 not merged.takes(header)
-                or len(merged.records) == format_.RECORDS_PER_BATCH_MAX
-                or merged.size_bytes + size_bytes > MERGED_BYTES
+                or merged.count == format_.RECORDS_PER_BATCH_MAX
+                or merged.size_bytes + record.ByteSize() > MERGED_BYTES
             )
         ):
             self._close(offset, header.term)
-        merged = self._merged = self._merged or _Merged(header, 0)
-        time_ms = header.first_timestamp_ms + record.timestamp_delta_ms
+        merged = self._merged = self._merged or _Merged(header)
         delta_ms = time_ms - merged.like.first_timestamp_ms
         record.offset_delta = offset - self._base
         record.timestamp_delta_ms = max(-_DELTA_MS_MAX, min(delta_ms, _DELTA_MS_MAX))
-        merged.records.append(record)
-        merged.size_bytes += size_bytes
-        merged.flags |= header.format_and_flags & _KEPT_FLAGS
-        merged.was_compressed |= header.codec != format_.CODEC_NONE
-        latest_ms = header.max_timestamp_ms if header.append_time else time_ms
-        merged.max_timestamp_ms = max(merged.max_timestamp_ms, latest_ms)
+        merged.add(
+            RecordSet(records=[record]).SerializeToString(),
+            1,
+            header.format_and_flags,
+            header.codec != format_.CODEC_NONE,
+            header.max_timestamp_ms if header.append_time else time_ms,
+        )
         self._term = header.term
 
     def _close(self, end: Offset, term: int) -> None:
@@ -229,16 +386,14 @@ class Rewriter:
     def _draft(self, span: int) -> BatchDraft:
         merged = self._merged
         compresses = merged is not None and (self._level > 0 or merged.was_compressed)
-        records = merged.records if merged else []
-        encoded = encode_payload(
-            RecordSet(records=records), self._compressor if compresses else None
-        )
+        plain = b"".join(merged.parts) if merged else b""
+        encoded = encode_serialized(plain, self._compressor if compresses else None)
         draft = BatchDraft(
             topic_id=self._identity.topic_id,
             partition=self._identity.partition,
             format_and_flags=format_.FORMAT_VERSION | encoded.codec << format_.CODEC_SHIFT,
             last_offset_delta=span - 1,
-            record_count=len(records),
+            record_count=merged.count if merged else 0,
             first_timestamp_ms=0,
             max_timestamp_ms=0,
             uncompressed_bytes=encoded.uncompressed_bytes,

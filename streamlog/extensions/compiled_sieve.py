@@ -1,0 +1,93 @@
+"""Loads the compiled code for the cleaner, `_sieve.c`, and describes its functions.
+
+Callers read `compiled_sieve.codec` at each use. `streamlog.storage.history.sieve` is the reference.
+A function that returns None has declined its input and has changed nothing. The caller then runs the
+reference, which gives the result or the error.
+
+Each function handles the first of `frames`, up to the one that reaches `bytes_max` uncompressed
+bytes. It calls `decompress` for each compressed frame, and does the rest without the interpreter's
+lock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Protocol
+
+from streamlog.extensions.loading import load_extension
+
+Decompress = Callable[[bytes, int], bytes | None]
+"""Returns the decompressed payload of the frame at a position, or None if it is malformed."""
+Piece = tuple[int, int, bool, int, tuple[bytes, int, int, bool, int]]
+"""A batch that is to be copied, or consecutive survivors that go into the same merged batch.
+
+The items are the position of its first frame, its first offset, whether the frames before that
+offset must be completed first, the term that those frames get, and the arguments of `_Merged.add`.
+A copy has no records.
+"""
+
+
+class KeyTable(Protocol):
+    """Maps keys to offsets. Only one thread may use it at a time."""
+
+    def __len__(self) -> int: ...
+
+    def put(self, key: bytes, offset: int, /) -> None:
+        """Note the offset of the key's latest record."""
+
+    def end_of(self, key: bytes, /) -> int:
+        """Return the offset after the key's latest record, or 0 if the key is unknown."""
+
+
+CompiledRules = tuple[int, KeyTable | None, int, tuple[tuple[int, bytes, bytes], ...]]
+"""The fields of `Rules`. An erasure is its offset, its salt, and its sorted and joined digests."""
+
+
+class SieveCodec(Protocol):
+    """The contents of the compiled module."""
+
+    SLOT_BYTES: int
+
+    def map_keys(
+        self,
+        frames: bytes,
+        decompress: Decompress,
+        bytes_max: int,
+        table: KeyTable,
+        capacity: int,
+        start: int,
+        end: int,
+        /,
+    ) -> int | None:
+        """Do the same as `KeyMap.add`. Decline if the first batch may exceed `capacity` keys."""
+
+    def count_removed(
+        self, frames: bytes, decompress: Decompress, bytes_max: int, rules: CompiledRules, /
+    ) -> tuple[int, int] | None:
+        """Return the number of records that do not survive, and the offset after the last frame."""
+
+    def rewrite(
+        self,
+        frames: bytes,
+        decompress: Decompress,
+        bytes_max: int,
+        rules: CompiledRules,
+        bounds: tuple[int, int, int, int],
+        merged: tuple[int, int, int, int, bool],
+        /,
+    ) -> tuple[list[Piece], int, int | None, int, int] | None:
+        """Return what `Rewriter.feed` would do, without changing anything.
+
+        `bounds` has MERGED_BYTES, SPAN_MAX, and the base and term of the next frame. `merged` has the
+        count, size, schema, first timestamp and append-time flag of the batch that is being built.
+        The result has the pieces, the number of removed records, the offset of the first surviving
+        tombstone, and the end and the term of the last frame.
+        """
+
+    def KeyTable(self, slots: int, secret: bytes, /) -> KeyTable:  # noqa: N802 - it is a class
+        """Return an empty table. It raises OverflowError rather than fill its last slot."""
+
+
+codec: SieveCodec | None
+codec, why_not = load_extension("streamlog.extensions._sieve", Path(__file__).parent)

@@ -739,6 +739,7 @@ typedef struct {
     Output output;
     Py_ssize_t count;
     long long greatest_delta_ms;
+    long long sparse_span; /* The number of offsets of a sparse native batch, and otherwise 0. */
 } Conversion;
 
 static bool write_native_records(Conversion *work) {
@@ -763,7 +764,7 @@ static inline void write_sized(Output *output, Span content) {
     write_bytes(output, content.data, content.size);
 }
 
-static inline bool write_kafka_fields(Output *output, StoredRecord record, Py_ssize_t number) {
+static inline bool write_kafka_fields(Output *output, StoredRecord record, int64_t number) {
     write_varint(output, 0);
     write_varint(output, (uint64_t)record.timestamp_ms << 1 ^ -(uint64_t)(record.timestamp_ms < 0));
     write_varint(output, 2 * (uint64_t)number);
@@ -778,14 +779,18 @@ static inline bool write_kafka_fields(Output *output, StoredRecord record, Py_ss
     return true;
 }
 
+/* As in model/sparse.py, only the records of a sparse batch are numbered by their own deltas. */
 static bool write_kafka_records(Conversion *work) {
+    int64_t last = -1;
     for (StoredRecord record; work->input.size > 0; work->count++) {
-        Output counted = {0};
         if (!read_record(&work->input, &(Base){0}, &record) ||
-            !write_kafka_fields(&counted, record, work->count))
+            (work->sparse_span && (record.offset <= last || record.offset >= work->sparse_span)))
             return false;
+        last = work->sparse_span ? record.offset : work->count;
+        Output counted = {0};
+        if (!write_kafka_fields(&counted, record, last)) return false;
         write_varint(&work->output, 2 * (uint64_t)counted.size);
-        write_kafka_fields(&work->output, record, work->count);
+        write_kafka_fields(&work->output, record, last);
     }
     return true;
 }
@@ -821,8 +826,12 @@ static PyObject *kafka_to_native(PyObject *Py_UNUSED(module), PyObject *args) {
 
 static PyObject *native_to_kafka(PyObject *Py_UNUSED(module), PyObject *args) {
     PyObject *serialized;
-    if (!PyArg_ParseTuple(args, "S", &serialized)) return NULL;
-    return none_if_declined(convert(&(Conversion){.input = span_of(serialized)}, write_kafka_records));
+    long long count = 0, span = 0;
+    if (!PyArg_ParseTuple(args, "S|LL", &serialized, &count, &span)) return NULL;
+    Conversion work = {span_of(serialized), .sparse_span = count < span ? span : 0};
+    PyObject *records = convert(&work, write_kafka_records);
+    if (work.sparse_span && work.count != count) Py_CLEAR(records);
+    return none_if_declined(records);
 }
 
 /* The module. ---------------------------------------------------------------------------------- */

@@ -67,7 +67,8 @@ class Codec(Protocol):
         self, plain: bytes, start: int, /
     ) -> tuple[bytes, int, int, int] | None: ...
 
-    def native_to_kafka(self, serialized: bytes, /) -> bytes | None: ...
+    def native_to_kafka(self, serialized: bytes, count: int = 0, span: int = 0, /) -> bytes | None:
+        """`count` and `span` are from the batch's header, and say whether the batch is sparse."""
 
     def first_without_key(self, plain: bytes, is_kafka: bool, /) -> int | None:
         """Mirror the function of this name in `streamlog.partitions.keys`, or return None."""

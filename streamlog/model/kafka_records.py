@@ -144,8 +144,8 @@ def kafka_to_native(plain: bytes, start: int) -> tuple[bytes, int, int, int]:
 def native_to_kafka(serialized: bytes, header: BatchHeader | None = None) -> bytes:
     """Convert a serialized RecordSet to Kafka's encoding.
 
-    The records are numbered by their place, unless `header` is that of a sparse batch. The compiled
-    codec always numbers them by their place. Raises MalformedPayload.
+    The records are numbered by their place, unless `header` is that of a sparse batch. Raises
+    MalformedPayload.
     """
     parts: list[bytes] = []
     records = decode_payload(serialized, CODEC_NONE, len(serialized), new_decompressor()).records

@@ -166,10 +166,9 @@ def _renumbered(serialized: bytes, deltas: Sequence[int]) -> bytes:
 def _to_kafka(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
     if header.codec != CODEC_NONE:
         payload = inflate(payload, header.codec, header.uncompressed_bytes, new_decompressor())
-    codec = None if is_sparse(header) else compiled.codec
-    records = (codec.native_to_kafka(payload) if codec else None) or native_to_kafka(
-        payload, header
-    )
+    codec = compiled.codec
+    records = codec.native_to_kafka(payload, header.record_count, header.span) if codec else None
+    records = records or native_to_kafka(payload, header)
     draft = _draft(header, KAFKA_FORMAT_VERSION, records, header.record_count, header.span)
     if not records:
         draft.first_timestamp_ms = NO_TIMESTAMP

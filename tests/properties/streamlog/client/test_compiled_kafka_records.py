@@ -1,13 +1,18 @@
 """The compiled codec does with Kafka's records what Python does, or declines."""
 
 from itertools import product
+from types import SimpleNamespace
+from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from streamlog.client import compiled
+from streamlog.client.records import ConsumerRecord
 from streamlog.model import kafka_records as python
+from streamlog.model.record_set import MalformedPayload
 from streamlog.partitions.keys import NONE, reference_first_without_key
+from streamlog.v1.record_pb2 import Record, RecordSet
 from tests.support.codecs import needs_codec
 from tests.support.kafka_batches import Event, record
 
@@ -46,6 +51,42 @@ def test_both_find_the_first_record_without_a_key(events):
         assert reference_first_without_key(payload, is_kafka) == expected
         for other in damaged(payload):
             compiled.codec.first_without_key(other, is_kafka)  # For the sanitizers.
+
+
+offset_deltas = st.integers(0, 9) | st.just(2**30 - 1)
+
+
+@given(
+    st.lists(offset_deltas, max_size=4) | st.sets(offset_deltas).map(sorted),
+    st.integers(0, 1),
+    offset_deltas,
+)
+def test_a_sparse_batch_keeps_its_offsets_or_is_declined_as_malformed(numbers, missing, last):
+    assert compiled.codec is not None
+    count = len(numbers) + missing
+    header: Any = SimpleNamespace(record_count=count, last_offset_delta=last)
+    serialized = numbered(numbers)
+    try:
+        expected = python.native_to_kafka(serialized, header)
+    except MalformedPayload:
+        expected = None
+    assert compiled.codec.native_to_kafka(serialized, count, last + 1) == expected
+
+
+def test_the_client_decodes_a_sparse_batch_in_c():
+    assert compiled.codec is not None
+    serialized, base = numbered([3, 4, 2**30 - 1]), (100, 0, False)
+    records = compiled.codec.decode_records(serialized, base, ConsumerRecord, "topic", 0)
+    columns = compiled.codec.decode_columns(serialized, base)
+    assert records is not None
+    assert columns is not None
+    offsets = [each.offset for each in records]
+    assert offsets == list(memoryview(columns[1]).cast("q")) == [103, 104, 2**30 + 99]
+
+
+def numbered(numbers):
+    records = [Record(key=b"key", offset_delta=number) for number in numbers]
+    return RecordSet(records=records).SerializeToString()
 
 
 def test_header_names_are_converted_only_if_they_are_utf8():

@@ -38,13 +38,15 @@ static PyObject *key_table_new(PyTypeObject *type, PyObject *args, PyObject *Py_
         return PyErr_Format(PyExc_ValueError, "give 1 to 2^32 - 1 slots, and a secret of 16 bytes");
     KeyTable *self = (KeyTable *)type->tp_alloc(type, 0);
     if (!self) return NULL;
-    /* The pages of a large table take memory only once they are written. */
     self->table.slots = PyMem_RawCalloc((size_t)slot_count, sizeof(Slot));
     self->table.slot_count = (size_t)slot_count;
     memcpy(self->table.secret, secret, SIP_SECRET_BYTES);
-    if (self->table.slots) return (PyObject *)self;
-    Py_DECREF(self);
-    return PyErr_NoMemory();
+    if (!self->table.slots) {
+        Py_DECREF(self);
+        return PyErr_NoMemory();
+    }
+    table_prefer_huge_pages(&self->table);
+    return (PyObject *)self;
 }
 
 static inline Table *table_of(PyObject *self) { return &((KeyTable *)self)->table; }

@@ -7,6 +7,7 @@
  */
 #pragma once
 #include <stdbool.h>
+#include <sys/mman.h>
 
 #include "siphash.h"
 
@@ -20,6 +21,18 @@ typedef struct {
     size_t slot_count, key_count;
     uint8_t secret[SIP_SECRET_BYTES];
 } Table;
+
+/* Keys are spread over all pages. With small pages, faults would take most of the time. */
+static void table_prefer_huge_pages(const Table *table) {
+#ifdef MADV_HUGEPAGE
+    const uintptr_t mask = (2 << 20) - 1;
+    uintptr_t begin = ((uintptr_t)table->slots + mask) & ~mask;
+    uintptr_t end = (uintptr_t)(table->slots + table->slot_count) & ~mask;
+    if (begin < end) madvise((void *)begin, end - begin, MADV_HUGEPAGE); /* It is only a hint. */
+#else
+    (void)table;
+#endif
+}
 
 static inline size_t table_home(const Table *table, SipDigest digest) {
     return (size_t)((digest.first >> 32) * table->slot_count >> 32);

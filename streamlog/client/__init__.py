@@ -74,6 +74,7 @@ if TYPE_CHECKING:
         TopicDescription,
         TopicListing,
     )
+    from streamlog.client.operate.erasure_report import ErasureReport, NodeErasure, ReplicaErasure
     from streamlog.client.operate.group_views import (
         CommittedOffset,
         GroupDescription,
@@ -147,6 +148,7 @@ __all__ = [
     "DeadLetter",
     "DeadLetterFilter",
     "DeliveryTimedOut",
+    "ErasureReport",
     "FinalError",
     "GroupDescription",
     "GroupFinding",
@@ -168,6 +170,7 @@ __all__ = [
     "NodeCondition",
     "NodeDamage",
     "NodeDescription",
+    "NodeErasure",
     "NodeProblem",
     "NodeReplicas",
     "NodeSecurity",
@@ -202,6 +205,7 @@ __all__ = [
     "RecoveryNode",
     "ReplicaCopy",
     "ReplicaDescription",
+    "ReplicaErasure",
     "RequestFailed",
     "ResourceType",
     "RoleMember",
@@ -246,6 +250,7 @@ _LOADED_LATE: Final = (
     ".groups.worker",
     ".operate.access",
     ".operate.admin",
+    ".operate.erasure_report",
     ".operate.group_views",
     ".operate.metric_history",
     ".operate.operations",

@@ -92,6 +92,13 @@ class Conversions:
                     max_bytes -= len(frame)
         return frames
 
+    def evict_topic(self, topic_id: int) -> None:
+        """Drop a topic's cached conversions. No reader would get them after an erasure, because a
+        rewritten batch has another header, but they should not stay in memory either.
+        """
+        for header in [each for each in self._cache if each.topic_id == topic_id]:
+            self.cached_bytes -= _cost(self._cache.pop(header))
+
     async def _convert(self, payloads: dict[BatchHeader, bytes]) -> dict[BatchHeader, list[bytes]]:
         found = {header: self._cached(header) for header in payloads}
         if missing := [header for header, frames in found.items() if not frames]:

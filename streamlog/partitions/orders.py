@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Final, cast
+from typing import cast
 
 from replication.errors import LogCorrupt, NotLeader, OffsetOutOfRange
 from replication.group import ReplicatedGroup
@@ -21,9 +21,6 @@ from replication.types import Offset, Position
 from streamlog.storage.entry_codec import order_draft
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.orders import Erasure, Order
-
-ERASED_KEYS_MAX: Final = 1_000
-"""The most keys that one order erases."""
 
 
 def start_offset(group: ReplicatedGroup) -> Offset:
@@ -76,7 +73,7 @@ class Orders:
             return await self._give(plan)
 
     async def erase(self, keys: Sequence[bytes], salt: bytes) -> Position:
-        """Order every replica to remove all present records of 1 to ERASED_KEYS_MAX keys.
+        """Order every replica to remove all present records of 1 to `erasure.KEYS_MAX` keys.
 
         `salt` is random. Return the order's position, which `StoredRecords.has_erased` takes.
         """

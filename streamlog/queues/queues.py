@@ -33,6 +33,7 @@ class Queues:
     ) -> None:
         node_id, view, calls = settings.now.node_id, cluster.view, data.leader_calls
         topic_access = TopicAccess(data, cluster)
+        self.evict_topic = topic_access.evict_topic
         self.coordinators = QueueCoordinators(
             settings, cluster, host, codec, clock, topic_access, ports.random
         )

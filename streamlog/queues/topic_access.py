@@ -51,6 +51,8 @@ from streamlog.storage.validation import SEQUENCE_MAX, TIMESTAMP_MS_MAX
 from streamlog.v1.record_pb2 import Record
 
 CACHE_BYTES: Final = 64 << 20
+CACHE_S: Final = 60.0
+"""The cache is emptied this often, so that erased records leave it even if nobody says so."""
 READ_BYTES: Final = 128 << 10
 DECODED_BYTES: Final = 1 << 20
 """The most bytes that one read decodes. Its first batch may exceed this."""
@@ -131,6 +133,9 @@ class TopicAccess:
         """The batches, oldest first, keyed by topic id, partition and base offset."""
         self._places: SortedList[tuple[int, int, int]] = SortedList()
         self._cached_bytes = 0
+        self._expiry: asyncio.TimerHandle | None = None
+        self._evictions: dict[int, int] = {}
+        """The number of calls of `evict_topic` for each existing topic that had any."""
         self._decompressor = new_decompressor()
         self.recoveries: dict[PartitionId, Sequence[int]] = {}
         """The offsets at which forced recoveries cut each partition, as in ReadResponse."""
@@ -161,6 +166,18 @@ class TopicAccess:
         for place in list(self._places.irange((*partition, 0), (*partition, 1 << 64))):
             self._evict(place)
 
+    def evict_topic(self, topic_id: int) -> None:
+        """Remove a topic's batches from the cache, and distrust the reads that are under way."""
+        self._evictions = {t: n for t, n in self._evictions.items() if not self.is_deleted(t)}
+        self._evictions[topic_id] = self._evictions.get(topic_id, 0) + 1
+        for place in list(self._places.irange((topic_id, 0, 0), (topic_id, 1 << 64, 0))):
+            self._evict(place)
+
+    def _expire(self) -> None:
+        self._expiry, self._cached_bytes = None, 0
+        self._cache.clear()
+        self._places.clear()
+
     def cached(self, partition: PartitionId, offset: int) -> Batch | None:
         """Return the cached batch, or piece of a sparse batch, that contains the offset, if there is one."""
         index = self._places.bisect_right((*partition, offset))
@@ -179,8 +196,12 @@ class TopicAccess:
         The wait also ends when the log starts above `known_start`. If the offset is within the
         returned bounds, `cached` returns its batch until the caller next awaits.
         """
-        heard = self._recoveries_heard
+        heard, evictions = self._recoveries_heard, self._evictions.get(partition[0])
         read = await self._read(partition, offset, known_start)
+        if evictions != self._evictions.get(partition[0]):  # It may be older than an erasure.
+            read = await self._read(partition, offset, known_start)
+        if self._expiry is None:
+            self._expiry = asyncio.get_running_loop().call_later(CACHE_S, self._expire)
         if heard != self._recoveries_heard:  # The caller's offsets may now be invalid.
             raise unavailable("a partition was recovered by force")
         while self._cached_bytes > CACHE_BYTES:

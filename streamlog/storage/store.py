@@ -43,6 +43,7 @@ from streamlog.storage.segments.segment_logs import (
     SegmentLogs,
     copies_beside,
     group_directory,
+    group_of,
     log_directory,
 )
 from streamlog.storage.segments.segment_resources import SegmentResources, SegmentSettings
@@ -218,7 +219,7 @@ class NodeStore:
             self._checkpointer.forget(group_id)
             self._checkpointer.deleted[group_id] = None
         try:
-            self.request_journal_purge()
+            self.request_journal_purge(log.creation.topic_id)
             await log.close_alone()
             self.segments_written(group_id, 0)
             self._completed.pop(group_id, None)
@@ -297,9 +298,34 @@ class NodeStore:
         """
         await self.purger.purge()
 
-    def request_journal_purge(self) -> None:
+    def request_journal_purge(self, topic_id: int | None = None) -> None:
         """Purge the journal in the background, at most once per `journal_purge_interval_ms`."""
-        self.purger.request()
+        self.purger.request(topic_id)
+
+    def logs_of(self, topic_id: int) -> list[GroupLog]:
+        """Return a topic's logs, including those that are being created or no longer run."""
+        return [log for log in self._all.values() if log.creation.topic_id == topic_id]
+
+    @property
+    def is_deleting(self) -> bool:
+        """Whether the files of some deleted log may still exist."""
+        return bool(self._deleting)
+
+    async def has_other_copies(self, log: GroupLog) -> bool:
+        """Return whether an install is staging a copy of the log, or has yet to remove the old one."""
+        generation = log.generation
+        names = await self._disk.list_directory(group_directory(log.creation.group_id))
+        return bool(copies_beside(names, generation))
+
+    async def unknown_log_directories(self) -> list[str]:
+        """Return the `unknown_directories` that are named like a group's, and still hold files."""
+        found = []
+        for path in self.unknown_directories:
+            with contextlib.suppress(NotADirectoryError):
+                is_group = group_of(path.rpartition("/")[2]) is not None
+                if is_group and await self._disk.list_directory(path):
+                    found.append(path)
+        return found
 
     # For the parts of the store (LogHost).
 

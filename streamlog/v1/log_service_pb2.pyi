@@ -21,6 +21,16 @@ class OffsetSpec(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     OFFSET_SPEC_LATEST: _ClassVar[OffsetSpec]
     OFFSET_SPEC_TIMESTAMP: _ClassVar[OffsetSpec]
     OFFSET_SPEC_RECORD: _ClassVar[OffsetSpec]
+
+class ErasureState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    ERASURE_STATE_UNSPECIFIED: _ClassVar[ErasureState]
+    ERASURE_STATE_ERASED: _ClassVar[ErasureState]
+    ERASURE_STATE_BEHIND: _ClassVar[ErasureState]
+    ERASURE_STATE_REWRITING: _ClassVar[ErasureState]
+    ERASURE_STATE_COPYING: _ClassVar[ErasureState]
+    ERASURE_STATE_DAMAGED: _ClassVar[ErasureState]
+    ERASURE_STATE_RECOVERED: _ClassVar[ErasureState]
 NODE_CONDITION_UNSPECIFIED: NodeCondition
 NODE_CONDITION_MAINTENANCE: NodeCondition
 NODE_CONDITION_DRAINING: NodeCondition
@@ -29,6 +39,13 @@ OFFSET_SPEC_EARLIEST: OffsetSpec
 OFFSET_SPEC_LATEST: OffsetSpec
 OFFSET_SPEC_TIMESTAMP: OffsetSpec
 OFFSET_SPEC_RECORD: OffsetSpec
+ERASURE_STATE_UNSPECIFIED: ErasureState
+ERASURE_STATE_ERASED: ErasureState
+ERASURE_STATE_BEHIND: ErasureState
+ERASURE_STATE_REWRITING: ErasureState
+ERASURE_STATE_COPYING: ErasureState
+ERASURE_STATE_DAMAGED: ErasureState
+ERASURE_STATE_RECOVERED: ErasureState
 
 class HandshakeRequest(_message.Message):
     __slots__ = ("min_protocol_version", "max_protocol_version", "client_software", "client_id", "features")
@@ -349,3 +366,79 @@ class TrimPartitionsResponse(_message.Message):
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     results: _containers.RepeatedCompositeFieldContainer[PartitionTrimmed]
     def __init__(self, results: _Optional[_Iterable[_Union[PartitionTrimmed, _Mapping]]] = ...) -> None: ...
+
+class EraseKeysRequest(_message.Message):
+    __slots__ = ("topic", "topic_id", "partitions", "keys")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    topic_id: int
+    partitions: _containers.RepeatedScalarFieldContainer[int]
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[int]] = ..., keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class ErasureOrdered(_message.Message):
+    __slots__ = ("topic_id", "partition", "position", "recovery_epoch", "error")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    RECOVERY_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    position: int
+    recovery_epoch: int
+    error: _error_pb2.Error
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., position: _Optional[int] = ..., recovery_epoch: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...
+
+class EraseKeysResponse(_message.Message):
+    __slots__ = ("results", "partition_count")
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
+    results: _containers.RepeatedCompositeFieldContainer[ErasureOrdered]
+    partition_count: int
+    def __init__(self, results: _Optional[_Iterable[_Union[ErasureOrdered, _Mapping]]] = ..., partition_count: _Optional[int] = ...) -> None: ...
+
+class DescribeErasureRequest(_message.Message):
+    __slots__ = ("topic", "topic_id", "orders", "finish")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    ORDERS_FIELD_NUMBER: _ClassVar[int]
+    FINISH_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    topic_id: int
+    orders: _containers.RepeatedCompositeFieldContainer[ErasureOrdered]
+    finish: bool
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., orders: _Optional[_Iterable[_Union[ErasureOrdered, _Mapping]]] = ..., finish: bool = ...) -> None: ...
+
+class ReplicaErasure(_message.Message):
+    __slots__ = ("partition", "state", "before_offset")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    state: ErasureState
+    before_offset: int
+    def __init__(self, partition: _Optional[int] = ..., state: _Optional[_Union[ErasureState, str]] = ..., before_offset: _Optional[int] = ...) -> None: ...
+
+class DescribeErasureResponse(_message.Message):
+    __slots__ = ("node_id", "replicas", "journal_purged", "journal_waiting_for", "deleting_replicas", "unknown_directories", "disk_full", "known_node_ids")
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    REPLICAS_FIELD_NUMBER: _ClassVar[int]
+    JOURNAL_PURGED_FIELD_NUMBER: _ClassVar[int]
+    JOURNAL_WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
+    DELETING_REPLICAS_FIELD_NUMBER: _ClassVar[int]
+    UNKNOWN_DIRECTORIES_FIELD_NUMBER: _ClassVar[int]
+    DISK_FULL_FIELD_NUMBER: _ClassVar[int]
+    KNOWN_NODE_IDS_FIELD_NUMBER: _ClassVar[int]
+    node_id: int
+    replicas: _containers.RepeatedCompositeFieldContainer[ReplicaErasure]
+    journal_purged: bool
+    journal_waiting_for: str
+    deleting_replicas: bool
+    unknown_directories: _containers.RepeatedScalarFieldContainer[str]
+    disk_full: bool
+    known_node_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, node_id: _Optional[int] = ..., replicas: _Optional[_Iterable[_Union[ReplicaErasure, _Mapping]]] = ..., journal_purged: bool = ..., journal_waiting_for: _Optional[str] = ..., deleting_replicas: bool = ..., unknown_directories: _Optional[_Iterable[str]] = ..., disk_full: bool = ..., known_node_ids: _Optional[_Iterable[int]] = ...) -> None: ...

@@ -34,6 +34,7 @@ from tests.support.simulated.closed_world import Method, acl
 
 PROTO = Path(__file__).parents[2] / "proto"
 ORDERS = {"topic_id": 1}
+ERASURE = {**ORDERS, "topic": "orders"}
 NAME, GROUP = {"name": "orders"}, {"group": "billing"}
 OFFSETS, PARTITIONS = {**GROUP, "offsets": [ORDERS]}, {**GROUP, "partitions": [ORDERS]}
 RECORD = {"topic": "orders", "records": [{"value": b"v"}]}
@@ -59,6 +60,8 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "Fetch": (READ, {"partitions": [ORDERS], "credit_bytes": 1_000}),
     "ListOffsets": (SEE, {"queries": [{**ORDERS, "spec": 1}]}),
     "TrimPartitions": ("DELETE topic orders", {"trims": [ORDERS]}),
+    "EraseKeys": ("DELETE topic orders", {**ERASURE, "partitions": [0], "keys": [b"key"]}),
+    "DescribeErasure": (SEE, {**ERASURE, "orders": [{}]}),
     "FindCoordinator": (SEE_GROUP, GROUP),
     "Membership": (
         f"READ group joined, {READ}",

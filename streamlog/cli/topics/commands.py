@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from streamlog.cli.command import Command, Group
 from streamlog.cli.topics import change, describe
+from streamlog.cli.topics.erase import check_erasure, erase
 from streamlog.cli.topics.trim import trim
 
 TOPIC = Group(
@@ -54,6 +55,19 @@ TOPIC = Group(
         "streamlog topic trim orders --before 2026-01-31T00:00Z --yes",
         "streamlog topic trim orders --before 120000 --partition 0 --yes",
         "streamlog topic trim orders --before end --yes",
+    ),
+    Command(
+        "erase",
+        erase,
+        "streamlog topic erase orders --key customer-4711 --dry-run",
+        "streamlog topic erase orders --key customer-4711 --key customer-815",
+        "streamlog topic erase orders --keys-from keys.txt --key-encoding hex --yes -o json",
+    ),
+    Command(
+        "check-erasure",
+        check_erasure,
+        "streamlog topic check-erasure orders RECEIPT",
+        "streamlog topic check-erasure orders RECEIPT --timeout 600 -o json",
     ),
 )
 

@@ -32,6 +32,7 @@ from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetLooku
 from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown
 from streamlog.client.groups.coordinator_calls import CoordinatorCalls
 from streamlog.client.operate.access import AccessOperations
+from streamlog.client.operate.erasure import ErasureOperations
 from streamlog.client.operate.group_admin import GroupOperations
 from streamlog.client.operate.metric_history import MetricOperations
 from streamlog.client.operate.operations import (
@@ -369,6 +370,7 @@ class Admin(
     AccessOperations,
     QueueOperations,
     DeadLetterOperations,
+    ErasureOperations,
     MetricOperations,
     PeekOperations,
 ):

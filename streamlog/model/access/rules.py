@@ -104,6 +104,8 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "Fetch": Rule(each=_topic(_READ), usage=Usage.FETCH),
         "ListOffsets": Rule(each=_topic(_DESCRIBE)),
         "TrimPartitions": Rule(each=_topic(_DELETE), usage=Usage.CHANGE),
+        "EraseKeys": Rule((_topic(_DELETE, "topic"),), each=_topic(_DELETE), usage=Usage.CHANGE),
+        "DescribeErasure": Rule((_topic(_DESCRIBE, "topic"),)),
     },
     "streamlog.v1.GroupService": {
         "FindCoordinator": Rule((_group(_DESCRIBE, "group"),)),

@@ -24,6 +24,7 @@ from streamlog.protocols.native.admin.recovery import RecoveryService
 from streamlog.protocols.native.admin.replicas import ReplicaService
 from streamlog.protocols.native.admin.service import admin_service
 from streamlog.protocols.native.admin.topics import TopicService
+from streamlog.protocols.native.log.erasure import ErasureService
 from streamlog.protocols.native.log.fetch import FetchService
 from streamlog.protocols.native.log.produce import ProduceService
 from streamlog.protocols.native.log.service import log_service
@@ -66,7 +67,10 @@ class NativeApi:
         )
         produce = ProduceService(settings, data, clock)
         fetch = FetchService(data, lambda: store.appended_bytes)
-        log = log_service(handlers, settings, cluster, data.partitions, metadata, produce, fetch)
+        erasure = ErasureService(settings, ports, view, metadata, data, store, queues.evict_topic)
+        log = log_service(
+            handlers, settings, cluster, data.partitions, metadata, produce, fetch, erasure
+        )
         admin = admin_service(
             handlers,
             metadata,

@@ -94,7 +94,7 @@ class LogHost(Protocol):
         """Take a checkpoint, which is durable on return. Raises StorageFailed."""
         ...
 
-    def request_journal_purge(self) -> None:
+    def request_journal_purge(self, topic_id: int) -> None:
         """Remove the frames that were journalled so far from the journal's files, soon."""
         ...
 

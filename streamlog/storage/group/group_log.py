@@ -24,6 +24,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from itertools import takewhile
 
 from replication.errors import LogCorrupt, StorageFailed, invariant, violate
 from replication.log import HistoryCopy, LogInstaller
@@ -283,14 +284,23 @@ class GroupLog:
             if entry.log_start is not None:
                 self._log_starts = (*self._log_starts, (entry.base, entry.log_start))
         group_id = self._creation.group_id
+        purge = None
+        if self.orders and self.orders[-1].position >= begin.end and self._erases_from(begin.end):
+            # Once the order is durable, so are the journal frames of all records that it erases.
+            purge = partial(self._host.request_journal_purge, self._creation.topic_id)
         if size >= self._direct_bytes:
             direct = DirectAppend(frames, entries, begin, place)
-            self._submit(Write(write, (), direct=direct))
+            self._submit(Write(write, (), direct=direct, on_durable=purge))
             self._files.kick()
         else:
             pending = append_frames(group_id, frames, entries, begin, self._frame_bytes_max)
-            self._submit(Write(write, pending))
+            self._submit(Write(write, pending, on_durable=purge))
         self._files.appended()
+
+    def _erases_from(self, position: Position) -> bool:
+        """Return whether an order at or above the position erases keys."""
+        newer = takewhile(lambda order: order.position >= position, reversed(self.orders))
+        return any(order.erasure for order in newer)
 
     def truncate(self, write: WriteSequence, end: Position) -> None:
         invariant(
@@ -588,7 +598,8 @@ class GroupLog:
 
         await self._files.run_alone(job, before_cut=True)
         await self._queue.settled(self._queue.last_index)
-        self._host.request_journal_purge()  # It may hold records that the copy no longer has.
+        # The journal may hold records that the copy no longer has.
+        self._host.request_journal_purge(self._creation.topic_id)
         try:
             await disk.remove_tree(log_directory(group_id, old_generation))
             await disk.remove_tree(history_directory(group_id, old_generation))

@@ -66,6 +66,8 @@ class JournalPurger:
         self._next_done = asyncio.Event()
         """Set when the next purge to begin has ended, or has failed."""
         self._running_done = asyncio.Event()
+        self._next_topics: dict[int | None, None] = {}
+        self._running_topics: dict[int | None, None] = {}
         self._step: str | None = None
         self._task: asyncio.Task[None] | None = None
         self._failure: StorageFailed | None = None
@@ -92,9 +94,18 @@ class JournalPurger:
             if self._task is not None:
                 self._task.cancel()
 
-    def request(self) -> None:
-        """Purge as soon as one interval has passed since the last purge."""
+    def request(self, topic_id: int | None) -> None:
+        """Purge as soon as one interval has passed since the last purge.
+
+        `topic_id` says whose records must go, for `is_owed`. None stands for any topic.
+        """
+        self._next_topics[topic_id] = None
         self._requested.set()
+
+    def is_owed(self, topic_id: int) -> bool:
+        """Return whether a purge that was requested for this topic has yet to end."""
+        owed = (self._next_topics, self._running_topics)
+        return any(topic_id in topics or None in topics for topics in owed)
 
     async def purge(self) -> None:
         """Purge without waiting for the interval, and return when done. Raises StorageFailed."""
@@ -122,6 +133,7 @@ class JournalPurger:
             self._requested.clear()
             self._urgent.clear()
             self._running_done, self._next_done = self._next_done, asyncio.Event()
+            self._running_topics, self._next_topics = self._next_topics, {}
             began_s, slow = loop.time(), loop.call_later(SLOW_S, self._log_slow)
             try:
                 await self._purge()
@@ -134,6 +146,7 @@ class JournalPurger:
                 slow.cancel()
                 self._step = None
             self.count += 1
+            self._running_topics = {}
             self._running_done.set()
             _LOG.info("journal_purged", extra={"ms": round((loop.time() - began_s) * 1000)})
 

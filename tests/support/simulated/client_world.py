@@ -29,14 +29,16 @@ def on_topic(operation: Operation, name: str = "orders", user: str = "alice") ->
 class ClientWorld(NodeWorld):
     """With the topics `orders` and `others`, a record in each, and the user `alice` without rights."""
 
-    def __init__(self, nodes: int = 1) -> None:
+    def __init__(self, nodes: int = 1, **settings: Any) -> None:
         self._expiries: dict[str, int] = {}
+        self.audit: list[Any] = []
         credential = scram.derive(scram.SHA_256, PASSWORD, bytes(32))
         super().__init__(
             nodes=nodes,
-            access=AccessPorts(verify_jwt=self._verify, admin_credentials=(credential,)),
+            access=AccessPorts(self.audit.append, self._verify, (credential,)),
             authentication="required",
             session_lifetime_ms=SESSION_S * 1_000,
+            **settings,
         )
         self.calls: Counter[str] = Counter()
         """Of all clients but `root`, by method."""

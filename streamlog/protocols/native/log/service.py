@@ -7,6 +7,7 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.offsets import list_offsets
 from streamlog.partitions.partitions import Partitions
+from streamlog.protocols.native.log.erasure import ErasureService
 from streamlog.protocols.native.log.fetch import FetchService
 from streamlog.protocols.native.log.produce import ProduceService
 from streamlog.protocols.native.log.trim import trim_partitions
@@ -23,6 +24,7 @@ def log_service(
     metadata: MetadataService,
     produce: ProduceService,
     fetch: FetchService,
+    erasure: ErasureService,
 ) -> Service:
     """Bind each method of LogService to the code that answers it."""
 
@@ -50,6 +52,8 @@ def log_service(
             "InitProducer": handlers.unary(pb.InitProducerRequest, init_producer),
             "ListOffsets": handlers.with_call(pb.ListOffsetsRequest, offsets),
             "TrimPartitions": handlers.with_call(pb.TrimPartitionsRequest, trim),
+            "EraseKeys": handlers.with_call(pb.EraseKeysRequest, erasure.erase),
+            "DescribeErasure": handlers.unary(pb.DescribeErasureRequest, erasure.describe),
         },
         streams={"Produce": handlers.stream(produce.serve), "Fetch": handlers.stream(fetch.serve)},
     )

@@ -41,6 +41,7 @@ RUN_UNTIL_STOPPED = {
 DESTROY = {
     ("topic", "delete"),
     ("topic", "trim"),
+    ("topic", "erase"),
     ("topic", "add-partitions"),
     ("queue", "delete"),
     ("queue", "purge"),

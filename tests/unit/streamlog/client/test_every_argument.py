@@ -19,6 +19,8 @@ from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 PAIR = (TOPIC, 0)
 NEEDED: dict[str, Any] = {
+    "keys": [b"k"],
+    "receipt": "e1-",
     "splits": [],
     "address": "one:1",
     "assignments": [],

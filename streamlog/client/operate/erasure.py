@@ -1,0 +1,154 @@
+"""The methods of `Admin` that erase keys from a topic, and check how far an erasure has come."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from streamlog.client.arguments import check_text, is_text, several, topic_name
+from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.connections.connection import Connection
+from streamlog.client.connections.leader_calls import LeaderCalls
+from streamlog.client.errors import ClientError, from_wire
+from streamlog.client.operate.erasure_receipt import Receipt
+from streamlog.client.operate.erasure_report import Answers, ErasureReport, report_of
+from streamlog.model.erasure import keys_problem
+from streamlog.v1 import log_service_pb2 as pb
+
+ANSWER_TIMEOUT_MS: Final = 5_000.0
+"""A node that does not answer within this time is reported as away."""
+
+
+class ErasureOperations:
+    """The base class of `Admin` for erasure."""
+
+    _metadata: ClusterMetadata
+    _leaders: LeaderCalls
+
+    async def erase_keys(self, topic: str, keys: Iterable[bytes | str]) -> str:
+        """Permanently erase all present records of some keys, in every partition of a topic.
+
+        The call returns when the erasure is committed. Each replica then rewrites its files in the
+        background, even one that is away now. Until `check_erasure` reports completion, readers may
+        still get the records. Later records of the keys are kept, and a key without records is no
+        error. If the call fails, some partitions may have the order, and it is safe to call again.
+
+        Args:
+            topic: The name of the topic.
+            keys: 1 to 1,000 keys. Text is encoded as UTF-8.
+
+        Returns:
+            A receipt for `check_erasure`. It is a line of text that contains nothing of the keys.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+            ValueError: There are no keys, or too many.
+
+        Example:
+            ```python
+            receipt = await admin.erase_keys("orders", ["customer-4711"])
+            while not (await admin.check_erasure("orders", receipt)).complete:
+                await asyncio.sleep(1)
+            ```
+        """
+        if isinstance(keys, str | bytes):  # The general message would quote the key.
+            raise TypeError("keys is a single key; give a list of keys")
+        encoded = list(dict.fromkeys(map(_key_bytes, several("keys", keys))))
+        if (problem := keys_problem(encoded)) is not None:
+            raise ValueError(problem)
+        cluster = await self._describe(topic_name(topic))
+        topic_id, partition_count = cluster.topics[0].topic_id, len(cluster.topics[0].partitions)
+
+        async def order(
+            leader: Connection, numbers: Sequence[int], timeout_ms: float
+        ) -> Sequence[pb.ErasureOrdered]:
+            nonlocal partition_count
+            request = pb.EraseKeysRequest(
+                topic=topic, topic_id=topic_id, partitions=numbers, keys=encoded
+            )
+            response = await leader.unary(request, pb.EraseKeysResponse, timeout_ms)
+            partition_count = max(partition_count, response.partition_count)
+            return response.results
+
+        orders: list[pb.ErasureOrdered] = []
+        while (
+            len(orders) < partition_count
+        ):  # A leader may know of partitions that were just added.
+            await self._metadata.topic(topic, partitions=partition_count)
+            wanted = {(topic_id, number): number for number in range(len(orders), partition_count)}
+            results = await self._leaders.each(wanted, order)
+            orders += [results[partition] for partition in wanted]
+        now_ms = self._metadata.environment.clock.wall_ms()
+        return Receipt.of(cluster.cluster_id, topic_id, now_ms, len(encoded), orders).encode()
+
+    async def check_erasure(self, topic: str, receipt: str) -> ErasureReport:
+        """Ask every node whether it still holds anything that an erasure removes.
+
+        This erases nothing, and can be repeated at any later time. Once the replicas that answer
+        have rewritten their files, it also makes the nodes drop their cached records of the topic,
+        and begin any pending purge of their journals at once.
+
+        Args:
+            topic: The name of the topic.
+            receipt: The result of `erase_keys`.
+
+        Returns:
+            The state of each replica and each node.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+            ValueError: The receipt is damaged, or belongs to another topic or cluster.
+        """
+        topic = topic_name(topic)
+        check_text(receipt=receipt)
+        decoded = Receipt.decode(receipt)
+        report = await self._survey(topic, decoded, finish=False)
+        if not any(each.state == "rewriting" for each in report.replicas):
+            # Only now can no leader put an erased record into a cache again. The second survey also
+            # finds a copy that began while the first one was under way.
+            report = await self._survey(topic, decoded, finish=True)
+        return report
+
+    async def _survey(self, topic: str, receipt: Receipt, *, finish: bool) -> ErasureReport:
+        cluster = await self._describe(topic)
+        receipt.check(cluster.cluster_id, topic, cluster.topics[0].topic_id)
+        request = pb.DescribeErasureRequest(
+            topic=topic, topic_id=receipt.topic_id, orders=receipt.orders(), finish=finish
+        )
+        answers: Answers = {}
+
+        async def ask(node: pb.Node) -> None:
+            try:
+                async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1_000):  # This includes a login.
+                    answer = await self._metadata.connections.to(node.address).unary(
+                        request, pb.DescribeErasureResponse, ANSWER_TIMEOUT_MS
+                    )
+            except ClientError as error:
+                answers[node.node_id] = f"it did not answer ({error})"
+            except TimeoutError:
+                answers[node.node_id] = f"it did not answer within {ANSWER_TIMEOUT_MS / 1_000:g} s"
+            else:
+                impostor = f"node {answer.node_id} answered at its address"
+                answers[node.node_id] = answer if answer.node_id == node.node_id else impostor
+
+        await asyncio.gather(*map(ask, cluster.nodes))
+        return report_of(cluster, receipt, answers, self._metadata.environment.clock.wall_ms())
+
+    async def _describe(self, topic: str) -> pb.GetMetadataResponse:
+        await self._metadata.topic(topic)  # This waits for a topic that was just created.
+        request = pb.GetMetadataRequest(topics=[topic])
+        cluster = await self._metadata.call_any(request, pb.GetMetadataResponse, idempotent=True)
+        if cluster.topics[0].HasField("error"):
+            raise from_wire(cluster.topics[0].error)
+        return cluster
+
+
+def _key_bytes(key: object) -> bytes:
+    if isinstance(key, str) and is_text(key):
+        return key.encode()
+    if isinstance(key, bytes | bytearray | memoryview):
+        return bytes(key)
+    raise TypeError(
+        f"a key is of type {type(key).__name__}; give bytes, or text that is valid UTF-8"
+    )

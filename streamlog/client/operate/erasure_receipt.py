@@ -1,0 +1,90 @@
+"""Encodes the receipt of an erasure, with which its progress can be checked at any later time.
+
+A receipt is `e1-` followed by the zlib-compressed JSON list of the fields of `Receipt`, in URL-safe
+Base64 without padding. The checksum of zlib matters: a mistyped position could otherwise make an
+unfinished erasure look complete.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import zlib
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from streamlog.v1.log_service_pb2 import ErasureOrdered
+
+_PREFIX: Final = "e1-"
+_DECODED_BYTES_MAX: Final = 1 << 20
+_NUMBER_END: Final = 1 << 64
+_TIME_END_MS: Final = 1 << 47
+
+
+class Receipt(NamedTuple):
+    """Says where an erasure was ordered. The two lists are indexed by partition."""
+
+    cluster_checksum: int
+    topic_id: int
+    ordered_at_ms: int
+    key_count: int
+    positions: Sequence[int]
+    recovery_epochs: Sequence[int]
+
+    @classmethod
+    def of(
+        cls,
+        cluster_id: str,
+        topic_id: int,
+        now_ms: int,
+        key_count: int,
+        orders: Sequence[ErasureOrdered],
+    ) -> Receipt:
+        """Return the receipt for the orders of all partitions, given in ascending order."""
+        positions, epochs = [o.position for o in orders], [o.recovery_epoch for o in orders]
+        return cls(zlib.crc32(cluster_id.encode()), topic_id, now_ms, key_count, positions, epochs)
+
+    def encode(self) -> str:
+        """Return the receipt as text."""
+        packed = zlib.compress(json.dumps(self, separators=(",", ":")).encode(), 9)
+        return _PREFIX + base64.urlsafe_b64encode(packed).decode().rstrip("=")
+
+    @classmethod
+    def decode(cls, text: str) -> Receipt:
+        """Parse the text of a receipt. Raises ValueError."""
+        unpacker = zlib.decompressobj()
+        try:
+            packed = base64.urlsafe_b64decode(text.strip().removeprefix(_PREFIX) + "==")
+            receipt = cls(*json.loads(unpacker.decompress(packed, _DECODED_BYTES_MAX)))
+            numbers = [*receipt[:4], *receipt.positions, *receipt.recovery_epochs]
+            if (
+                unpacker.eof
+                and all(isinstance(each, int) and 0 <= each < _NUMBER_END for each in numbers)
+                and receipt.ordered_at_ms < _TIME_END_MS
+                and receipt.orders()
+            ):
+                return receipt
+        except (ValueError, TypeError, RecursionError, zlib.error):
+            pass
+        raise ValueError(
+            f"that is not the receipt of an erasure; a receipt begins with {_PREFIX!r}, and must be"
+            " copied completely"
+        )
+
+    def check(self, cluster_id: str, topic: str, topic_id: int) -> None:
+        """Raise ValueError unless the receipt belongs to this cluster and topic."""
+        if self.cluster_checksum != zlib.crc32(cluster_id.encode()):
+            raise ValueError(f"the receipt belongs to another cluster than {cluster_id}")
+        if self.topic_id != topic_id:
+            raise ValueError(
+                f"the receipt belongs to the topic with the id {self.topic_id}, but {topic!r} has"
+                f" the id {topic_id}; it is another topic, or was deleted and created again"
+            )
+
+    def orders(self) -> list[ErasureOrdered]:
+        """Return the orders in the form in which nodes take them."""
+        pairs = zip(self.positions, self.recovery_epochs, strict=True)
+        return [
+            ErasureOrdered(partition=number, position=position, recovery_epoch=epoch)
+            for number, (position, epoch) in enumerate(pairs)
+        ]

@@ -1,0 +1,186 @@
+"""Combines the nodes' answers about an erasure into a report.
+
+Invariant: the report is complete only if every node of the cluster has answered. A node without a
+replica counts too, because it may have been away while a replica was moved off it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from streamlog.client.operate.erasure_receipt import Receipt
+from streamlog.model.text import first_of
+from streamlog.v1 import log_service_pb2 as pb
+
+Answers = dict[int, pb.DescribeErasureResponse | str]
+"""Each node's response, or why there is none."""
+
+NOT_COVERED: Final = (
+    "Records of these keys that were produced after the erasure was ordered.",
+    "Records that have another key or none, even if their values or headers name the same subject.",
+    "Copies in other topics, such as dead-letter topics and the output of stream processors.",
+    (
+        "Scheduled messages. The internal topic __schedules holds them until its log is shortened, some"
+        " time after they were sent or cancelled."
+    ),
+    "The CRC-32 of a key, which a queue may store in the internal topic __queues.",
+    "Backups, file system snapshots, exports and other clusters.",
+    "Whatever consumers have already received, including their tables and databases.",
+    "Disk blocks that the file system has freed but not overwritten, swap, and process memory.",
+    "The disks of nodes that were removed from the cluster.",
+    (
+        "A salted SHA-256 digest of each key, which stays in the log. It lets someone who can read the"
+        " nodes' files confirm a guessed key."
+    ),
+)
+
+_STATES: Final = {
+    int(pb.ERASURE_STATE_ERASED): "erased",
+    int(pb.ERASURE_STATE_BEHIND): "behind",
+    int(pb.ERASURE_STATE_REWRITING): "rewriting",
+    int(pb.ERASURE_STATE_COPYING): "copying",
+    int(pb.ERASURE_STATE_DAMAGED): "damaged",
+    int(pb.ERASURE_STATE_RECOVERED): "recovered",
+}
+_WITHOUT_ORDER: Final = (pb.ERASURE_STATE_BEHIND, pb.ERASURE_STATE_DAMAGED)
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaErasure:
+    """The state of an erasure in the files of one replica.
+
+    Attributes:
+        partition: The number of the partition.
+        node_id: The id of the replica's node.
+        state: "erased" if its files hold none of the records. "behind", "rewriting", "copying",
+            "missing" and "damaged" pass by themselves. "away" means that the node did not answer.
+            "recovered" means that a forced recovery may have lost the order, so the keys must be
+            erased again.
+        before_offset: The offset below which the keys are erased in this partition, or None if no
+            replica of it has answered.
+    """
+
+    partition: int
+    node_id: int
+    state: str
+    before_offset: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class NodeErasure:
+    """The state of an erasure on one node, apart from the files of its present replicas.
+
+    Attributes:
+        node_id: The id of the node.
+        address: Its address, or "" if it is not known.
+        state: "clean" if its journal is purged and it keeps no former replica. "purging" and
+            "deleting" pass by themselves. "away" and "blocked" need an operator.
+        detail: Why the node is not clean, or "".
+    """
+
+    node_id: int
+    address: str
+    state: str
+    detail: str
+
+
+@dataclass(frozen=True, slots=True)
+class ErasureReport:
+    """The result of `Admin.check_erasure`. It contains nothing of the keys.
+
+    Attributes:
+        complete: Whether every replica is "erased" and every node is "clean".
+        cluster_id: The id of the cluster.
+        topic: The name of the topic.
+        topic_id: Its id.
+        key_count: The number of distinct keys.
+        ordered_at_ms: When the last partition had committed the order, in Unix milliseconds by the
+            clock of the client that ordered it.
+        checked_at_ms: When the nodes had answered, by the clock of this client.
+        receipt: The receipt, for checking again.
+        replicas: The replicas, sorted by partition and node. They include those being moved.
+        nodes: All nodes of the cluster, sorted by id.
+        not_covered: Sentences that name the copies which an erasure does not remove.
+    """
+
+    complete: bool
+    cluster_id: str
+    topic: str
+    topic_id: int
+    key_count: int
+    ordered_at_ms: int
+    checked_at_ms: int
+    receipt: str
+    replicas: tuple[ReplicaErasure, ...]
+    nodes: tuple[NodeErasure, ...]
+    not_covered: tuple[str, ...] = NOT_COVERED
+
+
+def report_of(
+    cluster: pb.GetMetadataResponse, receipt: Receipt, answers: Answers, now_ms: int
+) -> ErasureReport:
+    """Return the report. `cluster` describes the erasure's topic and no other."""
+    topic, addresses = cluster.topics[0], {node.node_id: node.address for node in cluster.nodes}
+    for answer in list(answers.values()):
+        for node_id in () if isinstance(answer, str) else answer.known_node_ids:
+            answers.setdefault(node_id, "it was not asked, because not all nodes know it yet")
+    replicas = tuple(_replicas(topic.partitions[: len(receipt.positions)], answers))
+    nodes = tuple(
+        NodeErasure(node_id, addresses.get(node_id, ""), *_node_state(answers[node_id]))
+        for node_id in sorted(answers)
+    )
+    return ErasureReport(
+        complete=all(each.state == "erased" for each in replicas)
+        and all(each.state == "clean" for each in nodes),
+        cluster_id=cluster.cluster_id,
+        topic=topic.name,
+        topic_id=topic.topic_id,
+        key_count=receipt.key_count,
+        ordered_at_ms=receipt.ordered_at_ms,
+        checked_at_ms=now_ms,
+        receipt=receipt.encode(),
+        replicas=replicas,
+        nodes=nodes,
+    )
+
+
+def _replicas(
+    partitions: Sequence[pb.PartitionMetadata], answers: Answers
+) -> Iterator[ReplicaErasure]:
+    """Yield the replicas that should exist, and any others that nodes report."""
+    states: dict[tuple[int, int], str] = {}
+    for partition in partitions:
+        for node_id in (*partition.replica_node_ids, *partition.leaving_node_ids):
+            if isinstance(answers.get(node_id, ""), str):
+                states[partition.partition, node_id] = "away"
+            elif node_id in partition.replica_node_ids:
+                states[partition.partition, node_id] = "missing"
+    offsets: dict[int, int] = {}
+    for node_id, answer in answers.items():
+        for replica in () if isinstance(answer, str) else answer.replicas:
+            states[replica.partition, node_id] = _STATES.get(replica.state, "unknown")
+            offsets[replica.partition] = replica.before_offset
+    for (number, node_id), state in sorted(states.items()):
+        yield ReplicaErasure(number, node_id, state, offsets.get(number))
+
+
+def _node_state(answer: pb.DescribeErasureResponse | str) -> tuple[str, str]:
+    if isinstance(answer, str):
+        return "away", answer
+    if answer.unknown_directories:
+        return "blocked", (
+            f"it has logs of unknown topics in {first_of(answer.unknown_directories)}; inspect and"
+            " delete those directories"
+        )
+    if answer.disk_full and any(each.state != pb.ERASURE_STATE_ERASED for each in answer.replicas):
+        return "blocked", "its disk is full, and rewriting a replica needs space"
+    if answer.deleting_replicas:
+        return "deleting", "it is deleting the files of a former replica"
+    if not answer.journal_purged:
+        waiting_for = answer.journal_waiting_for or "its turn"
+        return "purging", f"the purge of its journal is waiting for {waiting_for}"
+    if any(each.state in _WITHOUT_ORDER for each in answer.replicas):
+        return "purging", "the purge of its journal is waiting for its replicas to get the order"
+    return "clean", ""

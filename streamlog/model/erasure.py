@@ -1,0 +1,23 @@
+"""Defines the limits of an erasure, which the client and the node both check."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+KEYS_MAX: Final = 1_000
+"""The most keys in one erasure. Every partition of the topic stores a digest of each."""
+KEY_BYTES_MAX: Final = 512 << 10
+"""The largest total size of the keys in one erasure."""
+
+
+def keys_problem(keys: Sequence[bytes]) -> str | None:
+    """Return why these keys cannot be erased together, or None. The text never quotes a key."""
+    if not 1 <= len(keys) <= KEYS_MAX:
+        return f"{len(keys):,} keys were given, but one erasure takes 1 to {KEYS_MAX:,}"
+    if (size_bytes := sum(map(len, keys))) > KEY_BYTES_MAX:
+        return (
+            f"the keys have {size_bytes:,} bytes in total, but one erasure takes at most"
+            f" {KEY_BYTES_MAX:,}"
+        )
+    return None

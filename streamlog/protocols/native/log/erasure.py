@@ -1,0 +1,163 @@
+"""Serves EraseKeys, which orders an erasure, and DescribeErasure, which reports this node's part.
+
+A partition's leader commits the order. From then on the erasure needs no caller: each replica
+rewrites its files (`streamlog/partitions/cleaner`) and purges its journal
+(`streamlog/storage/journal/purge`) by itself. The node keeps no record of an erasure's progress. It
+derives the report from its files, so the report is the same after a restart.
+
+Invariant: no key appears in a log event, an error or a stored byte.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from replication.ports import Call, Ports
+from replication.raft.recovery_epochs import recovery_epoch_of
+from replication.types import Position
+from streamlog.cluster.view import ClusterView
+from streamlog.model.cluster_version import COMPACTION, version_needed
+from streamlog.model.erasure import keys_problem
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import check_not_internal
+from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.data_plane import DataPlane
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.per_partition import QUESTIONS_MAX, answered_by_leader, each_in_order
+from streamlog.protocols.native.metadata import MetadataService
+from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.store import NodeStore
+from streamlog.v1 import log_service_pb2 as pb
+
+SALT_BYTES: Final = 16
+PURGE_WAIT_S: Final = 1.0
+"""How long DescribeErasure waits for the purge that it has started."""
+
+_LOG = logging.getLogger(__name__)
+
+
+class ErasureService:
+    """Orders erasures on the partitions that this node leads, and inspects its own replicas."""
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        ports: Ports,
+        view: ClusterView,
+        metadata: MetadataService,
+        data: DataPlane,
+        store: NodeStore,
+        evict_from_queues: Callable[[int], None],
+    ) -> None:
+        """`evict_from_queues` drops the records of a topic id that queues hold in memory."""
+        self._settings, self._random, self._view = settings, ports.random, view
+        self._metadata, self._data, self._store = metadata, data, store
+        self._evict_from_queues = evict_from_queues
+
+    async def erase(self, call: Call, request: pb.EraseKeysRequest) -> pb.EraseKeysResponse:
+        """Order the erasure in each partition independently.
+
+        Raises UNKNOWN_TOPIC, INTERNAL_TOPIC, UNSUPPORTED_VERSION or INVALID_REQUEST.
+        """
+        check_not_internal(request.topic)
+        partition_count = self._check_topic(request.topic, request.topic_id)
+        assert self._view.state is not None
+        if (version := self._view.state.cluster_version) < COMPACTION:
+            refusal = version_needed("erasures", COMPACTION, version)
+            raise StreamlogError(Reason.UNSUPPORTED_VERSION, refusal)
+        keys = list(request.keys)
+        if (problem := keys_problem(keys)) is not None:
+            raise StreamlogError(Reason.INVALID_REQUEST, problem, {"field": "keys"})
+        if len(set(request.partitions)) < len(request.partitions):
+            why = "a partition is listed twice"
+            raise StreamlogError(Reason.INVALID_REQUEST, why, {"field": "partitions"})
+
+        async def fill(partition: Partition, result: pb.ErasureOrdered) -> None:
+            async with asyncio.timeout(self._settings.now.request_timeout_ms / 1_000):
+                # A leader that is cut off must not keep an order that could commit much later.
+                await partition.last_offset()
+                result.recovery_epoch = recovery_epoch_of(partition.group.term)
+                position = await partition.orders.erase(keys, self._salt())
+            result.position = position
+            _LOG.info(
+                "erasure_ordered",
+                extra={
+                    "topic": request.topic,
+                    "partition": partition.number,
+                    "keys": len(keys),
+                    "before": partition.creation.offset_at(position),
+                },
+            )
+
+        async def one(number: int) -> pb.ErasureOrdered:
+            blank = pb.ErasureOrdered(topic_id=request.topic_id, partition=number)
+            return await answered_by_leader(self._data.partitions.for_call(call), blank, fill)
+
+        results = await each_in_order("partitions", request.partitions, one)
+        return pb.EraseKeysResponse(results=results, partition_count=partition_count)
+
+    async def describe(self, request: pb.DescribeErasureRequest) -> pb.DescribeErasureResponse:
+        """Report what this node may still hold. Raises UNKNOWN_TOPIC or INVALID_REQUEST."""
+        topic_id, store = request.topic_id, self._store
+        self._check_topic(request.topic, topic_id)
+        if not 1 <= len(request.orders) <= QUESTIONS_MAX:
+            why = f"{len(request.orders)} orders in one call, 1 to {QUESTIONS_MAX} are allowed"
+            raise StreamlogError(Reason.INVALID_REQUEST, why, {"field": "orders"})
+        if request.finish:
+            self._evict_from_queues(topic_id)
+            self._data.conversions.evict_topic(topic_id)
+            if store.purger.is_owed(topic_id):
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(PURGE_WAIT_S):
+                        await store.purge_journal()
+        orders = {order.partition: order for order in request.orders}
+        response = pb.DescribeErasureResponse(
+            node_id=self._settings.now.node_id,
+            known_node_ids=[node.node_id for node in self._view.nodes()],
+            unknown_directories=await store.unknown_log_directories(),
+        )
+        for log in store.logs_of(topic_id):
+            if (order := orders.get(log.creation.partition)) is not None:
+                response.replicas.add(
+                    partition=order.partition,
+                    state=await self._state_of(log, order),
+                    before_offset=log.creation.offset_at(Position(order.position)),
+                )
+        # These come last, because whatever removes a log meanwhile also requests a purge.
+        response.deleting_replicas = store.is_deleting
+        response.journal_purged = not store.purger.is_owed(topic_id)
+        response.journal_waiting_for = store.purger.waiting_for or ""
+        response.disk_full = store.space.is_full
+        return response
+
+    async def _state_of(self, log: GroupLog, order: pb.ErasureOrdered) -> pb.ErasureState:
+        position = Position(order.position)
+        if log.needs_install:
+            return pb.ERASURE_STATE_DAMAGED
+        if recovery_epoch_of(log.end.term) > order.recovery_epoch:
+            return pb.ERASURE_STATE_RECOVERED
+        if log.end.end <= position or recovery_epoch_of(log.end.term) < order.recovery_epoch:
+            return pb.ERASURE_STATE_BEHIND
+        if not log.records.has_erased(position):
+            return pb.ERASURE_STATE_REWRITING
+        if await self._store.has_other_copies(log):
+            return pb.ERASURE_STATE_COPYING
+        return pb.ERASURE_STATE_ERASED
+
+    def _salt(self) -> bytes:
+        return self._random.getrandbits(8 * SALT_BYTES).to_bytes(SALT_BYTES, "big")
+
+    def _check_topic(self, name: str, topic_id: int) -> int:
+        """Return the topic's number of partitions. Permissions are checked by name, so the id must
+        be that topic's.
+        """
+        topic = self._metadata.find_topic(name)
+        if topic.topic_id != topic_id:
+            raise StreamlogError(
+                Reason.UNKNOWN_TOPIC, f"topic {name!r} has the id {topic.topic_id}, not {topic_id}"
+            )
+        return len(topic.partitions)

@@ -1,0 +1,109 @@
+"""`streamlog topic erase` on three real nodes, judged by searching their directories for the bytes."""
+
+import asyncio
+import json
+import signal
+
+import pytest
+
+from streamlog.tools.local_cluster import LocalCluster
+from tests.support.byte_search import contains
+from tests.support.processes.cli_shell import TIMEOUT_S, Shell
+from tests.support.processes.node_processes import free_addresses, until
+
+KEY, VALUE = "customer-4711-customer-4711", "Baker Street 221b, Baker Street 221b"
+BINARY_KEY = b"\xfe\x01binary-key-815"
+SMALL = {"STREAMLOG_JOURNAL_FILE_BYTES": "1048576", "STREAMLOG_DISK_RESERVE_BYTES": "1048576"}
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    made = LocalCluster(tmp_path, 3, defaults=SMALL)
+    try:
+        asyncio.run(made.start())
+        yield made
+    finally:
+        made.kill_all()
+
+
+def holders(cluster, *secrets):
+    """Return the names in the cluster's directory, such as node-1 or node-1.log, that hold any."""
+    found = set()
+    for path in cluster.directory.rglob("*"):
+        try:
+            if path.is_file() and contains(path.read_bytes(), *secrets):
+                found.add(path.relative_to(cluster.directory).parts[0])
+        except FileNotFoundError:  # A running node has just removed or renamed it.
+            return holders(cluster, *secrets)
+    return sorted(found)
+
+
+def test_keys_are_erased_from_all_files_although_a_node_is_away(cluster):
+    shell = Shell(cluster.addresses[1], cluster.directory)
+    secrets = KEY.encode(), VALUE.encode(), BINARY_KEY
+    shell.create("people", "-p", "2", "-r", "3")
+    lines = f"a:kept\n{KEY}:{VALUE}\n".encode() + BINARY_KEY + b":x\nb:kept\n"
+    for partition, compression in enumerate(("zstd", "none")):
+        options = f"--partition={partition}", f"--compression={compression}", "--key-separator=:"
+        shell.ok("produce", "people", *options, stdin=lines * 20)
+    until(lambda: holders(cluster, *secrets) == ["node-1", "node-2", "node-3"], "all have them")
+    cluster.kill(3)
+
+    misspelt = shell.told("did you mean", "topic", "erase", "peple", "-k", KEY, "--yes")
+    assert (misspelt.returncode, "people" in misspelt.stderr) == (1, True)
+    unconfirmed = shell.decided("topic", "erase", "people", "-k", KEY, "-k", "nobody")
+    assert unconfirmed.returncode == 2
+    assert "40 records of the keys, and none for --key number 2" in unconfirmed.stderr
+
+    keys = f"{KEY.encode().hex()}\n\n{BINARY_KEY.hex()}\r\n"
+    flags = "--keys-from=-", "--key-encoding=hex", "--yes", "--output=json"
+    erased = shell.decided("topic", "erase", "people", *flags, stdin=keys)
+    report = json.loads(erased.stdout)
+    assert (erased.returncode, report["complete"], report["key_count"]) == (1, False, 2)
+    assert "node 3 away" in erased.stderr
+    assert "node-3" in holders(cluster, *secrets)
+    assert KEY not in erased.stdout + erased.stderr + unconfirmed.stderr
+
+    check = "topic", "check-erasure", "people", report["receipt"]
+    asyncio.run(cluster.restart(3))
+    text = shell.ok(*check, f"--timeout={TIMEOUT_S - 30}")
+    assert "Erasure of 2 keys from topic people: COMPLETE" in text
+    assert "dead-letter topics" in text
+    assert holders(cluster, *secrets) == []
+    assert shell.ok("consume", "people", "--from=start", "--exit").split() == ["kept"] * 80
+
+    cluster.kill(3)
+    with shell.start("topic", "erase", "people", "-k", "a", "--yes", "--timeout=170") as waiting:
+        assert any(b"check-erasure" in line for line in waiting.stderr or ())
+        waiting.send_signal(signal.SIGINT)
+        _, errors = waiting.communicate(timeout=TIMEOUT_S)
+    assert (waiting.returncode, b"Traceback" in errors) == (130, False)
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("arguments", "stdin", "code", "message"),
+    [
+        (["t"], "", 2, "no key was given"),
+        (["t", "-k", KEY, "-k", ""], "", 2, "--key number 2 is empty"),
+        (["t", "-k", KEY, "--key-encoding=hex"], "", 2, "--key number 1 is not valid hex"),
+        (
+            ["t", "--keys-from=-", "--key-encoding=base64"],
+            f"YQ==\n{KEY}",
+            2,
+            "line 2 of --keys-from",
+        ),
+        (["t", "--keys-from=/no/such/file"], "", 2, "cannot read --keys-from"),
+        (["t", "--keys-from=-"], KEY.encode("utf-16"), 2, "UTF-16"),
+        (["t", "--keys-from=-"], "\n".join(map(str, range(1_001))), 2, "1,001 keys were given"),
+        (["__queues", "-k", KEY], "", 1, "is internal"),
+        (["t", "-k", KEY], "", 1, "no node answers"),
+    ],
+    ids=["none", "empty", "hex", "base64", "no file", "UTF-16", "too many", "internal", "dead"],
+)
+def test_mistakes_are_explained_without_quoting_a_key(tmp_path, arguments, stdin, code, message):
+    shell = Shell(free_addresses(1)[0], tmp_path)
+    done = shell.run("topic", "erase", *arguments, "--yes", stdin=stdin)
+    assert (done.returncode, done.stdout) == (code, "")
+    assert message in done.stderr
+    assert KEY not in done.stderr

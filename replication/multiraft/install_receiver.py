@@ -209,7 +209,8 @@ class InstallReceiver:
             except ReplicationError:
                 pass  # The storage failed and reports that itself.
             else:
-                _LOG.info("copy_kept", extra={"group": group.group_id, "end": group.log.end.end})
+                end = group.creation.offset_at(group.log.end.end)
+                _LOG.info("copy_kept", extra={"group": group.group_id, "end": end})
             finally:
                 self._forget(group)
 

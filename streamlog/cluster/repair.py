@@ -142,8 +142,7 @@ class Repairer:
             "repair_postponed",
             extra={
                 "group": damaged.group_id,
-                "start": damaged.start,
-                "end": damaged.end,
+                **damaged.offsets,
                 "reason": reason,
             },
         )
@@ -234,7 +233,7 @@ async def _read(host: GroupHost, request: pb.ReadLogRequest) -> bytes:
     if not start < end <= group.commit_end:
         raise StreamlogError(
             Reason.OFFSET_NOT_AVAILABLE,
-            f"[{start}, {end}) is not within what is known to be committed here, up to"
+            f"the log positions [{start}, {end}) are not known to be committed here, only up to"
             f" {group.commit_end}",
         )
     try:

@@ -37,6 +37,13 @@ class DamagedRange:
     detail: str
     of_snapshot: bool = False
     """Whether the snapshot is damaged. The range then reaches from 0 to the start of the log."""
+    slot_bits: int = 0
+    """As in `GroupCreation`."""
+
+    @property
+    def offsets(self) -> dict[str, int]:
+        """The range in offsets, as log events report it."""
+        return {"start": self.start >> self.slot_bits, "end": self.end >> self.slot_bits}
 
     @property
     def key(self) -> DamageKey:
@@ -72,8 +79,7 @@ class DamageReports:
             "log_damaged",
             extra={
                 "group": damaged.group_id,
-                "start": damaged.start,
-                "end": damaged.end,
+                **damaged.offsets,
                 "where": damaged.where,
                 "reason": damaged.detail,
             },
@@ -85,10 +91,11 @@ class DamageReports:
         self, group_id: GroupId, start: Position, *, repaired: bool, of_snapshot: bool = False
     ) -> None:
         """Drop a range that was repaired, or is not part of the log any more."""
-        if self.open.pop((group_id, start, of_snapshot), None) is None:
+        if (damaged := self.open.pop((group_id, start, of_snapshot), None)) is None:
             return
+        offset = damaged.offsets["start"]
         if repaired:
             self.repaired += 1
-            _LOG.warning("log_mended", extra={"group": group_id, "start": start})
+            _LOG.warning("log_mended", extra={"group": group_id, "start": offset})
         else:
-            _LOG.warning("log_damage_gone", extra={"group": group_id, "start": start})
+            _LOG.warning("log_damage_gone", extra={"group": group_id, "start": offset})

@@ -29,6 +29,9 @@ def dump(
     """Print the batches in segment files.
 
     Each batch is validated. The command exits with code 1 at the first damaged one.
+
+    The field 'position' is a byte of the file. In a topic with dense offsets, 'log_positions' is the
+    batch's range in the Raft log, and files are named by these positions.
     """
     from streamlog.tools.log_inspection.dump import dump_file, segment_files
 
@@ -38,10 +41,7 @@ def dump(
             if isinstance(part, dict):
                 echo(json.dumps({"file": str(path)} | part) if as_json else _text(part))
             elif not as_json:
-                echo(
-                    f"{path}: group {part.identity.group_id}, topic {part.identity.topic_id}, "
-                    f"partition {part.identity.partition}, from offset {part.base_offset}"
-                )
+                echo(f"{path}: {part}")
 
 
 def _text(line: dict[str, Any]) -> str:

@@ -83,7 +83,7 @@ class StagedInstall:
             raise LogCorrupt(
                 self.creation.group_id,
                 "a copy that is being received",
-                f"frames from offset {entries[0].base}, term {entries[0].term} do not connect to "
+                f"frames from log position {entries[0].base}, term {entries[0].term} do not connect to "
                 f"{end.end}, term {end.term}",
             )
         for run in runs_between_segments(parts, entries):

@@ -142,7 +142,7 @@ class Recovered:
                         "group": group_id,
                         "partition": partition,
                         "reason": replay.lost,
-                        "kept": group.state.end.end,
+                        "kept": replay.creation.offset_at(group.state.end.end),
                     },
                 )
             elif group.damage is not None:
@@ -446,7 +446,7 @@ class Recovery:
         if (crc, length) != (expected.crc32c, expected.length):
             raise LogCorrupt(
                 replay.group_id,
-                f"offsets {begin} to {end}",
+                f"log positions {begin} to {end}",
                 f"CRC32C {crc:08x} of {length} bytes, but the journal says "
                 f"{expected.crc32c:08x} of {expected.length}",
             )
@@ -519,7 +519,7 @@ def _check_terms(segments: SegmentLog, replay: GroupReplay, end: Position) -> No
         raise LogCorrupt(
             replay.group_id,
             log_directory(replay.group_id, replay.generation),
-            f"terms and their first offsets are {found}, the checkpoint says {expected}",
+            f"terms and their first log positions are {found}, the checkpoint says {expected}",
         )
 
 

@@ -475,10 +475,10 @@ class Segment:
 
     def _check_copy(self, entries: tuple[EntryMeta, ...], at: int) -> None:
         if not entries or entries[0].base != at or entries[-1].end > self.end:
-            raise self._copy_mismatch(f"brought {len(entries)} entries for offset {at}")
+            raise self._copy_mismatch(f"brought {len(entries)} entries for log position {at}")
         for entry in entries:
             if not self.directory.has_entry(entry.base, entry.term):
-                raise self._copy_mismatch(f"has term {entry.term} at offset {entry.base}")
+                raise self._copy_mismatch(f"has term {entry.term} at log position {entry.base}")
 
     def _copy_mismatch(self, detail: str) -> LogCorrupt:
         return LogCorrupt(

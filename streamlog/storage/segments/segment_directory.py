@@ -29,6 +29,7 @@ class SegmentDirectory:
         path: str,
         identity: SegmentIdentity,
         settings: SettingsSource,
+        slot_bits: int = 0,
     ) -> None:
         """`settings` is called whenever a segment may be full, because topic settings can change
         and a node opens its logs before it knows the topics.
@@ -37,6 +38,7 @@ class SegmentDirectory:
         self.path = path
         self.identity = identity
         self.settings = settings
+        self.slot_bits = slot_bits
         self.state = LogState()
         """Terms and producers up to the log's end."""
         self.truncations = 0
@@ -104,6 +106,8 @@ class SegmentDirectory:
         group_id = self.identity.group_id
         if not self.closed:
             self.resources.damage.report(
-                DamagedRange(group_id, Position(base), Position(end), where, detail)
+                DamagedRange(
+                    group_id, Position(base), Position(end), where, detail, slot_bits=self.slot_bits
+                )
             )
         return LogCorrupt(group_id, where, detail)

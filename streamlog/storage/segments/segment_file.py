@@ -124,7 +124,7 @@ def check_identity(path: str, info: SegmentInfo, identity: SegmentIdentity, base
     if info.identity != identity:
         raise DamagedFile(path, f"belongs to {info.identity}, not to {identity}")
     if info.base_offset != base:
-        raise DamagedFile(path, f"begins at offset {info.base_offset}, its name says {base}")
+        raise DamagedFile(path, f"begins at log position {info.base_offset}, its name says {base}")
 
 
 def check_place(header: BatchHeader, identity: SegmentIdentity, base: int, position: int) -> None:
@@ -135,7 +135,7 @@ def check_place(header: BatchHeader, identity: SegmentIdentity, base: int, posit
     if (header.topic_id, header.partition) != (identity.topic_id, identity.partition):
         raise CorruptFrame(position, f"is of topic {header.topic_id}, partition {header.partition}")
     if (found := header.positions()[0]) != base:
-        raise CorruptFrame(position, f"the batch begins at offset {found}, not {base}")
+        raise CorruptFrame(position, f"the batch begins at log position {found}, not {base}")
 
 
 def file_name(offset: int, suffix: str) -> str:

@@ -516,7 +516,7 @@ class SegmentLog:
         invariant(end == self.start.end, "the state is kept for the start", end=end)
         if self.start_state is None:
             raise LogCorrupt(
-                self.directory.identity.group_id, f"offset {end}", "no log state of the start"
+                self.directory.identity.group_id, f"log position {end}", "no log state of the start"
             )
         return self.start_state
 
@@ -534,7 +534,7 @@ class SegmentLog:
             raise LogCorrupt(
                 self.directory.identity.group_id,
                 self.directory.path,
-                f"no sound log state at or below offset {offset}",
+                f"no sound log state at or below log position {offset}",
             )
         while end < offset:
             frames = await self._read(Position(end), Position(offset), FOLD_BYTES, below_start=True)

@@ -86,7 +86,9 @@ class SegmentLogs:
 
     def _directory(self, creation: GroupCreation, path: str) -> SegmentDirectory:
         settings = partial(self.settings_of, creation)
-        return SegmentDirectory(self.resources, path, self.identity(creation), settings)
+        return SegmentDirectory(
+            self.resources, path, self.identity(creation), settings, creation.slot_bits
+        )
 
     async def checkpoint_below(
         self,
@@ -111,7 +113,9 @@ class SegmentLogs:
         parsed = [found for found in map(parse_file_name, names) if found is not None]
         bases = [base for base, kind in parsed if kind == SEGMENT and base < end]
         if not bases:
-            raise LogCorrupt(creation.group_id, directory, f"no segment holds offset {end - 1}")
+            raise LogCorrupt(
+                creation.group_id, directory, f"no segment holds log position {end - 1}"
+            )
         base = max(bases)
         terms = [0]
         file = await self.disk.open(f"{directory}/{file_name(base, SEGMENT)}", writable=False)

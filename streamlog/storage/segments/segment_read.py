@@ -131,5 +131,5 @@ def _cut(data: bytes, start: int, end: int, max_bytes: int) -> bytes:
             begin = at
         at += length
     if begin < 0 or at > size:
-        raise CorruptFrame(at, f"no frame holds offset {start}")
+        raise CorruptFrame(at, f"no frame holds log position {start}")
     return data[begin:at]

@@ -82,7 +82,7 @@ async def scan_segment(
                 begin, at, rest = begin + at, 0, len(chunk) - at
                 chunk = await file.read(begin, wanted)
                 if len(chunk) <= rest and (length is None or length > len(chunk)):
-                    raise CorruptFrame(0, f"the file ends at offset {end}, not {stop_offset}")
+                    raise CorruptFrame(0, f"the file ends at log position {end}, not {stop_offset}")
                 continue
             header = read_header(chunk, at)
             frame = chunk[at : at + header.frame_bytes]
@@ -102,5 +102,7 @@ async def scan_segment(
         where = begin + error.position if error.position else begin + at
         raise DamagedFile(path, f"byte {where}: {error.detail}") from error
     if end > stop_offset or (stop_position is not None and begin + at > stop_position):
-        raise DamagedFile(path, f"no frame ends at offset {stop_offset}, byte {stop_position}")
+        raise DamagedFile(
+            path, f"no frame ends at log position {stop_offset}, byte {stop_position}"
+        )
     return ScannedSegment(info, index, end, begin + at)

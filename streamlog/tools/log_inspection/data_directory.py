@@ -261,6 +261,7 @@ def known_log(replay: GroupReplay, cluster_id: int, advice: str) -> KnownLog:
         active,
         required,
         advice,
+        creation.slot_bits,
     )
 
 

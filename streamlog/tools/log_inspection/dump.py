@@ -15,8 +15,11 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.kafka_records import records_of
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.text import text_of
-from streamlog.storage.segments.segment_file import SegmentInfo
-from streamlog.tools.log_inspection.segment_batches import DamagedSegment, SegmentBatches
+from streamlog.tools.log_inspection.segment_batches import (
+    DamagedSegment,
+    SegmentBatches,
+    place_text,
+)
 
 
 def segment_files(paths: list[Path]) -> list[Path]:
@@ -42,15 +45,18 @@ def segment_files(paths: list[Path]) -> list[Path]:
     return files
 
 
-def dump_file(path: Path, *, records: bool) -> Iterator[SegmentInfo | dict[str, Any]]:
-    """Yield a segment file's header, and then each batch in its JSON form.
+def dump_file(path: Path, *, records: bool) -> Iterator[str | dict[str, Any]]:
+    """Yield a description of a segment file, and then each batch in its JSON form.
 
     Raises CommandFailed at the first damage.
     """
     try:
         segment = SegmentBatches(path)
-        info = segment.info
-        yield info
+        identity, start = segment.info.identity, place_text(segment.end, segment.slot_bits)
+        yield (
+            f"group {identity.group_id}, topic {identity.topic_id}, partition {identity.partition},"
+            f" from {start}"
+        )
         for batch in segment.batches():
             header = batch.header
             base, end = header.positions()
@@ -75,9 +81,7 @@ def dump_file(path: Path, *, records: bool) -> Iterator[SegmentInfo | dict[str, 
                     header.base_sequence,
                 ]
             if records and not header.control:
-                line["values"] = _values(
-                    header, batch.payload, info.identity.group_id == METADATA_GROUP
-                )
+                line["values"] = _values(header, batch.payload, identity.group_id == METADATA_GROUP)
             yield line
     except DamagedSegment as error:
         raise CommandFailed(f"{path}: {error}") from error

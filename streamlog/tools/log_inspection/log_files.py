@@ -54,6 +54,7 @@ from streamlog.tools.log_inspection.segment_batches import (
     DamagedSegment,
     SegmentBatches,
     TornSegment,
+    place_text,
 )
 
 Result = TypeVar("Result")
@@ -67,16 +68,18 @@ class KnownLog:
 
     identity: SegmentIdentity
     start: int
-    """The first offset that is needed."""
+    """The first position that is needed."""
     end: int
     """The exclusive end. The files must hold everything below it, and nothing above it is trusted.
     """
     active_base: int | None
-    """The base offset of the unsealed segment. None means the last segment below `end`."""
+    """The first position of the unsealed segment. None means the last segment below `end`."""
     active_required: bool
     """Whether that segment must exist even if it has no batch."""
     advice: str
     """The advice for damage to this log."""
+    slot_bits: int = 0
+    """As in `GroupCreation`."""
 
 
 class LogFiles:
@@ -96,10 +99,11 @@ class LogFiles:
         self._identity = known.identity if known is not None else None
         self._start = known.start if known is not None else 0
         self._end = known.end if known is not None else None
+        self._slot_bits = known.slot_bits if known is not None else None
         self._findings = Findings()
         self._bases: dict[str, list[int]] = {SEGMENT: [], INDEX: [], TIME_INDEX: [], STATE: []}
         self._active: int | None = None
-        """The base offset of the unsealed segment."""
+        """The first position of the unsealed segment."""
         self._states: dict[int, bool] = {}
         """Whether each readable state file, by its end offset, matches the batches."""
         self._computed: LogState | None = None
@@ -129,7 +133,7 @@ class LogFiles:
         for end, fits in self._states.items():
             name = file_name(end, STATE)
             if fits:
-                self._note(name, f"producers and terms up to offset {end}")
+                self._note(name, f"producers and terms up to {self._place(end)}")
             else:
                 self._damaged(name, "is not what the batches lead to", _STATE_ADVICE)
         return self._findings
@@ -151,8 +155,8 @@ class LogFiles:
             else:
                 self._note(
                     file_name(base, SEGMENT),
-                    f"above offset {known.end}, up to which files are believed: what counts of it "
-                    "is in the journal",
+                    f"above {self._place(known.end)}, up to which files are believed: what counts "
+                    "of it is in the journal",
                     Verdict.NORMAL,
                 )
         return needed
@@ -165,7 +169,7 @@ class LogFiles:
         if first > known.start:
             self._damaged(
                 file_name(known.start, SEGMENT),
-                f"offsets {known.start} to {first - 1} are missing: no segment holds them",
+                f"{self._missing(known.start, first)}: no segment holds them",
             )
         active = known.active_base
         if known.active_required and active == known.end and active not in needed:
@@ -176,7 +180,10 @@ class LogFiles:
         index = await self._load_index(base) if base != self._active else None
         batches = records = 0
         try:
-            segment = SegmentBatches(self._path / name, self._on_read)
+            known_bits = None if self._known is None else self._known.slot_bits
+            segment = SegmentBatches(self._path / name, self._on_read, known_bits)
+            if segment.slot_bits is not None:
+                self._slot_bits = segment.slot_bits
             self._check_identity(segment, base)
             rebuilt = RebuiltIndex(base, segment.head, index) if index is not None else None
             if base == 0:
@@ -199,7 +206,7 @@ class LogFiles:
             self._report_gap(name, segment.end, following, is_last=is_last)
         else:
             what = (
-                f"group {segment.info.identity.group_id}, from offset {base} up to {segment.end}: "
+                f"group {segment.info.identity.group_id}, {segment.extent}: "
                 f"batches {batches}, records {records}"
             )
             extra = segment.size - segment.position
@@ -221,7 +228,7 @@ class LogFiles:
                 f"this log, group {self._identity.group_id}"
             )
         if segment.info.base_offset != base:
-            raise DamagedSegment(f"begins at offset {segment.info.base_offset}")
+            raise DamagedSegment(f"begins at {self._place(segment.info.base_offset)}")
 
     def _report_error(
         self, name: str, error: DamagedSegment | OSError, following: int | None, *, is_last: bool
@@ -239,16 +246,20 @@ class LogFiles:
             self._note(name, "below the log's start, and not whole", Verdict.NORMAL)
             return
         if end > following:
-            self._damaged(name, f"goes up to offset {end}, into the segment from {following} on")
+            following_text = self._place(following)
+            self._damaged(
+                name, f"goes up to {self._place(end)}, into the segment from {following_text} on"
+            )
             return
         end = max(end, self._start)
-        missing = f"offsets {end} to {following - 1} are missing"
+        missing = self._missing(end, following)
         if any(end in self._bases[kind] for kind in (INDEX, TIME_INDEX, STATE)) and not is_last:
-            self._note(name, f"up to offset {end}")
+            self._note(name, f"up to {self._place(end)}")
             self._damaged(file_name(end, SEGMENT), f"the file is gone: {missing}")
             return
         what = "the checkpoint says" if is_last else "the next segment begins at"
-        self._damaged(name, f"ends at offset {end}, {what} {following}: {missing}")
+        following >>= self._slot_bits or 0
+        self._damaged(name, f"ends at {self._place(end)}, {what} {following}: {missing}")
 
     # Indexes.
 
@@ -314,7 +325,7 @@ class LogFiles:
             return None
         state, found = restore_log_state(content, name)
         if found != end:
-            raise DamagedFile(name, f"ends at offset {found}")
+            raise DamagedFile(name, f"ends at {self._place(found)}")
         return state
 
     def _apply(self, batch: Batch) -> None:
@@ -347,6 +358,17 @@ class LogFiles:
             self._computed = saved
 
     # The report.
+
+    def _place(self, position: int) -> str:
+        return place_text(position, self._slot_bits)
+
+    def _missing(self, start: int, end: int) -> str:
+        bits = self._slot_bits
+        if bits is None:
+            return f"log positions {start} to {end - 1} are missing"
+        if start >> bits == end >> bits:
+            return f"control entries before offset {end >> bits} are missing"
+        return f"offsets {start >> bits} to {(end >> bits) - 1} are missing"
 
     def _log_path(self, name: str) -> str:
         return f"{self._directory}/{name}"

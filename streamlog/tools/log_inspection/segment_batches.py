@@ -18,6 +18,7 @@ from google.protobuf.message import DecodeError
 from streamlog.model.batch import (
     FRAME_LENGTH_END,
     NEWEST_FORMAT_VERSION,
+    PREFIX_BYTES,
     VERSION_MASK,
     BatchHeader,
     CorruptFrame,
@@ -61,15 +62,35 @@ class Batch:
         return self.header.payload(self.frame, 0)
 
 
+def place_text(position: int, slot_bits: int | None) -> str:
+    """Name a position of the Raft log by its offset, if the log's `slot_bits` are known."""
+    return f"log position {position}" if slot_bits is None else f"offset {position >> slot_bits}"
+
+
+def _slot_bits(first_frame: bytes, info: SegmentInfo) -> int | None:
+    """Return the slot bits in the header of a segment's first frame, if that header fits the file."""
+    try:
+        header = read_header(first_frame)
+        check_place(header, info.identity, info.base_offset, 0)
+    except CorruptFrame:
+        return None
+    return header.slot_bits
+
+
 class SegmentBatches:
     """Reads one segment file. `end` and `position` advance with each batch that is yielded."""
 
-    def __init__(self, path: Path, on_read: Callable[[int], None] = lambda _: None) -> None:
-        """Read the file's header. Raises DamagedSegment and OSError."""
+    def __init__(
+        self,
+        path: Path,
+        on_read: Callable[[int], None] = lambda _: None,
+        slot_bits: int | None = None,
+    ) -> None:
+        """Read the file's header. Pass `slot_bits` if known. Raises DamagedSegment and OSError."""
         self._path, self._on_read = path, on_read
         self.size = path.stat().st_size
         with path.open("rb") as file:
-            self.head = file.read(SEGMENT_INFO_BYTES)
+            self.head, first_frame = file.read(SEGMENT_INFO_BYTES), file.read(PREFIX_BYTES)
         try:
             self.info: SegmentInfo = decode_segment_info(path.name, self.head)
         except UnknownVersion as error:
@@ -77,10 +98,18 @@ class SegmentBatches:
         except DamagedFile as error:
             raise DamagedSegment(error.detail) from error
         self.end = self.info.base_offset
-        """The exclusive end offset of the batches so far."""
+        """The log position at which the batches so far end."""
+        self.slot_bits = _slot_bits(first_frame, self.info) if slot_bits is None else slot_bits
+        """As in `GroupCreation`, or None if the file does not begin with a batch that says so."""
         self.position = SEGMENT_INFO_BYTES
         """The byte at which the next batch begins."""
         self._term = 0
+
+    @property
+    def extent(self) -> str:
+        """The range of the batches so far, in words."""
+        start = place_text(self.info.base_offset, self.slot_bits)
+        return f"from {start} up to {self.end >> (self.slot_bits or 0)}"
 
     def batches(self, stop_offset: int | None = None) -> Iterator[Batch]:
         """Yield the batches up to `stop_offset` or the end of the file. Raises DamagedSegment and
@@ -98,14 +127,15 @@ class SegmentBatches:
                     length = frame_length(chunk, at)
                     if length is None or self.position + length > self.size:
                         raise TornSegment(
-                            f"the file ends within the batch at byte {self.position}, offset "
-                            f"{self.end}"
+                            f"the file ends within the batch at byte {self.position}, "
+                            f"{place_text(self.end, self.slot_bits)}"
                         )
                     chunk, at = self._filled(file, chunk, at, length)
                     batch = self._checked(chunk[at : at + length])
                 except CorruptFrame as error:
                     raise DamagedSegment(
-                        f"byte {self.position}, offset {self.end}: {error.detail}"
+                        f"byte {self.position}, {place_text(self.end, self.slot_bits)}: "
+                        f"{error.detail}"
                     ) from error
                 _, self.end = batch.header.positions()
                 self.position += length

@@ -82,9 +82,8 @@ class Verification:
         except DamagedSegment as error:
             findings.damaged(path.name, str(error), WHOLE_NODE_ADVICE)
         else:
-            info = segment.info
-            what = f"group {info.identity.group_id}, from offset {info.base_offset} up to "
-            findings.note(path.name, f"{what}{segment.end}: batches {batches}")
+            group_id = segment.info.identity.group_id
+            findings.note(path.name, f"group {group_id}, {segment.extent}: batches {batches}")
         self._add(path.parent, findings)
 
     def _add(self, root: Path, findings: Findings) -> None:

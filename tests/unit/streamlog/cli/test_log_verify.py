@@ -252,7 +252,7 @@ CASES: dict[str, tuple[Damage, str, str, str, str | None]] = {
     "batches in another order": (
         lambda d: swap_batches(d / LOG / base(21)),
         f"{LOG}/{base(21)}",
-        "the batch begins at offset 23",
+        "the batch begins at log position 23",
         DAMAGED,
         COPY_ADVICE,
     ),

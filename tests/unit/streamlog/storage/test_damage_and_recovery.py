@@ -357,7 +357,7 @@ def test_a_sound_batch_in_the_wrong_place_is_not_served(whose: str) -> None:
         assert await kept.read(Position(0), Position(3), 1 << 20) == b"".join(e[3] for e in entries)
         creation, base, term, told = {
             "partition": (creation_of(2), 1, 2, "is of topic 7, partition 2"),
-            "offset": (kept.creation, 2, 2, "begins at offset 2, not 1"),
+            "offset": (kept.creation, 2, 2, "begins at log position 2, not 1"),
             "term": (kept.creation, 1, 1, "is of term 1, not 2"),
         }[whose]
         _, frame = entry(BatchEntryCodec(), creation, base, term, [b"x"])

@@ -89,12 +89,16 @@ async def test_stored_data_opens_whole(
 
 
 def test_each_data_format_has_its_archive() -> None:
-    """Each was made at the first commit that wrote its format, or at the commit of its release."""
+    """Each was made at the first commit that wrote its format, or at the commit of its release.
+
+    That of cluster version 7 was made at the last commit without dense offsets.
+    """
     told = {
         "format-1.tar.xz": "3487d84",
         "format-2.tar.xz": "9189703",
         "format-3.tar.xz": "967bf6c",
         "release-1133edc.tar.xz": "1133edc",
+        "version-7.tar.xz": "6ca5eca3",
     }
     page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()
     formats = sum(name.startswith("format-") for name in told)

@@ -1,6 +1,10 @@
-"""Nodes of two releases in one cluster: the code of now, and the same with a newer cluster version."""
+"""Nodes of an earlier release and of today's code serve in one cluster."""
 
+import io
+import re
 import shutil
+import subprocess
+import tarfile
 import threading
 from pathlib import Path
 
@@ -9,28 +13,36 @@ import pytest
 import streamlog
 from streamlog.client import ClientError
 from streamlog.client.sync import Admin, Client, Producer
-from streamlog.model import cluster_version
+from streamlog.model.cluster_version import DENSE_OFFSETS, NEWEST, QUEUES
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import NodeProcess, nodes, until
 
-NOW, NEXT = cluster_version.NEWEST, cluster_version.NEWEST + 1
+SOURCE = Path(streamlog.__file__).parents[1]
+PACKAGES = ("streamlog", "replication", "consumer_groups")
 
 
-@pytest.fixture
-def next_release(tmp_path):
-    """Where it begins."""
-    tree = tmp_path / "next"
-    source = Path(streamlog.__file__).parents[1]
-    for package in ("streamlog", "replication", "consumer_groups"):
+def without_dense_offsets(tree: Path) -> int:
+    """Copy today's code with an older cluster version, and return that version."""
+    for package in PACKAGES:
         shutil.copytree(
-            source / package, tree / package, ignore=shutil.ignore_patterns("__pycache__")
+            SOURCE / package, tree / package, ignore=shutil.ignore_patterns("__pycache__")
         )
-    module = tree / "streamlog/model/cluster_version.py"
-    text = module.read_text()
-    assert f"NEWEST: Final = {NOW}\n" in text
-    module.write_text(text.replace(f"NEWEST: Final = {NOW}\n", f"NEWEST: Final = {NEXT}\n"))
-    return str(tree / "streamlog/cli/entry.py")
+    module, older = tree / "streamlog/model/cluster_version.py", DENSE_OFFSETS - 1
+    text, count = re.subn(
+        r"(?m)^NEWEST: Final = .*", f"NEWEST: Final = {older}", module.read_text()
+    )
+    assert count == 1
+    module.write_text(text)
+    return older
+
+
+def release_1133edc(tree: Path) -> int:
+    """Take that release from the repository's history, and return its cluster version."""
+    packed = subprocess.check_output(["git", "archive", "1133edc", *PACKAGES], cwd=SOURCE)
+    with tarfile.open(fileobj=io.BytesIO(packed)) as files:
+        files.extractall(tree, filter="data")
+    return QUEUES
 
 
 def restart(node: NodeProcess, release: str) -> None:
@@ -44,7 +56,7 @@ class Load:
     """Records one after the other, from a thread, until it is ended."""
 
     def __init__(self, bootstrap: str) -> None:
-        self.acknowledged: list[bytes] = []
+        self.acknowledged: list[tuple[int, bytes]] = []
         self._ended = threading.Event()
         self._bootstrap = bootstrap
         self._thread = threading.Thread(target=self._run)
@@ -54,58 +66,75 @@ class Load:
         with Producer(self._bootstrap, policy=PATIENT) as producer:
             while not self._ended.is_set():
                 value = b"%d" % len(self.acknowledged)
-                producer.send("t", value)
-                self.acknowledged.append(value)
+                self.acknowledged.append((producer.send("t", value).offset, value))
 
     def end(self) -> None:
         self._ended.set()
         self._thread.join()
 
 
-def test_nodes_are_upgraded_one_by_one_and_back(tmp_path, next_release) -> None:
-    """Under load, of which nothing is lost. What is new waits until all nodes know it and an
-    operator says so; from then on the old release is refused, and says why."""
+def check_dense_offsets(admin: Admin, bootstrap: str, node: NodeProcess) -> None:
+    """A topic that is created now counts records, also after its leader has been restarted."""
+    assert admin.create_topic("new", partitions=3, replication_factor=3).dense_offsets
+    assert not admin.describe_topic("t").dense_offsets
+    with Producer(bootstrap, policy=PATIENT) as producer:
+        for offset in range(2):
+            assert [producer.send("new", b"", partition=n).offset for n in range(3)] == [offset] * 3
+            if offset == 0:
+                restart(node, node.entry)
+
+
+@pytest.mark.parametrize(
+    "earlier", [without_dense_offsets, pytest.param(release_1133edc, marks=pytest.mark.exhaustive)]
+)
+def test_nodes_are_upgraded_one_by_one_and_back(tmp_path, earlier) -> None:
+    """No record of the load is lost or moves. New features wait until all nodes support them and an
+    operator raises the version. From then on the old release is refused, and says why."""
+    old_version = earlier(tmp_path / "old")
+    old_release = str(tmp_path / "old/streamlog/cli/entry.py")
     with nodes(tmp_path, 3) as cluster:
+        new_release = cluster[0].entry
         for node in cluster:
+            node.entry = old_release
             node.start()
         for node in cluster:
             node.until_healthy()
-        this_release = cluster[0].entry
         bootstrap = ",".join(node.address for node in cluster)
         with Admin(bootstrap, policy=PATIENT) as admin:
             admin.create_topic("t", partitions=1, replication_factor=3)
             load = Load(bootstrap)
             try:
-                restart(cluster[0], next_release)
-                with pytest.raises(ClientError, match=rf"version {NEXT} is not known to all nodes"):
-                    admin.raise_cluster_version(NEXT)
-                restart(cluster[0], this_release)
+                restart(cluster[0], new_release)
+                with pytest.raises(ClientError, match=rf"version {NEWEST} is not known to all"):
+                    admin.raise_cluster_version(NEWEST)
+                restart(cluster[0], old_release)
                 for node in cluster:
-                    restart(node, next_release)
+                    restart(node, new_release)
                 until(
-                    lambda: admin.describe_cluster().newest_cluster_version == NEXT, "all know it"
+                    lambda: admin.describe_cluster().newest_cluster_version == NEWEST, "all know it"
                 )
-                assert admin.describe_cluster().cluster_version == NOW
+                assert not admin.create_topic("early", partitions=1).dense_offsets
                 shell = Shell(bootstrap, tmp_path)
                 assert (
                     "streamlog cluster raise-version"
                     in shell.run("cluster", "status", "-b", bootstrap).stdout
                 )
-                assert f"would have version {NEXT}" in shell.ok(
+                assert f"would have version {NEWEST}" in shell.ok(
                     "cluster", "raise-version", "--dry-run"
                 )
-                assert admin.describe_cluster().cluster_version == NOW
-                assert f"has version {NEXT}" in shell.ok("cluster", "raise-version")
-                assert admin.raise_cluster_version() == NEXT
-                assert admin.describe_cluster().cluster_version == NEXT
+                assert admin.describe_cluster().cluster_version == old_version
+                assert f"has version {NEWEST}" in shell.ok("cluster", "raise-version")
+                assert admin.raise_cluster_version() == NEWEST
+                assert admin.describe_cluster().cluster_version == NEWEST
+                check_dense_offsets(admin, bootstrap, cluster[1])
                 assert cluster[2].stop() == 0
-                cluster[2].entry = this_release
+                cluster[2].entry = old_release
                 refused = cluster[2].run_to_its_end()
                 assert refused.returncode != 0
                 assert "start the release that the other nodes run" in refused.stderr
             finally:
                 load.end()
         with Client(bootstrap, policy=PATIENT) as client:
-            stored = [record.value for record in client.read("t")]
+            stored = [(record.offset, record.value) for record in client.read("t")]
         assert stored == load.acknowledged
-        assert len(stored) > 100
+        assert stored[-1][0] > len(stored) > 100, "elections take offsets in the old topic"

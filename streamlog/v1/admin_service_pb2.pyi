@@ -198,7 +198,7 @@ class DescribeReplicasRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., damage_only: bool = ...) -> None: ...
 
 class ReplicaDescription(_message.Message):
-    __slots__ = ("topic", "partition", "role", "start_offset", "end_offset", "committed_end_offset", "size_bytes", "segment_count", "end_term", "lost")
+    __slots__ = ("topic", "partition", "role", "start_offset", "end_offset", "committed_end_offset", "size_bytes", "segment_count", "end_term", "lost", "dense_offsets", "has_holes")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -209,6 +209,8 @@ class ReplicaDescription(_message.Message):
     SEGMENT_COUNT_FIELD_NUMBER: _ClassVar[int]
     END_TERM_FIELD_NUMBER: _ClassVar[int]
     LOST_FIELD_NUMBER: _ClassVar[int]
+    DENSE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    HAS_HOLES_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     role: ReplicaRole
@@ -219,7 +221,9 @@ class ReplicaDescription(_message.Message):
     segment_count: int
     end_term: int
     lost: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., role: _Optional[_Union[ReplicaRole, str]] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., segment_count: _Optional[int] = ..., end_term: _Optional[int] = ..., lost: bool = ...) -> None: ...
+    dense_offsets: bool
+    has_holes: bool
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., role: _Optional[_Union[ReplicaRole, str]] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., segment_count: _Optional[int] = ..., end_term: _Optional[int] = ..., lost: bool = ..., dense_offsets: bool = ..., has_holes: bool = ...) -> None: ...
 
 class DescribeReplicasResponse(_message.Message):
     __slots__ = ("node_id", "disk_free_bytes", "replicas", "damaged_ranges", "damaged_range_count", "problems", "security")

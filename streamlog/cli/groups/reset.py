@@ -53,8 +53,8 @@ async def reset(
             "--shift",
             metavar="±N",
             help="Move by this many offsets from the committed offset, within the bounds of "
-            "the log: -100 rereads, and +100 skips. Control batches also use offsets, so "
-            "use --to -100 to count records.",
+            "the log: -100 rereads, and +100 skips. In a topic that is compacted or has no dense "
+            "offsets, not every offset is a record. --to -100 counts records in any topic.",
         ),
     ] = None,
     from_file: Annotated[

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from streamlog.cli.output import counted, echo, size_text
 from streamlog.model.internal_topics import is_internal
-from streamlog.tools.doctor.replicas import by_partition, under_replicated
+from streamlog.tools.doctor.replicas import by_partition, counts_records, under_replicated
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ReplicaDescription, TopicListing
@@ -56,12 +56,19 @@ def size_of(replicas: Iterable[ReplicaDescription]) -> int | None:
     return sum(sizes) if sizes else None
 
 
+def records_text(count: int, *, is_exact: bool) -> str:
+    """Return a number of records in words, marked as an upper bound unless it is exact."""
+    return ("" if is_exact else "up to ") + counted(count, "record")
+
+
 @dataclass(frozen=True, slots=True)
 class Totals:
     """Sums over all topics."""
 
     records_at_most: int
-    """The number of committed offsets outside internal topics. It includes control batches."""
+    """The number of committed offsets outside internal topics."""
+    is_exact: bool
+    """Whether that is the number of records, and not only an upper bound."""
     size_bytes: int
     """The size of all replicas on all nodes."""
     under_replicated: int
@@ -69,17 +76,21 @@ class Totals:
 
     def __str__(self) -> str:
         return (
-            f"up to {counted(self.records_at_most, 'record')}, {size_text(self.size_bytes)} on"
-            f" disk, {counted(self.under_replicated, 'partition')} under-replicated"
+            f"{records_text(self.records_at_most, is_exact=self.is_exact)},"
+            f" {size_text(self.size_bytes)} on disk, {counted(self.under_replicated, 'partition')} under-replicated"
         )
 
 
 def totals_of(topics: Iterable[TopicListing], replicas: Sequence[ReplicaDescription]) -> Totals:
     """Sum up the nodes' reports. A partition that no node reports is under-replicated."""
     stored = by_partition(replicas)
-    records = 0
+    records, is_exact = 0, True
     for (topic, _), each in stored.items():
         if not is_internal(topic):
             best = max(each, key=lambda replica: replica.committed_end_offset)
             records += max(0, best.committed_end_offset - best.start_offset)
-    return Totals(records, size_of(replicas) or 0, len(under_replicated(topics, stored)))
+            # A follower may not know yet how far the log is committed.
+            is_exact &= counts_records(each) and any(r.role == "leader" for r in each)
+    short = under_replicated(topics, stored)
+    is_exact &= all(each in stored or is_internal(each[0]) for each in short)
+    return Totals(records, is_exact, size_of(replicas) or 0, len(short))

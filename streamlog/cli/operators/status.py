@@ -39,9 +39,9 @@ SECURITY_CHECKS: Final = ("certificate_expired", "certificate_expiring", "cluste
 async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
     """Show the nodes, their roles, and any problems.
 
-    The record count is an upper bound, because control batches also use offsets. A partition is
-    under-replicated while one of its replicas is down or far behind. 'streamlog doctor' also checks
-    consumer groups and queues, and says what to do.
+    The record count is exact unless it begins with 'up to', as it does if a topic is compacted or
+    has no dense offsets. A partition is under-replicated while one of its replicas is down or far
+    behind. 'streamlog doctor' also checks consumer groups and queues, and says what to do.
 
     The exit code is 1 if a node is down or does not answer, a partition has no leader, damaged or
     lost data has not been repaired yet, or a node has another problem such as a full disk.
@@ -89,6 +89,7 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
             "partitions": cluster.partition_count,
             "leaderless_partitions": cluster.leaderless_partition_count,
             "under_replicated_partitions": totals and totals.under_replicated,
+            "records": totals.records_at_most if totals and totals.is_exact else None,
             "records_at_most": totals and totals.records_at_most,
             "size_bytes": totals and totals.size_bytes,
             "moving_partitions": moving,

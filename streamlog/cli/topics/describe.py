@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
 from streamlog.cli.completion import TopicName
 from streamlog.cli.operators.cluster import partition_row
-from streamlog.cli.operators.replicas import replicas_of, size_of
+from streamlog.cli.operators.replicas import records_text, replicas_of, size_of
 from streamlog.cli.output import (
     Cell,
     Output,
@@ -27,10 +27,13 @@ from streamlog.cli.topics.change import NO_RETENTION
 from streamlog.model.places import TIMES
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS
-from streamlog.tools.doctor.replicas import by_partition, in_sync
+from streamlog.tools.doctor.replicas import by_partition, counts_records, in_sync
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ReplicaDescription, TopicDescription
+
+_DENSE: Final = "dense offsets: yes (they begin at 0, and only records take offsets)"
+_NOT_DENSE: Final = "dense offsets: no (elections and trims take offsets too)"
 
 
 async def list_topics(
@@ -65,8 +68,10 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     """Show a topic's partitions, replicas, sizes and settings.
 
     Each setting shows whether its value is the topic's own or the default. A replica whose node
-    does not answer is left out of the list and the sizes, and does not count as in sync. The record
-    count is an upper bound, because control batches also use offsets.
+    does not answer is left out of the list and the sizes, and does not count as in sync.
+
+    The output says whether the topic has dense offsets. If it does and it is not compacted, the
+    record counts are exact. Otherwise they are upper bounds.
     """
     from streamlog.client import PermissionDenied
 
@@ -78,6 +83,7 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
         note(f"replicas and sizes are left out: {error.message}")
         stored = []
     held = by_partition(stored)
+    is_exact = counts_records(stored)
     under_replicated = 0
     for row in rows:
         replicas = held.get((topic, row["partition"]), ())
@@ -85,19 +91,25 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
         under_replicated += len(ready) < len(row["replicas"])
         row["in_sync"] = ready if stored else None
         row["size_bytes"] = size_of(replicas)
+        row["records"] = row["records_at_most"] if is_exact else None
     counts = [row["records_at_most"] for row in rows]
     records = None if None in counts else sum(counts)
     size_bytes = size_of(stored)
     replica_rows = [_replica_row(each) for each in stored]
     settings = _setting_rows(described)
-    parts = [table(rows)]
+    count = "records" if is_exact else "records_at_most"
+    columns = [
+        count if name == "records_at_most" else name for name in rows[0] if name != "records"
+    ]
+    parts = [table(rows, columns)]
     if stored:
         parts.append(
             f"{table(replica_rows)}\n"
-            + ("" if records is None else f"up to {counted(records, 'record')}, ")
+            + ("" if records is None else f"{records_text(records, is_exact=is_exact)}, ")
             + f"{size_text(size_bytes or 0)} on disk, all replicas together,"
             f" {counted(under_replicated, 'partition')} under-replicated"
         )
+    parts.append(_DENSE if described.dense_offsets else _NOT_DENSE)
     parts.append(table(settings, ["setting", "value", "from"]))
     if any((each.key, each.value) == (POLICY, "compact") for each in described.config):
         parts.append(NO_RETENTION)
@@ -107,6 +119,8 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
             "topic": topic,
             "id": described.topic_id,
             "size_bytes": size_bytes,
+            "dense_offsets": described.dense_offsets,
+            "records": records if is_exact else None,
             "records_at_most": records,
             "under_replicated_partitions": under_replicated if stored else None,
             "partitions": rows,
@@ -178,8 +192,8 @@ async def offsets(
 ) -> None:
     """Show the start and end offset of each partition.
 
-    The end is exclusive. The difference is an upper bound on the number of records, because control
-    batches also use offsets.
+    The end is exclusive. The difference is the number of records if the topic has dense offsets and
+    is not compacted. Otherwise it is an upper bound.
     """
     moment = None if at is None else parse_time("--at", at)
     pairs = [(topic, each.partition) for each in (await admin.describe_topic(topic)).partitions]

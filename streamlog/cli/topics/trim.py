@@ -42,7 +42,7 @@ async def trim(
 
     The records are deleted permanently, and readers that were among them continue at the new start.
     Below cluster version 9, the batch that contains the position is kept whole.
-    The amount is reported in offsets, which control batches also use.
+    The amount is reported in offsets. With dense offsets and without compaction, each is a record.
     """
     place = parse_place("--before", before)
     chosen = TopicChoice(topic, tuple(dict.fromkeys(partitions or ())) or None)

@@ -1,6 +1,6 @@
 """Finds the offset at which the last N records of a partition begin.
 
-Offsets have gaps, where control batches and removed records are. Counting offsets back from the end
+Offsets may have gaps, where control batches and removed records are. Counting offsets back from the end
 would give too few records, so this module counts the records themselves.
 """
 

@@ -181,12 +181,15 @@ class TopicDescription:
         topic_id: Its id. A recreated topic has a new one.
         partitions: Its partitions.
         config: Its settings. Only `Admin.describe_topic` fills this in.
+        dense_offsets: Whether each partition begins at offset 0, and only records take offsets.
+            This holds for topics that were created at cluster version 8 or later.
     """
 
     name: str
     topic_id: int
     partitions: tuple[PartitionDescription, ...]
     config: tuple[ConfigValue, ...] = ()
+    dense_offsets: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,6 +251,9 @@ class ReplicaDescription:
             node's version does not report it.
         lost: Whether the replica neither votes nor acknowledges, until a snapshot or another
             replica replaces it.
+        dense_offsets: Whether the topic has dense offsets, as in `TopicDescription`.
+        has_holes: Whether records may have been removed from the middle of the log, as compaction
+            does.
     """
 
     node_id: int
@@ -261,6 +267,8 @@ class ReplicaDescription:
     segments: int
     end_term: int = 0
     lost: bool = False
+    dense_offsets: bool = False
+    has_holes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -894,7 +902,7 @@ def _topic(
     topic: log_service_pb2.TopicMetadata, config: tuple[ConfigValue, ...] = ()
 ) -> TopicDescription:
     partitions = tuple(view(PartitionDescription, each) for each in topic.partitions)
-    return TopicDescription(topic.name, topic.topic_id, partitions, config)
+    return TopicDescription(topic.name, topic.topic_id, partitions, config, topic.dense_offsets)
 
 
 def _new_consumer(*arguments: Any, **options: Any) -> Consumer:

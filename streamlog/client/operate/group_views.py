@@ -176,8 +176,9 @@ class GroupPartitionLag:
         committed: The committed offset. If it is None, a reader starts where its own policy says.
         start_offset: The first offset of the partition, or None if its leader did not answer.
         end_offset: The offset after its last committed entry, or None if its leader did not answer.
-        lag_records: The number of offsets from the oldest unread record to the end, including
-            control entries. It is None if the leader did not answer or nothing was committed.
+        lag_records: The number of offsets from the oldest unread record to the end. With dense
+            offsets and without compaction, that is the number of unread records. Otherwise it is an
+            upper bound. It is None if the leader did not answer or nothing was committed.
         lag_seconds: The age of the oldest unread record by its timestamp, or 0.0 if there is none.
             It is None whenever `lag_records` is.
     """

@@ -722,7 +722,8 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_group_total_lag_records",
                 _G,
                 "A consumer group's unread offsets, summed over the partitions in which it has a"
-                " committed offset. Only the 500 groups with the most lag are shown.",
+                " committed offset. With dense offsets and without compaction, each is a record."
+                " Only the 500 groups with the most lag are shown.",
                 "If it grows, the members cannot keep up with the producers. Add members, up to"
                 " the number of partitions.",
                 GROUP,
@@ -788,8 +789,9 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_queue_unread_records",
                 _G,
-                "Offsets that a queue has not read yet, which is an upper bound on its further"
-                " messages. The value is about 2 s old.",
+                "Offsets that a queue has not read yet. Each is a further message, unless the queue"
+                " has filters, or a topic is compacted or has no dense offsets. The value is about"
+                " 2 s old.",
                 "If it grows, add workers before retention deletes the records.",
                 QUEUE,
             ),

@@ -14,6 +14,7 @@ from streamlog.tools.console.charts import BYTES, COUNT, Chart, chart, combined
 from streamlog.tools.console.group_state import State, stall_now, state_of
 from streamlog.tools.console.surveys import Survey
 from streamlog.tools.console.visit import Visit
+from streamlog.tools.doctor.replicas import counts_records
 
 DESCRIBED_AT_ONCE: Final = 4
 
@@ -26,6 +27,8 @@ class Stored:
 
     size_bytes: int = 0
     offsets: int = 0
+    is_exact: bool = True
+    """Whether `offsets` is the number of records, and not only an upper bound."""
     replicas: int = 0
     leaders: int = 0
 
@@ -92,8 +95,9 @@ async def _storage(admin: Admin) -> Storage:
                 stored.replicas += 1
                 if replica.role == "leader":
                     stored.leaders += 1
-                    # Offset 0 is a control batch: an empty topic must not seem to have records.
-                    first = max(1, replica.start_offset)
+                    # Without dense offsets, offset 0 is a control batch in every partition.
+                    first = max(0 if replica.dense_offsets else 1, replica.start_offset)
+                    stored.is_exact &= counts_records([replica])
                     stored.offsets += max(0, replica.committed_end_offset - first)
     return storage
 

@@ -22,16 +22,26 @@ def by_partition(replicas: Iterable[ReplicaDescription]) -> Replicas:
     return found
 
 
+def counts_records(replicas: Iterable[ReplicaDescription]) -> bool:
+    """Return whether there are replicas, and a difference of their offsets is a number of records.
+
+    Otherwise, such a difference is an upper bound.
+    """
+    return {each.dense_offsets and not each.has_holes for each in replicas} == {True}
+
+
 def in_sync(replicas: Iterable[ReplicaDescription]) -> list[int]:
     """Return the ids of the nodes whose replica of one partition is in sync."""
     known = list(replicas)
     committed = max((replica.committed_end_offset for replica in known), default=0)
+    # With dense offsets, a log that has only control entries ends at offset 0, but has a term.
+    has_entries = committed or any(replica.end_term for replica in known)
     return [
         replica.node_id
         for replica in known
         if not replica.lost
         and replica.end_offset + LAG_MAX >= committed
-        and (replica.end_offset or not committed)
+        and (replica.end_offset or replica.end_term or not has_entries)
     ]
 
 

@@ -11,6 +11,7 @@ from replication.ports import Disk
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP
 from streamlog.cluster.local_replicas import KIND
+from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.problems import NodeProblems
 from streamlog.cluster.view import ClusterView
 from streamlog.partitions.orders import start_offset
@@ -74,7 +75,7 @@ class ReplicaService:
                 continue
             topic = self._view.topic_by_id(creation.topic_id)
             if topic is not None:
-                replicas.append(self._replica(topic.name, group))
+                replicas.append(self._replica(topic, group))
         return sorted(replicas, key=lambda replica: (replica.topic, replica.partition))
 
     def _damaged(self, wanted: int | None) -> list[pb.DamagedRange]:
@@ -99,10 +100,10 @@ class ReplicaService:
             )
         return sorted(ranges, key=lambda each: (each.topic, each.partition, each.start_offset))
 
-    def _replica(self, topic: str, group: ReplicatedGroup) -> pb.ReplicaDescription:
+    def _replica(self, topic: Topic, group: ReplicatedGroup) -> pb.ReplicaDescription:
         log = cast("GroupLog", group.log)
         return pb.ReplicaDescription(
-            topic=topic,
+            topic=topic.name,
             partition=group.creation.partition,
             role=self._role(group),
             start_offset=start_offset(group),
@@ -112,6 +113,8 @@ class ReplicaService:
             segment_count=log.segment_count,
             end_term=log.end.term,
             lost=group.log.needs_install,
+            dense_offsets=group.creation.slot_bits > 0,
+            has_holes=topic.config.compacts,
         )
 
     def _role(self, group: ReplicatedGroup) -> pb.ReplicaRole:

@@ -13,6 +13,7 @@ from streamlog.model.settings.topic import DAY_MS, TopicConfig
 from streamlog.model.text import counted, duration_text, size_text
 from streamlog.tools.doctor.facts import Facts
 from streamlog.tools.doctor.finding import Symptom, command, first_of
+from streamlog.tools.doctor.replicas import counts_records
 from streamlog.tools.doctor.stalls import NO_PROGRESS, NOT_KNOWN, RESTART_MS, Holding, stall_of
 
 if TYPE_CHECKING:
@@ -52,8 +53,11 @@ def group_missed_records(facts: Facts) -> Iterator[Symptom]:
         if missed:
             topic = next(iter(missed)).topic
             numbers = sorted(each.partition for each in missed if each.topic == topic)
+            topics = {each.topic for each in missed}
+            is_exact = counts_records(each for each in facts.replicas if each.topic in topics)
+            count = ("" if is_exact else "up to ") + counted(sum(missed.values()), "record")
             yield Symptom(
-                f"group {group.name} missed up to {counted(sum(missed.values()), 'record')}, deleted"
+                f"group {group.name} missed {count}, deleted"
                 f" from {first_of(map(_name, missed))} before it read them",
                 "Increase the topic's retention, or consume faster. To continue with the oldest"
                 " remaining records, reset the group. The command shows a preview. Add --yes to apply it.",

@@ -150,9 +150,7 @@ def test_what_was_written_and_read_is_told_by_the_nodes_that_did_it(world: World
 
     assert nodes[1]["streamlog_disk_reserve_bytes",] == 12_345
     assert total("streamlog_produce_records_total", TOPIC) == RECORDS
-    # Each leader's first entry takes an offset that readers pass over.
-    read = total("streamlog_fetch_records_total", TOPIC)
-    assert RECORDS <= read <= RECORDS + 3 * PARTITIONS
+    assert total("streamlog_fetch_records_total", TOPIC) == RECORDS
     batches = total("streamlog_produce_batches_total", TOPIC)
     assert total("streamlog_commit_latency_seconds_count") == batches
     assert 0 < batches < RECORDS / 2

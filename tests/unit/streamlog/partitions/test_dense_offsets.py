@@ -1,11 +1,17 @@
 """In a topic with dense offsets, elections, trims and membership changes take no offset."""
 
+import asyncio
+import logging
+
 import pytest
 
 from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import OffsetOutOfRange
 from streamlog.model.batch import iterate_frames
+from streamlog.tools.log_inspection.dump import dump_file
+from streamlog.tools.log_inspection.log_files import LogFiles
+from tests.support.simulated.data_directories import export
 from tests.support.simulated.queue_world import QueueWorld, values
 
 KEEP = {"retention.ms": "-1"}
@@ -175,3 +181,25 @@ def test_added_partitions_count_as_their_topic_does(make_world):
     world.restart()
     sent = {"value": b"x", "partition": 1}
     assert (world.store(sent), world.store(sent, topic="t")[0] > 0) == ([0], True)
+
+
+def test_the_findings_about_files_and_the_damage_events_name_offsets(make_world, tmp_path, caplog):
+    world = make_world(config={**KEEP, "segment.ms": "10s"})
+    for _ in range(3):
+        world.store(b"a", b"b")
+        world.run(60)
+    log = world.leader().log
+    directory = export(world.node(1).disk, tmp_path) / log._segments.directory.path
+    _, second, third, *_ = sorted(directory.glob("*.segment"))
+    assert int(second.stem) == 2 << 12
+    assert str(next(dump_file(second, records=False))).endswith("from offset 2")
+    second.unlink()
+    findings = asyncio.run(LogFiles(directory, ".", None).check())
+    assert "the file is gone: offsets 2 to 3 are missing" in str(list(findings))
+    assert "from offset 4 up to 6: batches 1, records 2" in str(list(findings))
+
+    logging.disable(logging.NOTSET)
+    log._segments.directory.damaged(int(second.stem), int(third.stem), second.name, "is gone")
+    world.run(1)
+    events = {each.msg: vars(each) for each in caplog.records}
+    assert (events["log_damaged"]["start"], events["log_damaged"]["end"]) == (2, 4)

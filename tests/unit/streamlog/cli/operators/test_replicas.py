@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from streamlog.cli.operators.replicas import totals_of
 from streamlog.client import ReplicaDescription, TopicListing
 from streamlog.tools.doctor.replicas import LAG_MAX, in_sync
@@ -23,6 +25,29 @@ def test_who_is_in_sync() -> None:
     assert in_sync([replica(1, 0, 5, 5), replica(2, 0, 0, 0)]) == [1]
     assert in_sync([replica(1, 0, 0, 0), replica(2, 0, 0, 0)]) == [1, 2]
     assert in_sync([]) == []
+
+
+def test_a_blank_replica_of_an_empty_partition_with_dense_offsets_is_not_in_sync() -> None:
+    """All logs end at offset 0, and only the term shows which of them have the leader's entry."""
+    begun = replace(replica(1, 0, 0, 0), end_term=1)
+    assert in_sync([begun, replica(2, 0, 0, 0)]) == [1]
+    assert in_sync([begun, replace(replica(2, 0, 5, 5), end_term=1)]) == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("change", "partitions", "is_exact"),
+    [
+        ({}, 1, True),
+        ({"has_holes": True}, 1, False),
+        ({"role": "follower"}, 1, False),
+        ({}, 2, False),
+    ],
+)
+def test_a_sum_is_exact_if_leaders_without_holes_report_all_partitions(
+    change, partitions, is_exact
+):
+    leader = replace(replica(1, 10, 30, 30), **{"role": "leader", "dense_offsets": True, **change})
+    assert totals_of([TopicListing("t", 1, partitions, 1)], [leader]).is_exact == is_exact
 
 
 def test_a_lost_replica_is_no_help() -> None:

@@ -54,7 +54,7 @@ async def test_rates_add_up_to_what_was_sent_and_read(world):
         (node, name) for node in (1, 2, 3) for name in TRAFFIC
     ]
     assert (amount(nodes, "records_in"), amount(rides, "records_in")) == (32, 30)
-    assert 30 <= amount(rides, "records_out") <= 36  # with control records
+    assert amount(rides, "records_out") == 30
     assert 30 < amount(rides, "bytes_in") < amount(rides, "bytes_out")
     (times,) = {tuple(time for time, _ in each.points[-5:]) for each in nodes}
     assert times == tuple(range(times[0] // STEP_MS * STEP_MS, times[-1] + 1, STEP_MS))

@@ -12,6 +12,7 @@ from replication.ports import Disk
 from replication.types import METADATA_GROUP, GroupId, NodeId, Position
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.view import ClusterView
+from streamlog.model.settings.topic import TopicConfig
 from streamlog.protocols.native.admin import replicas
 from streamlog.protocols.native.admin.replicas import ReplicaService
 from streamlog.protocols.native.metadata import MetadataService
@@ -40,7 +41,7 @@ class Node:
             vars(group)["start"] = Position(0)
             vars(group.log).update(size_bytes=1, segment_count=1)
         topics = {
-            topic_id: SimpleNamespace(name=name, topic_id=topic_id)
+            topic_id: SimpleNamespace(name=name, topic_id=topic_id, config=TopicConfig())
             for topic_id, name in TOPICS.items()
         }
         self.damage = DamageReports()

@@ -359,7 +359,7 @@ def test_records_were_deleted_before_a_group_read_them(cluster_of):
     world.complete(world.admin.reset_group_offsets("billing", {PAIR: offsets[0]}, create=True))
     world.complete(world.admin.trim({PAIR: offsets[3]}))
     (missed,) = world.finds("group_missed_records")
-    assert missed.problem.startswith("group billing missed up to 3 records")
+    assert missed.problem.startswith("group billing missed 3 records")
     world.type(f"{missed.command} --yes")
     assert world.complete(world.admin.group_offsets("billing"))[PAIR].offset == offsets[3]
     assert world.findings() == []

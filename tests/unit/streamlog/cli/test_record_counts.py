@@ -1,0 +1,61 @@
+"""Counts of records are exact where the offsets are dense, and marked as upper bounds elsewhere."""
+
+import json
+
+import pytest
+
+from jepsen_like.sim.ports.scheduler import silence
+from streamlog.model.cluster_version import COMPACTION
+from streamlog.tools.console.cluster import _storage
+from tests.support.cluster_versions import release_with
+from tests.support.simulated.doctor_world import DoctorWorld
+
+PAIR = ("orders", 0)
+
+
+@pytest.fixture
+def world(monkeypatch):
+    """Its topic has seven records after a trim, and a consumer group has read two of them."""
+    release_with(monkeypatch, COMPACTION)
+    with silence():
+        made = DoctorWorld(1)
+        offsets = made.write(9)
+        made.complete(made.admin.trim({PAIR: offsets[3]}))
+        made.write(1)
+        made.complete(made.admin.reset_group_offsets("billing", {PAIR: offsets[5]}, create=True))
+        yield made
+        made.dispose()
+
+
+def counts(world):
+    """Return the exact count and the upper bound, on which all commands and the console agree."""
+    topic = json.loads(world.type("streamlog topic describe orders -o json"))
+    status = json.loads(world.type("streamlog cluster status -o json"))
+    (found,) = {(each["records"], each["records_at_most"]) for each in (topic, status)}
+    stored = world.complete(_storage(world.admin)).topics["orders"]
+    assert (stored.offsets if stored.is_exact else None, stored.offsets) == found
+    return found
+
+
+def test_counts_and_lag_are_exact_after_a_trim(world):
+    assert counts(world) == (7, 7)
+    assert world.complete(world.admin.describe_group("billing")).lag_records == 5
+    assert "\n7 records, " in world.type("streamlog cluster status")
+    described = world.type("streamlog topic describe orders")
+    assert "\n7 records, " in described
+    assert "dense offsets: yes" in described
+    assert "at most" not in described
+
+
+def test_the_count_of_a_compacted_topic_is_an_upper_bound(world):
+    world.type("streamlog topic alter orders --set cleanup.policy=compact")
+    assert counts(world) == (None, 7)
+    assert "\nup to 7 records, " in world.type("streamlog topic describe orders")
+
+
+@pytest.mark.usefixtures("old_topics")
+def test_the_count_of_an_old_topic_is_an_upper_bound(world):
+    assert counts(world) == (None, 8)
+    described = world.type("streamlog topic describe orders")
+    assert "\nup to 8 records, " in described
+    assert "dense offsets: no" in described

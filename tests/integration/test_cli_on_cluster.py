@@ -98,14 +98,9 @@ def test_what_was_produced_is_consumed(shell: Shell) -> None:
     ]
     assert [record["partition"] for record in one] == [1] * len(one)
     assert all(record["key"] == f"k{record['value']}" for record in one)
-    end, tail = end_of(shell, 1), ""
-    while True:
-        tail = shell.ok("consume", "numbers", "-p", "1", "--from", "-3", "-e")
-        before, end = end, end_of(shell, 1)
-        if before == end:
-            break
-    # Of the last three offsets an election may have taken some.
-    assert tail.split() == [record["value"] for record in one if record["offset"] >= end - 3]
+    assert [record["offset"] for record in one] == list(range(end_of(shell, 1)))
+    tail = shell.ok("consume", "numbers", "-p", "1", "--from", "-3", "-e")
+    assert tail.split() == [record["value"] for record in one[-3:]]
     third = str(one[2]["offset"])
     from_offset = shell.ok("consume", "numbers", "-p", "1", "--from", third, "-e").split()
     assert from_offset == [record["value"] for record in one[2:]]
@@ -227,8 +222,7 @@ def test_the_cluster_is_shown(shell: Shell) -> None:
     assert len(everything) == 100
     for row in offsets:
         of_it = [each["offset"] for each in everything if each["partition"] == row["partition"]]
-        assert (row["start"], row["at_time"]) == (0, min(of_it))
-        assert row["end"] > max(of_it)
+        assert (row["start"], row["at_time"], row["end"]) == (0, 0, len(of_it))
 
 
 def test_files_are_read_offline(shell: Shell, tmp_path: Path) -> None:

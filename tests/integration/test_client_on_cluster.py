@@ -100,7 +100,7 @@ async def test_positions(cluster: LocalCluster) -> None:
             everything = await read(consumer, 10)
             assert [record.value for record in everything] == [b"%d" % n for n in range(10)]
             end = (await consumer.end_offsets([pair]))[pair]
-            assert await consumer.position(pair) == everything[-1].offset + 1 <= end
+            assert await consumer.position(pair) == everything[-1].offset + 1 == end
             await consumer.seek_to_time({pair: 6_500})
             assert (await read(consumer, 1))[0].value == b"7"
             await consumer.seek(pair, everything[3].offset)
@@ -112,7 +112,7 @@ async def test_positions(cluster: LocalCluster) -> None:
             with pytest.raises(OffsetOutOfRange) as caught:
                 await consumer.getmany(timeout_ms=SILENCE_MS)
             told = int(caught.value.metadata["high_watermark"])
-            assert end <= told <= (await consumer.end_offsets([pair]))[pair]
+            assert told == end
         async with Consumer(cluster.bootstrap, above_end="earliest") as consumer:
             consumer.assign([pair], start=10**9)
             assert (await read(consumer, 1))[0].value == b"0"
@@ -131,7 +131,7 @@ async def test_conditional_append(cluster: LocalCluster) -> None:
         first = await producer.append_batch("t", 0, [b"a", b"b"])
         end = first.offset + 2
         second = await producer.append_batch("t", 0, [b"c"], expected_end_offset=end)
-        assert second.offset >= end
+        assert second.offset == end
         with pytest.raises(ConditionFailed) as caught:
             await producer.append_batch("t", 0, [b"d"], expected_end_offset=end)
         assert caught.value.metadata["end_offset"] == str(second.offset + 1)

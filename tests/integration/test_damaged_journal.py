@@ -109,7 +109,7 @@ def test_an_only_node_goes_on_when_it_is_told_twice(node: NodeProcess) -> None:
         admin.force_recover_cluster(node.address, accept_data_loss=plan.cluster_id)
         node.until_healthy()
         plan = planned(admin, node, metadata=False)
-        assert 0 < plan.end_offset <= RECORDS + 1
+        assert 0 < plan.end_offset <= RECORDS
         node.until_told("replica_lost")
         admin.force_recover(node.address, "t", 0, accept_data_loss="t/0")
     kept = _read(node, 1)

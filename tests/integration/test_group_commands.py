@@ -153,9 +153,7 @@ def test_a_group_is_seen_moved_and_deleted(shell: Shell) -> None:
     assert (row["phase"], row["positions"]) == ("empty", 3)
     assert row["coordinator"] in {1, 2, 3}
     told = described(shell, "billing")
-    # Leaders' own entries take offsets, too.
-    stored = sum(end - start for start, end in bounds(shell).values())
-    assert 100 <= told["lag_records"] <= stored
+    assert told["lag_records"] == sum(end - start for start, end in ends.values()) >= 100
     assert 0 < told["lag_seconds"] < 3_600
     until(
         lambda: (

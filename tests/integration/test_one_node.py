@@ -43,7 +43,7 @@ def test_write_and_read(bootstrap: str, topic: str) -> None:
     told: list[int] = []
     with Producer(bootstrap) as producer:
         place = producer.send(topic, b"0", key=b"k", headers=[("h", b"v")], timestamp_ms=7)
-        assert place == RecordMetadata(topic, 0, place.offset, 7)
+        assert place == RecordMetadata(topic, 0, 0, 7)
 
         def delivered(metadata: RecordMetadata | None, error: ClientError | None) -> None:
             assert metadata is not None, error
@@ -52,10 +52,7 @@ def test_write_and_read(bootstrap: str, topic: str) -> None:
         for number in range(1, 500):
             producer.send_nowait(topic, b"%d" % number, on_delivery=delivered)
         producer.flush()
-        # A leader that begins anew writes a record of its own, which takes an offset.
-        assert told == sorted(set(told))
-        assert len(told) == 499
-        assert told[0] > place.offset
+        assert told == list(range(1, 500))
         producer.send_many(topic, (b"%d" % number for number in range(500, 1_000)))
     pair = TopicPartition(topic, 0)
     with Consumer(bootstrap) as consumer:

@@ -36,7 +36,7 @@ def nodes_look_often(monkeypatch: pytest.MonkeyPatch) -> None:
 async def write(
     bootstrap: str, topic: str, count: int, timestamp_ms: int | None = None, value: bytes = VALUE
 ) -> list[int]:
-    """The offsets; between them lie those of control records, which nobody is shown."""
+    """Return the offsets of the records."""
     async with Producer(bootstrap, compression="none", batch_bytes=4_096) as producer:
         sent = [producer.send(topic, value, timestamp_ms=timestamp_ms) for _ in range(count)]
         return sorted(place.offset for place in await asyncio.gather(*sent))

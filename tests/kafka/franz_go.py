@@ -25,7 +25,7 @@ def main(directory, command):
     assert [name for _, name in socket.if_nameindex()] == ["lo"], "there is more than loopback"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     local_cluster.START_TIMEOUT_S = 300
-    # The suite wants no holes between offsets, and a change of the leader would make one.
+    # An election in the middle of a test would make it miss its short deadlines.
     os.environ.update(STREAMLOG_ELECTION_TIMEOUT_MS="2000", STREAMLOG_LEADER_RETURN_MS="0")
     three = started(directory / "open", 3)
     password, file = secrets.token_hex(16), directory / "password"

@@ -23,12 +23,9 @@ EXCLUDED = {
     "TestConsumeRegexShareSkipsInternal": "ShareFetch 2 and the settings of groups, of Kafka 4.2",
     "TestOAuthAuth": "a broker that accepts unsigned tokens",
     "TestIssueProduceBrokerTooOldFailsRecords": "a broker that does not show Produce 2",
-    "TestAddRemovePartitions": "the second record at offset 1",
-    "TestConsumeMaxDecompressBatchBytes": "the first record at offset 0",
 }
 """With what each needs."""
 COMPLAINTS = {
-    "TestGroupETL": "to have offset 0, got",
     "Test848RegexBrokerResolves": "__consumer_offsets is not assigned",
     "TestConsumeRegex": "is missing __consumer_offsets",
 }

@@ -130,10 +130,10 @@ def test_records_and_offsets(kafka, tmp_path):
     kafka("topics --create --topic tools-c", "Created")
     write = "console-producer --topic tools-c --sync --property parse.key=true"
     kafka(f"{write} --compression-codec lz4", stdin="a\tone\nb\ttwo\n")
-    last = int(kafka("get-offsets --topic tools-c", r"^tools-c:0:\d+").split()[0].split(":")[2]) - 1
-    trim = plan(tmp_path, "tools-c", offset=last)
-    kafka(f"delete-records --offset-json-file {trim}", f"low_watermark: {last}$")
-    kafka("get-offsets --topic tools-c --time earliest", f"^tools-c:0:{last}$")
+    kafka("get-offsets --topic tools-c", "^tools-c:0:2$")
+    trim = plan(tmp_path, "tools-c", offset=1)
+    kafka(f"delete-records --offset-json-file {trim}", "low_watermark: 1$")
+    kafka("get-offsets --topic tools-c --time earliest", "^tools-c:0:1$")
     read = "console-consumer --topic tools-c --partition 0 --offset earliest --max-messages 1"
     kafka(f"{read} --property print.key=true", "^b\ttwo$")
 

@@ -53,7 +53,7 @@ async def produce(addresses: str) -> None:
 
 
 async def count(addresses: str) -> int:
-    """Records that are there; control batches take offsets, too, and are no records."""
+    """Read the whole topic, and return the number of its records."""
     async with Consumer(addresses) as consumer:
         partitions = [(TOPIC, number) for number in range(PARTITIONS)]
         ends = await consumer.end_offsets(partitions)

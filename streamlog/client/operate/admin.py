@@ -252,8 +252,8 @@ class ReplicaDescription:
         lost: Whether the replica neither votes nor acknowledges, until a snapshot or another
             replica replaces it.
         dense_offsets: Whether the topic has dense offsets, as in `TopicDescription`.
-        has_holes: Whether records may have been removed from the middle of the log, as compaction
-            does.
+        has_holes: Whether records may have been removed from the middle of the log. That is so
+            if the topic is compacted, or the cleaner has rewritten retained records.
     """
 
     node_id: int

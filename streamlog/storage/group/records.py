@@ -90,7 +90,15 @@ class StoredRecords:
             if not directory.closed:
                 end = self._start.wanted.end
                 directory.resources.damage.report(
-                    DamagedRange(group_id, Position(0), end, history.path, detail, of_snapshot=True)
+                    DamagedRange(
+                        group_id,
+                        Position(0),
+                        end,
+                        history.path,
+                        detail,
+                        of_snapshot=True,
+                        slot_bits=self.creation.slot_bits,
+                    )
                 )
             raise LogCorrupt(group_id, history.path, detail)
 

@@ -18,6 +18,7 @@ from streamlog.partitions.orders import start_offset
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.segments.orders import NO_ORDER
 from streamlog.v1 import admin_service_pb2 as pb
 
 GROUPS_AT_ONCE: Final = 200
@@ -101,12 +102,14 @@ class ReplicaService:
         return sorted(ranges, key=lambda each: (each.topic, each.partition, each.start_offset))
 
     def _replica(self, topic: Topic, group: ReplicatedGroup) -> pb.ReplicaDescription:
-        log = cast("GroupLog", group.log)
+        log, start = cast("GroupLog", group.log), start_offset(group)
+        order = log.orders[-1] if log.orders else NO_ORDER
+        rewritten_end = group.creation.offset_at(order.rewrite_below)
         return pb.ReplicaDescription(
             topic=topic.name,
             partition=group.creation.partition,
             role=self._role(group),
-            start_offset=start_offset(group),
+            start_offset=start,
             end_offset=group.creation.offset_at(log.end.end),
             committed_end_offset=group.creation.offset_at(group.commit_end),
             size_bytes=log.size_bytes,
@@ -114,7 +117,7 @@ class ReplicaService:
             end_term=log.end.term,
             lost=group.log.needs_install,
             dense_offsets=group.creation.slot_bits > 0,
-            has_holes=topic.config.compacts,
+            has_holes=topic.config.compacts or rewritten_end > start,
         )
 
     def _role(self, group: ReplicatedGroup) -> pb.ReplicaRole:

@@ -5,18 +5,15 @@ import json
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.model.cluster_version import COMPACTION
 from streamlog.tools.console.cluster import _storage
-from tests.support.cluster_versions import release_with
 from tests.support.simulated.doctor_world import DoctorWorld
 
 PAIR = ("orders", 0)
 
 
 @pytest.fixture
-def world(monkeypatch):
+def world():
     """Its topic has seven records after a trim, and a consumer group has read two of them."""
-    release_with(monkeypatch, COMPACTION)
     with silence():
         made = DoctorWorld(1)
         offsets = made.write(9)
@@ -51,6 +48,16 @@ def test_the_count_of_a_compacted_topic_is_an_upper_bound(world):
     world.type("streamlog topic alter orders --set cleanup.policy=compact")
     assert counts(world) == (None, 7)
     assert "\nup to 7 records, " in world.type("streamlog topic describe orders")
+
+
+def test_holes_stay_after_compaction_is_turned_off(world):
+    world.type(
+        "streamlog topic alter orders --set cleanup.policy=compact --set max.compaction.lag.ms=1s"
+    )
+    world.write(3, key=b"k")
+    world.run(90)
+    world.type("streamlog topic alter orders --unset cleanup.policy --unset max.compaction.lag.ms")
+    assert counts(world) == (None, 10)
 
 
 @pytest.mark.usefixtures("old_topics")

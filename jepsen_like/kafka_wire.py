@@ -25,6 +25,9 @@ STREAM: Final = f"/{SERVICE}/{METHOD}"
 COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 NO_PRODUCER: Final = (-1, -1, -1)
 
+Keyed = tuple[bytes | None, Sequence[tuple[str, bytes]]]
+"""A record's key and headers."""
+
 
 def login_requests(token: str) -> list[Message]:
     """Return the SASL requests that log in with an API key."""
@@ -48,12 +51,17 @@ def response_of(request: Message, version: int, frame: bytes) -> Any:
 
 
 def batch_of(
-    values: Sequence[bytes], compression: str, timestamp_ms: int, producer: tuple[int, int, int]
+    values: Sequence[bytes | None],
+    compression: str,
+    timestamp_ms: int,
+    producer: tuple[int, int, int],
+    keyed: Sequence[Keyed] = (),
 ) -> bytes:
     """Encode a record batch. `producer` holds the producer's id, epoch and sequence number."""
     builder = DefaultRecordBatchBuilder(2, COMPRESSIONS.index(compression), 0, *producer, 1 << 30)
     for number, value in enumerate(values):
-        builder.append(number, timestamp_ms, None, value, [])
+        key, headers = keyed[number] if keyed else (None, ())
+        builder.append(number, timestamp_ms, key, value, list(headers))
     batch = builder.build()
     if COMPRESSIONS[batch[22]] == "gzip":
         batch[65:69] = bytes(4)  # Zero gzip's timestamp, which no seed determines.
@@ -67,8 +75,16 @@ def with_crc(batch: bytes) -> bytes:
 
 def values_of(batches: bytes) -> Iterator[tuple[int, bytes | None]]:
     """Yield the offset and value of each record in the batches."""
-    reader = MemoryRecords(batches)
+    return ((offset, value) for offset, _, value, _, _ in fetched_batches(batches)[0])
+
+
+def fetched_batches(batches: bytes) -> tuple[list[tuple[int, Any, Any, int, Any]], int]:
+    """Return each record's offset, key, value, timestamp and headers, and the batches' end."""
+    reader, end = MemoryRecords(batches), 0
+    records: list[tuple[int, Any, Any, int, Any]] = []
     while batch := reader.next_batch():
         if not batch.validate_crc():
             raise ValueError("a fetched batch has a wrong CRC")
-        yield from ((record.offset, record.value) for record in batch)
+        records += ((r.offset, r.key, r.value, r.timestamp, r.headers) for r in batch)
+        end = batch.next_offset
+    return records, end

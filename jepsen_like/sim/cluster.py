@@ -431,7 +431,14 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
         replication_message_bytes=64 << 10,
         groups_partitions=options.group_partitions,
     )
-    if options.kafka:
+    if options.compaction:
+        config = replace(
+            config,
+            retention_check_ms=RETENTION_CHECK_MS // 2,
+            cleaner_memory_bytes=options.cleaner_memory_bytes,
+            cleaner_bytes_per_second=options.cleaner_bytes_per_second,
+        )
+    if options.kafka or options.compaction:
         address = f"node{number}:{KAFKA_PORT}"
         listener = ListenerConfig("kafka", KAFKA, address, address)
         config = replace(

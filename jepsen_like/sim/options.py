@@ -58,6 +58,32 @@ the seeds that find planted bugs in other code.
 QUEUES_FROM: Final = 1_000_000
 """The first of the seeds that have a queue, and little other load."""
 
+COMPACTION_FROM: Final = 2_000_000
+"""The first of the seeds that have a compacted topic instead of the queue."""
+
+COMPACTION_FAULTS: Final = ("long absence", "interrupt copy", "history rot")
+"""The faults that only those seeds have. See `compaction_faults` and `rot`."""
+
+COMPACTION_COUNTED: Final = (
+    *COMPACTION_FAULTS,
+    "manifest rot",
+    "history installed",
+    "history of several files",
+    "key map full",
+    "replica behind required",
+    "tombstones expired",
+    "records cleaned away",
+    "start moved by retention",
+    "trim inside a batch",
+    "erasure completed",
+    "policy changed",
+    "reader switched replica",
+)
+"""The counters of those faults, and of the situations that those seeds must reach."""
+
+CLOCK_FAULTS: Final = ("clock jump", "clock strobe")
+"""The faults under which most nodes may agree on a wrong time."""
+
 OPERATORS: Final = (
     "move partition",
     "change factor",
@@ -132,6 +158,7 @@ COUNTED_LATER: Final = (
     "reset offsets",
     "delete group",
     "add partitions",
+    "interrupt copy",
     *OPERATORS,
 )
 """The faults that a strike only prepares or requests. They are counted when they take effect."""
@@ -209,6 +236,10 @@ class SimOptions:
     """The `slot_bits` of the clients' topic. With 2, control entries often run out of slots."""
     queues: bool = False
     """Whether the run has a queue. See `queue_clients`."""
+    compaction: bool = False
+    """Whether the run has a compacted topic, and Kafka listeners. See `compaction_clients`."""
+    cleaner_memory_bytes: int = 128 << 20
+    cleaner_bytes_per_second: int = 64 << 20
     without: tuple[str, ...] = ()
     """The kinds in `faults` that are switched off, so that their strikes do nothing."""
     strikes_max: int | None = None
@@ -316,7 +347,34 @@ def draw_options(seed: int) -> SimOptions:
     if seed < QUEUES_FROM:
         return options
     few = replace(options, producers=1, consumers=1, groups=0, appenders=0, faults=faults)
+    if seed >= COMPACTION_FROM:
+        return _with_compaction(draw, few)
     return replace(few, queues=True, records_per_producer=40, record_pause_ms=load_ms / 40)
+
+
+def _with_compaction(draw: _Draw, options: SimOptions) -> SimOptions:
+    """Most of these seeds keep the time, because wrong clocks switch the checks of ages off."""
+    faults = options.faults
+    if draw.one("clock faults", [False, False, True]) is False:
+        faults = tuple(each for each in faults if "clock" not in each)
+    if options.faults and options.nodes >= _NODES_NEEDED["history rot"]:
+        faults += COMPACTION_FAULTS[: draw.one("compaction faults", [1, 2, 2, 3, 3])]
+    return replace(
+        options,
+        compaction=True,
+        faults=faults,
+        load_ms=8_000.0,
+        records_per_producer=10,
+        record_pause_ms=800.0,
+        consumers=0,
+        retention_bytes=0,
+        partitions=draw.one("compacted partitions", [1, 1, 2]),
+        heartbeat_interval_ms=100,
+        election_timeout_ms=500,
+        drift=draw.one("small drift", [0.0, 0.0, 0.01]),
+        cleaner_memory_bytes=draw.one("cleaner memory", [4 << 10, 128 << 20]),
+        cleaner_bytes_per_second=draw.one("cleaner rate", [256 << 10, 64 << 20, 64 << 20]),
+    )
 
 
 def _draw_faults(draw: _Draw, nodes: int) -> tuple[str, ...]:
@@ -345,6 +403,7 @@ _NODES_NEEDED: Final = {
     "one-way": 3,
     "ring": 3,
     **dict.fromkeys(ROT, 3),
+    "history rot": 3,
     "wrong clock": 3,
     "old copy": 3,
     "rolling restart": 3,

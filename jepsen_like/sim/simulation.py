@@ -12,6 +12,7 @@
 | commit | The consumer groups have committed all acknowledged records, and their members have left. |
 | drain | A reader has read every partition to its end. |
 | rest | No replica is moving between nodes. |
+| clean | If there is a compacted topic, every cleaner has finished, and every replica is read. |
 | settle | Replicas have the same committed end, and each coordinator's state matches its log. |
 
 The checkers then examine the history. Only the seed and the code determine what happens.
@@ -25,7 +26,7 @@ import hashlib
 import logging
 import time
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
@@ -37,6 +38,7 @@ from jepsen_like.sim.checks.group_rest import behind, unsettled
 from jepsen_like.sim.checks.invariants import InvariantBroken, Invariants
 from jepsen_like.sim.checks.replicas import record_replicas, settled
 from jepsen_like.sim.clients.access_clients import AccessClients
+from jepsen_like.sim.clients.compaction_clients import CompactionClients, short_waits
 from jepsen_like.sim.clients.contention import Contention, Judgement
 from jepsen_like.sim.clients.group_load import GroupLoad
 from jepsen_like.sim.clients.group_operator import GroupOperator
@@ -47,7 +49,7 @@ from jepsen_like.sim.cluster import BuildNode, SimCluster, SimNode
 from jepsen_like.sim.faults.group_faults import GroupFaults
 from jepsen_like.sim.faults.nemesis import Nemesis
 from jepsen_like.sim.numbering import new_topics_with
-from jepsen_like.sim.options import ROT, SimOptions, draw_options
+from jepsen_like.sim.options import COMPACTION_COUNTED, ROT, SimOptions, draw_options
 from jepsen_like.sim.ports.fabric import Fabric
 from jepsen_like.sim.ports.scheduler import Livelock, Scheduler, silence
 from jepsen_like.sim.trace import EXPLAINED_BY_ROT, Trace, TraceLog
@@ -68,6 +70,7 @@ REPAIRED_WITHIN_S: Final = 60.0
 OWNED_SLACK_S: Final = 5.0
 """Extra time for members that are waiting between two retries."""
 COMMIT_WITHIN_S: Final = 60.0
+CLEANED_WITHIN_S: Final = 60.0
 ENOUGH_TO_REPAIR: Final = 3
 """The number of nodes with which peers can replace data that one node cannot read."""
 NOT_JUDGED: Final = "not judged"
@@ -162,6 +165,10 @@ class Simulation:
         self.operator = GroupOperator(self.groups)
         self.access = AccessClients(self.cluster, self.workload) if options.closed else None
         self.queues = QueueClients(self.cluster, self.workload) if options.queues else None
+        self.compaction: CompactionClients | None = None
+        if options.compaction:
+            self.compaction = CompactionClients(self.cluster, self.workload)
+            self.invariants.on_committed = self.compaction.replicas.committed
         self.nemesis = Nemesis(
             self.scheduler,
             self.fabric,
@@ -172,6 +179,7 @@ class Simulation:
             groups=lambda fired: GroupFaults(
                 self.groups, self.operator, self.trace, fired
             ).faults(),
+            compacted=self.compaction.replicas if self.compaction else None,
         )
 
     def run(self) -> None:
@@ -190,6 +198,10 @@ class Simulation:
         if self.queues is not None:
             self._complete("found", self.queues.create(), 2 * ADMIN_PATIENCE_MS / 1000)
             self.queues.start()
+        if self.compaction is not None:
+            with new_topics_with(options.slot_bits):
+                self._complete("found", self.compaction.create(), 2 * ADMIN_PATIENCE_MS / 1000)
+            self.compaction.start()
         producers = self.workload.start_producers()
         consumers = self.workload.start_consumers()
         self.contention.start()
@@ -211,7 +223,10 @@ class Simulation:
             self._complete("finish", self.access.finish(), FINISH_WITHIN_S)
         for task in producers:
             self._complete("finish", task, FINISH_WITHIN_S)
-        for task in self.contention.tasks:
+        for task in (
+            *self.contention.tasks,
+            *(self.compaction.finish() if self.compaction else ()),
+        ):
             self._complete("finish", task, FINISH_WITHIN_S)
         self._work_off()
         self._commit()
@@ -224,6 +239,7 @@ class Simulation:
             self._complete("drain", contended, DRAIN_WITHIN_S)
         self._repair()
         self._have_operator("partitions move still", self.nemesis.membership.bring_to_rest)
+        self._clean()
         self._compare()
         self.invariants.settle()
 
@@ -284,6 +300,18 @@ class Simulation:
                 self.cluster.jump_clock(node, 0.0)
         self._complete("work off", self.queues.finish(), WORK_OFF_WITHIN_S)
 
+    def _clean(self) -> None:
+        """Wait until the cleaners have finished, and read the replicas of the compacted topic."""
+        if self.compaction is None:
+            return
+        deadline = self.scheduler.now + CLEANED_WITHIN_S
+        while (waiting := settled(self.cluster) or self.compaction.read_replicas()) is not None:
+            if self.scheduler.now > deadline:
+                raise StepFailed(f"not cleaned within {CLEANED_WITHIN_S:.0f} s: {waiting}")
+            self.scheduler.run(self.scheduler.now + SETTLE_POLL_S)
+        for task in self.compaction.stop_readers():
+            self._complete("clean", task, FINISH_WITHIN_S)
+
     def _commit(self) -> None:
         """Wait until the consumer groups have committed everything, then make their members leave."""
         if not self.options.groups:
@@ -303,7 +331,7 @@ class Simulation:
         Damage from a failed read must also be repaired, if other nodes have the data.
         """
         deadline = self.scheduler.now + REPAIRED_WITHIN_S
-        if any(self.nemesis.strikes[name] for name in ROT):
+        if any(self.nemesis.strikes[name] for name in (*ROT, "history rot")):
             self._scrub(self.nemesis.rot.node, deadline)
         repairable = self.options.aimed_disk_errors and self.options.nodes >= ENOUGH_TO_REPAIR
         while repairable and (damage := self._damage()):
@@ -427,7 +455,7 @@ def simulate(
 
 def _run(outcome: Outcome, simulation: Simulation) -> None:
     log = TraceLog(simulation.trace)
-    with _logging_to(log):
+    with _logging_to(log), short_waits() if simulation.compaction else nullcontext():
         try:
             simulation.run()
         except (InvariantBroken, StepFailed, Livelock) as violation:
@@ -447,6 +475,8 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
         if who not in rotten or event not in EXPLAINED_BY_ROT
     )
     _conclude(outcome, simulation)
+    if simulation.compaction is not None:
+        _conclude_compaction(outcome, simulation.compaction, simulation.invariants)
     if simulation.access is not None:
         _conclude_access(outcome, simulation.access.load)
     outcome.counts["replicas lost"] = sum(event in DISTRUSTED for _, event, _ in log.errors)
@@ -515,6 +545,16 @@ def _conclude(outcome: Outcome, simulation: Simulation) -> None:
     }
     outcome.traced = simulation.trace.digest()
     outcome.network = repr(counters)
+
+
+def _conclude_compaction(
+    outcome: Outcome, compaction: CompactionClients, invariants: Invariants
+) -> None:
+    outcome.violations.extend(compaction.violations())
+    compaction.counts["history installed"] = invariants.histories_installed
+    for name, number in compaction.counts.items():
+        (outcome.strikes if name in COMPACTION_COUNTED else outcome.counts)[name] = number
+    outcome.traced += hashlib.sha256(repr(compaction.replicas.evidence).encode()).hexdigest()
 
 
 def _conclude_access(outcome: Outcome, load: AccessLoad) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from jepsen_like.sim.options import QUEUES_FROM, draw_options
+from jepsen_like.sim.options import COMPACTION_FROM, QUEUES_FROM, draw_options
 from jepsen_like.sim.runs.narrowing import Narrowing
 from jepsen_like.sim.runs.runner import Summary, digest_elsewhere, failure_of
 from jepsen_like.sim.runs.struck import add_struck, never_struck, struck_shown
@@ -24,6 +24,8 @@ IN_CI = (0, 10, 20, 30, 40, 70, 80, 100)
 """First seeds of chunks: with 15 closed clusters, 20 of Kafka, and those that catch planted bugs."""
 QUEUES_IN_CI = (*range(8), 75, 76)
 """The last two are secured clusters."""
+COMPACTION_TIERS = {2: pytest.mark.quick, 0: (), 1: (), 3: (), 75: ()}
+"""The seeds that CI runs. The last has a secured cluster."""
 SHRINK_S = 30.0
 
 
@@ -87,7 +89,28 @@ def test_no_seed_breaks_a_promise_of_queues(seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "seed", [1, 75, 89, pytest.param(QUEUES_FROM + 1, marks=pytest.mark.exhaustive)]
+    "seed",
+    [
+        pytest.param(COMPACTION_FROM + n, marks=COMPACTION_TIERS.get(n, pytest.mark.exhaustive))
+        for n in range(100)
+    ],
+)
+def test_no_seed_breaks_a_promise_of_compaction(seed: int) -> None:
+    """See `jepsen_like.sim.checks.compaction`."""
+    outcome = simulate(seed)
+    assert not outcome.violations, failure(outcome, SHRINK_S)
+    assert outcome.counts["keyed records"]
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        1,
+        75,
+        89,
+        pytest.param(QUEUES_FROM + 1, marks=pytest.mark.exhaustive),
+        pytest.param(COMPACTION_FROM + 2, marks=pytest.mark.exhaustive),
+    ],
 )
 def test_a_seed_replays_bit_for_bit(seed: int) -> None:
     """Trace, history, number of events and final time are the same in this process and in

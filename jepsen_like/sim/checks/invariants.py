@@ -30,6 +30,7 @@ from replication.group import ReplicatedGroup
 from replication.raft.effects import Role
 from replication.types import GroupId, Membership, NodeId, Position, ReplicaId, Term
 from streamlog.model.batch import read_positions
+from streamlog.storage.group.group_log import GroupLog
 
 READ_BYTES_MAX: Final = 1 << 24
 
@@ -80,6 +81,8 @@ class _GroupWatch:
         """
         self.checksum = 0
         self.dirty = False
+        self.histories_installed = 0
+        """The number of installs with a history since the last check."""
         replica_id = group.log.creation.local_replica_id
         self.key: _Key = (process.node_id, group_id, replica_id)
         self._mark()
@@ -104,6 +107,9 @@ class _GroupWatch:
 
     def log_replaced(self) -> None:
         """Schedule a check. The log was replaced, but its committed bytes must be the same."""
+        log = self.group.log
+        if isinstance(log, GroupLog) and log.orders and log.records.history.files:
+            self.histories_installed += 1
         self._mark()
 
     def membership_changed(self, membership: Membership, committed: bool) -> None:
@@ -143,9 +149,10 @@ class Invariants:
     """
 
     def __init__(self, trace: Trace, on_committed: OnCommitted | None = None) -> None:
-        self._on_committed = on_committed
+        self.on_committed = on_committed
         self.checks = 0
         self.elections = 0
+        self.histories_installed = 0
         self.machines = StateMachines()
         self._trace = trace
         self._processes: dict[SimLoop, WatchedProcess] = {}
@@ -265,6 +272,8 @@ class Invariants:
 
     def _check(self, watch: _GroupWatch) -> None:
         self.checks += 1
+        self.histories_installed += watch.histories_installed
+        watch.histories_installed = 0
         canon = self._canons.get(watch.group_id)
         if canon is None:
             canon = self._canons[watch.group_id] = _Canon()
@@ -343,9 +352,9 @@ class Invariants:
                 self._broken(
                     watch, f"committed other bytes below {frame_end} than another replica did"
                 )
-            if self._on_committed is not None and base == canon.read_end:
+            if self.on_committed is not None and base == canon.read_end:
                 canon.read_end = watch.checked_end
-                self._on_committed(watch.group, Position(base), canon.read_end, bytes(frame))
+                self.on_committed(watch.group, Position(base), canon.read_end, bytes(frame))
         if watch.checked_end < end and frames:
             watch.dirty = True
             watch.process.dirty.append(watch)

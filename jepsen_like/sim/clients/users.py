@@ -20,11 +20,13 @@ RIGHTS: Final = {
     "operator": ("READ TOPIC events", "ALTER TOPIC events", "ALL GROUP group*", "ALL GROUP aside"),
 }
 WITH_QUEUES: Final = {**RIGHTS, "worker": ("ALL TOPIC jobs*", "ALL GROUP jobs.work")}
+WITH_COMPACTION: Final = {**RIGHTS, "keeper": ("ALL TOPIC table",)}
 
 
 def entries(options: SimOptions) -> Iterator[AccessEntry]:
     """Yield each user's password, API key and ACLs."""
-    for user, rights in (WITH_QUEUES if options.queues else RIGHTS).items():
+    users = WITH_QUEUES if options.queues else WITH_COMPACTION if options.compaction else RIGHTS
+    for user, rights in users.items():
         yield with_password(user)[0]
         yield with_key(user)[0]
         for operation, kind, name in map(str.split, rights):

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from jepsen_like.queues import load as queue
+from jepsen_like.sim.checks import compacted_replicas
 from jepsen_like.sim.clients.workload import TOPIC
 from jepsen_like.sim.cluster import Life, SimCluster, SimNode
 from jepsen_like.sim.faults.fault import Fired, Heal, Strike
@@ -74,6 +75,8 @@ class MembershipFaults:
         if options.queues:
             topic = rng.choice([QUEUES, SCHEDULES, queue.TOPIC, queue.DEAD_LETTERS])
             return topic, options.group_partitions if topic.startswith("__") else options.partitions
+        if options.compaction:
+            return compacted_replicas.TOPIC, options.partitions
         if options.groups and rng.random() < COORDINATORS_SHARE:
             return CONSUMER_OFFSETS, options.group_partitions
         return TOPIC, options.partitions

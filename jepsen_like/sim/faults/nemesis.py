@@ -9,6 +9,7 @@
 | silent damage to stored data | `rot`, `old_copies` |
 | operators' requests | `membership_faults` |
 | consumer groups | `group_faults` |
+| absent replicas of a compacted topic | `compaction_faults` |
 
 A *strike* is one occurrence of a fault. Each fault is a function that strikes and returns a
 function that heals it. Strikes overlap freely. At the end, all are healed and the nodes are
@@ -25,11 +26,14 @@ leaves the others unchanged, as far as the cluster's state allows.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping
 
+from jepsen_like.sim.checks.compacted_replicas import CompactedReplicas
 from jepsen_like.sim.checks.invariants import Invariants
 from jepsen_like.sim.cluster import SimCluster
 from jepsen_like.sim.faults.certificate_faults import CertificateFaults
+from jepsen_like.sim.faults.compaction_faults import CompactionFaults
 from jepsen_like.sim.faults.failing_disk import FailingDisks
 from jepsen_like.sim.faults.fault import Fired, Heal, Strike
 from jepsen_like.sim.faults.machine_faults import MachineFaults
@@ -60,9 +64,10 @@ class Nemesis:
         trace: Trace,
         options: SimOptions,
         groups: Callable[[Fired], Mapping[str, Strike]] | None = None,
+        compacted: CompactedReplicas | None = None,
     ) -> None:
         """Collect all faults. `groups` builds those of consumer groups, if there are any."""
-        self.strikes: dict[str, int] = dict.fromkeys(STRUCK, 0)
+        self.strikes: Counter[str] = Counter(dict.fromkeys(STRUCK, 0))
         self.number = 0
         """The number of strikes so far, including those that had no effect."""
         self._scheduler, self._fabric, self._cluster = scheduler, fabric, cluster
@@ -73,6 +78,9 @@ class Nemesis:
         self.membership = MembershipFaults(cluster, options, trace, self._fired)
         self.failing = FailingDisks(scheduler, cluster, options, trace, self._fired)
         self._processes = ProcessFaults(scheduler, cluster, invariants, trace, self._fired)
+        self._compaction = compacted and CompactionFaults(
+            scheduler, fabric, cluster, compacted, options=options, trace=trace, fired=self._fired
+        )
         hosts = [node.host for node in cluster.nodes.values()]
         self._faults: dict[str, Strike] = {
             **self._processes.faults(),
@@ -84,6 +92,7 @@ class Nemesis:
             **OldCopies(cluster, invariants, self.rot.node, trace).faults(),
             **self.membership.faults(),
             **(groups(self._fired) if groups is not None else {}),
+            **(self._compaction.faults() if self._compaction else {}),
         }
 
     def start(self) -> None:
@@ -97,6 +106,8 @@ class Nemesis:
         self._active = False
         self._processes.stop_rolling()
         self.failing.calm()
+        if self._compaction:
+            self._compaction.calm()
         for number in list(self._open):
             self._heal(number)
         self._fabric.unblock_all()

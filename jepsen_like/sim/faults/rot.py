@@ -3,6 +3,7 @@
 | fault | what is damaged | how |
 |---|---|---|
 | bit rot (also counted as index rot in an index) | segments, their indexes and state files | A bit flips, a chunk is replaced by zeros or another chunk, or the end is missing. |
+| history rot (also counted as manifest rot in a manifest) | the files of a compacted partition's history | As for bit rot. A manifest can also vanish, or be an older one. |
 | journal rot | journal files | The same, within the limits of `journal_proof`. |
 | checkpoint rot | checkpoints | A bit flips, the end is missing, or the file is an older one or another node's. |
 | state rot | `cluster.state`, `node.identity` | A bit flips, the end is missing, or the file is an older one. |
@@ -35,6 +36,7 @@ from jepsen_like.sim.ports.disk import SimDisk
 from jepsen_like.sim.ports.scheduler import Scheduler
 from jepsen_like.sim.ports.volume import SECTOR_BYTES, Inode
 from jepsen_like.sim.trace import Trace
+from streamlog.storage.history.history import MANIFEST
 from streamlog.storage.segments.segment_file import INDEX, SEGMENT, STATE, TIME_INDEX
 
 INDEXES: Final = (f".{INDEX}", f".{TIME_INDEX}")
@@ -88,7 +90,7 @@ class Rot:
         self._cluster, self._trace, self._fired = cluster, trace, fired
         self._writes: deque[RememberedWrite] = deque(maxlen=WRITES_REMEMBERED_MAX)
         self._versions: dict[str, list[bytes]] = {}
-        self._remembers = any(f in ROT for f in options.faults)
+        self._remembers = any(f in (*ROT, "history rot") for f in options.faults)
         if "lost write" in options.faults or "misdirected write" in options.faults:
             self.node.disk.faults.witness = self._witness
 
@@ -96,6 +98,7 @@ class Rot:
         """Return the strikes by the name of their fault."""
         return {
             "bit rot": self._rot_segments,
+            "history rot": self._rot_history,
             "journal rot": self._rot_journal,
             "checkpoint rot": lambda rng: self._rot_small(rng, self._files(CHECKPOINT)),
             "state rot": self._rot_state,
@@ -109,7 +112,7 @@ class Rot:
         """Save the current contents of the small files, to restore them later as stale versions."""
         if not self._remembers:
             return
-        for path in self._files(*STATE_FILES, SNAPSHOT, CHECKPOINT):
+        for path in self._files(*STATE_FILES, SNAPSHOT, CHECKPOINT, MANIFEST):
             kept = self._versions.setdefault(path, [])
             content = self._disk.content(path)
             if not kept or kept[-1] != content:
@@ -189,8 +192,18 @@ class Rot:
 
     # Strikes.
 
-    def _rot_segments(self, rng: random.Random) -> Heal | None:
-        files = [path for path in self._files(*SEGMENT_FILES) if path.startswith("groups/")]
+    def _rot_history(self, rng: random.Random) -> Heal | None:
+        if rng.random() < 0.6:
+            return self._rot_segments(rng, within=".history/")
+        if not (manifests := self._files(MANIFEST)):
+            return None
+        self._fired("manifest rot")
+        if rng.random() < 0.7:
+            return self._rot_small(rng, manifests)
+        return self._remove(rng, rng.choice(manifests))
+
+    def _rot_segments(self, rng: random.Random, within: str = "groups/") -> Heal | None:
+        files = [path for path in self._files(*SEGMENT_FILES) if within in path]
         if not files:
             return None
         path = rng.choice(files)
@@ -312,7 +325,9 @@ class Rot:
             files += self._files(*STATE_FILES)
         if not files or self.node.retired:
             return None
-        path = rng.choice(files)
+        return self._remove(rng, rng.choice(files))
+
+    def _remove(self, rng: random.Random, path: str) -> Heal:
         directory, name = self._disk.volume.parent(path)
         directory.lose(name)
         self._tell(path, "is gone")

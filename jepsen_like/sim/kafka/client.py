@@ -108,8 +108,14 @@ class KafkaClient:
     """A Kafka client holds one process's connections and its view of the metadata."""
 
     def __init__(
-        self, network: SimNetwork, options: SimOptions, user: str, rng: random.Random
+        self,
+        network: SimNetwork,
+        options: SimOptions,
+        user: str,
+        rng: random.Random,
+        topic: str = TOPIC,
     ) -> None:
+        self.topic = topic
         self.name, self.loop, self.options, self.rng = network.host, network.loop, options, rng
         self.is_java = rng.random() < 0.5
         """Whether the client acts as the Java client. Otherwise it acts as librdkafka."""
@@ -147,7 +153,7 @@ class KafkaClient:
             # A whole topic may have this error only while a new partition elects its first leader.
             tolerated.append(ErrorCode.LEADER_NOT_AVAILABLE)
         while True:
-            answer = await self.ask_any(MetadataRequest([MetadataRequestTopic(name=TOPIC)]))
+            answer = await self.ask_any(MetadataRequest([MetadataRequestTopic(name=self.topic)]))
             self.stale.clear()
             (topic,) = answer.topics
             brokers = {each.node_id: f"{each.host}:{each.port}" for each in answer.brokers}

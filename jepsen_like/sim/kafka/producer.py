@@ -21,8 +21,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from jepsen_like.checkers.history import Operation
-from jepsen_like.kafka_wire import COMPRESSIONS, NO_PRODUCER, batch_of
-from jepsen_like.sim.clients.group_member import TOPIC
+from jepsen_like.kafka_wire import COMPRESSIONS, NO_PRODUCER, Keyed, batch_of
 from jepsen_like.sim.clients.recorder import Recorder
 from jepsen_like.sim.kafka.client import BACKOFF_S, MOVED, NO_NODE, Fatal, KafkaClient, expect
 from jepsen_like.sim.ports.clock import SimClock
@@ -45,7 +44,8 @@ _RETRIED: Final = (*MOVED, *_GAPS, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_EN
 class _Batch:
     expires_s: float
     sends: list[Operation] = field(default_factory=list)
-    values: list[bytes] = field(default_factory=list)
+    values: list[bytes | None] = field(default_factory=list)
+    keyed: list[Keyed] = field(default_factory=list)
     sequence: int | None = None
     node: int = NO_NODE
     """The node to which the batch is in flight, or NO_NODE."""
@@ -90,13 +90,16 @@ class KafkaProducer:
         self._closing = False
         self._changed = asyncio.Event()
 
-    async def send(self, invoked: Operation, value: bytes) -> None:
+    async def send(
+        self, invoked: Operation, value: bytes | None, keyed: Keyed = (None, ())
+    ) -> None:
         """Add a record to its partition's newest batch, or to a new batch."""
         batches = self._queues[invoked.partition].batches
         if not batches or batches[-1].was_sent or len(batches[-1].sends) == self._batch_records:
             batches.append(_Batch(self._client.loop.time() + self._delivery_s))
         batches[-1].sends.append(invoked)
         batches[-1].values.append(value)
+        batches[-1].keyed.append(keyed)
         self._changed.set()
 
     def close(self) -> None:
@@ -168,7 +171,9 @@ class KafkaProducer:
             if fits and (batch := self._next(queue, leader)):
                 batches[queue], batch.node, batch.was_sent, node = batch, leader, True, leader
         if batches:
-            data = [TopicProduceData(TOPIC, [self._encoded(*each) for each in batches.items()])]
+            data = [
+                TopicProduceData(client.topic, [self._encoded(*each) for each in batches.items()])
+            ]
             request = ProduceRequest(None, -1 if self._idempotent else 1, self._commit_ms, data)
             answer = client.connection(node).send(request, client.timeout_s, self._version)
             answer.add_done_callback(lambda _: self._changed.set())
@@ -181,9 +186,8 @@ class KafkaProducer:
             if batch.sequence is None:
                 batch.sequence, queue.sequence = queue.sequence, queue.sequence + len(batch.sends)
             producer = self._id, queue.epoch, batch.sequence
-        records = batch_of(
-            batch.values, self._compression, SimClock(self._client.loop).wall_ms(), producer
-        )
+        now_ms = SimClock(self._client.loop).wall_ms()
+        records = batch_of(batch.values, self._compression, now_ms, producer, batch.keyed)
         return PartitionProduceData(queue.partition, records)
 
     def _take(self, batches: dict[_Queue, _Batch], response: Any) -> None:

@@ -24,7 +24,15 @@ from typing import Final
 
 from jepsen_like.checkers.history import to_json_lines
 from jepsen_like.long_runs import RESULTS_DIRECTORY, current_commit, record_run
-from jepsen_like.sim.options import FAULTS, GROUP_FAULTS, QUEUES_FROM, SimOptions, draw_options
+from jepsen_like.sim.options import (
+    COMPACTION_COUNTED,
+    COMPACTION_FROM,
+    FAULTS,
+    GROUP_FAULTS,
+    QUEUES_FROM,
+    SimOptions,
+    draw_options,
+)
 from jepsen_like.sim.runs.apart import ChildDied, call_apart
 from jepsen_like.sim.runs.failure import Failure, shrink_failure, violations_shown
 from jepsen_like.sim.runs.narrowing import Narrowing
@@ -124,10 +132,12 @@ class Totals:
     slowest: tuple[float, int] = (0.0, 0)
     may_have_groups: bool = False
     """Whether a seed without a queue has run. Only such seeds have consumer groups."""
+    compaction_seeds: int = 0
 
     def add(self, summary: Summary) -> None:
         """Add the result of one seed."""
         self.may_have_groups |= summary.seed < QUEUES_FROM
+        self.compaction_seeds += summary.seed >= COMPACTION_FROM
         self.seeds += 1
         self.strikes.update(summary.strikes)
         self.counts.update(summary.counts)
@@ -143,7 +153,10 @@ class Totals:
         if self.seeds < COVERAGE_SEEDS:
             return []
         impossible = () if self.may_have_groups else GROUP_FAULTS
-        return [name for name in never_struck(self.strikes) if name not in impossible]
+        never = never_struck(self.strikes)
+        if self.compaction_seeds >= COVERAGE_SEEDS:
+            never += never_struck(self.strikes, COMPACTION_COUNTED)
+        return [name for name in never if name not in impossible]
 
     @property
     def green(self) -> bool:
@@ -155,6 +168,8 @@ class Totals:
             f"faults: {struck_shown(self.strikes)}",
             "counts: " + ", ".join(f"{name} {number:,}" for name, number in self.counts.items()),
         ]
+        if self.compaction_seeds:
+            lines.append(f"compaction: {struck_shown(self.strikes, COMPACTION_COUNTED)}")
         if self.never_struck:
             lines.append(f"NEVER TRIED: {', '.join(self.never_struck)}")
         return "\n".join(lines)
@@ -189,7 +204,9 @@ def run_for(
 
 def _seeds(start: int, only: Sequence[str]) -> Iterator[int]:
     """Iterate over the seeds from `start` on that have all the options in `only` switched on."""
-    drawn = map(draw_options, itertools.count(start))
+    drawn: Iterator[SimOptions] = map(draw_options, itertools.count(start))
+    if "queues" in only:
+        drawn = itertools.takewhile(lambda options: options.seed < COMPACTION_FROM, drawn)
     return (options.seed for options in drawn if all(getattr(options, name) for name in only))
 
 

@@ -14,14 +14,14 @@ from pathlib import Path
 from jepsen_like.sim.options import COUNTED
 
 
-def never_struck(struck: Mapping[str, int]) -> list[str]:
+def never_struck(struck: Mapping[str, int], names: Sequence[str] = COUNTED) -> list[str]:
     """Return the faults that never took effect."""
-    return [name for name in COUNTED if not struck.get(name)]
+    return [name for name in names if not struck.get(name)]
 
 
-def struck_shown(struck: Mapping[str, int]) -> str:
+def struck_shown(struck: Mapping[str, int], names: Sequence[str] = COUNTED) -> str:
     """Return the counts as one line of text."""
-    return ", ".join(f"{name} {struck.get(name, 0)}" for name in COUNTED)
+    return ", ".join(f"{name} {struck.get(name, 0)}" for name in names)
 
 
 def add_struck(

@@ -1,0 +1,204 @@
+"""This module looks into the replicas of the compacted topic, to gather evidence for `compaction`."""
+
+from __future__ import annotations
+
+import zlib
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from typing import Final, cast
+
+from jepsen_like.sim.checks.compaction import Erased, Evidence, Read, Stored
+from jepsen_like.sim.cluster import SimCluster, SimNode
+from jepsen_like.sim.ports.scheduler import Scheduler
+from replication.errors import LogCorrupt
+from replication.group import ReplicatedGroup
+from replication.raft.effects import Role
+from replication.types import Offset, Position
+from streamlog.model.batch import BatchHeader, iterate_frames
+from streamlog.model.errors import StreamlogError
+from streamlog.model.kafka_records import records_of
+from streamlog.node.parts import NodeParts
+from streamlog.partitions.partition import Partition
+from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.segments.orders import order_in
+from streamlog.storage.segments.segment_logs import staging_directory
+
+TOPIC: Final = "table"
+READ_BYTES_MAX: Final = 1 << 22
+READ_WITHIN_S: Final = 60.0
+
+
+def summary_of(value: bytes | None) -> str | None:
+    """Return the name with which a value begins, and the checksum of all of it."""
+    if value is None:
+        return None
+    return f"{value.partition(b'|')[0].decode(errors='replace')}/{zlib.crc32(value):08x}"
+
+
+def stored(
+    offset: int,
+    key: bytes,
+    value: bytes | None,
+    timestamp_ms: int,
+    headers: Iterable[tuple[str, bytes | None]],
+) -> Stored:
+    """Describe a record for the checks."""
+    return Stored(offset, key, summary_of(value), timestamp_ms, tuple(headers))
+
+
+def _records(header: BatchHeader, frames: bytes, at: int) -> Iterator[Stored]:
+    if header.control or not header.record_count:
+        return
+    for record in records_of(header, header.payload(frames, at)):
+        created_ms = header.first_timestamp_ms + record.timestamp_delta_ms
+        yield stored(
+            header.base_offset + record.offset_delta,
+            record.key,
+            record.value if record.HasField("value") else None,
+            header.max_timestamp_ms if header.append_time else created_ms,
+            ((each.name, each.value) for each in record.headers),
+        )
+
+
+def _exists(node: SimNode, directory: str) -> bool:
+    try:
+        node.disk.volume.directory(directory)
+    except OSError:
+        return False
+    return True
+
+
+class CompactedReplicas:
+    """This class records the committed log of each partition, and inspects its replicas."""
+
+    def __init__(self, scheduler: Scheduler, cluster: SimCluster, counts: Counter[str]) -> None:
+        self.topic_id = 0
+        """The id of the topic. It must be set before the first record is sent."""
+        self.evidence: dict[int, Evidence] = defaultdict(Evidence)
+        self.sent_s: dict[bytes, float] = {}
+        """When each record was sent, by the name in its header."""
+        self.keys_to_erase: dict[bytes, None] = {}
+        self.inside_batches: dict[int, set[int]] = defaultdict(set)
+        """The offsets that are not the first of their batch, by partition."""
+        self._scheduler, self._cluster, self._counts = scheduler, cluster, counts
+        self._erasure_positions: dict[int, list[Position]] = defaultdict(list)
+        self._ordered_ends: set[tuple[int, int]] = set()
+
+    def committed(self, group: ReplicatedGroup, _base: int, _end: int, frame: bytes) -> None:
+        """Record a committed entry. This is the `on_committed` of `Invariants`."""
+        creation, now_s = group.creation, self._scheduler.now
+        if not self.topic_id or creation.topic_id != self.topic_id:
+            return
+        evidence, ((_, header),) = self.evidence[creation.partition], iterate_frames(frame)
+        inside = range(header.base_offset + 1, header.end_offset)
+        self.inside_batches[creation.partition].update(inside)
+        for record in _records(header, frame, 0):
+            evidence.log.append(record)
+            evidence.committed_s[record.offset] = now_s
+            evidence.sent_s[record.offset] = self.sent_s[record.headers[0][1] or b""]
+        if (order := order_in(header, frame, 0)) is None:
+            return
+        self._ordered_ends.add((creation.partition, order.compact_below))
+        for key in self.keys_to_erase:
+            if order.erasure and order.erasure.covers(key):
+                evidence.erasures.append(Erased(key, creation.offset_at(order.position), now_s))
+                self._erasure_positions[creation.partition].append(order.position)
+
+    def of(self, number: int) -> list[tuple[SimNode, NodeParts, Partition]]:
+        """Return the replicas of a partition on all nodes that have a process."""
+        found = []
+        for node in self._cluster.running():
+            if node.life is not None and (parts := node.life.node.parts) is not None:
+                try:
+                    found.append((node, parts, parts.data.partitions.find(self.topic_id, number)))
+                except StreamlogError:
+                    continue
+        return found
+
+    def copies(self) -> list[tuple[SimNode, SimNode]]:
+        """Return the sender and receiver of each copy of a history that is being staged."""
+        return [
+            (sender, receiver)
+            for sender in self._cluster.running()
+            if sender.life is not None
+            for group_id, group in sender.life.node.groups.items()
+            if group.creation.topic_id == self.topic_id
+            and (log := cast("GroupLog", group.log)).orders
+            and log.records.history.copies
+            for receiver in self._cluster.running()
+            if receiver.life is not None and (other := receiver.life.node.groups.get(group_id))
+            if _exists(
+                receiver, staging_directory(group_id, cast("GroupLog", other.log).generation + 1)
+            )
+        ]
+
+    def has_deposed_leader(self, number: int) -> bool:
+        """Return whether a replica leads although another one knows a later term."""
+        groups = [partition.group for _, _, partition in self.of(number)]
+        return any(a.role is Role.LEADER and a.term < b.term for a in groups for b in groups)
+
+    def observe(self, number: int) -> None:
+        """Count the rare states of a partition's replicas, and note which erasures are complete."""
+        replicas = [partition for _, _, partition in self.of(number)]
+        for log in (each.log for each in replicas if each.log.orders):
+            records, manifest = log.records, log.records.history.manifest
+            is_partial = (number, manifest.compacted) not in self._ordered_ends
+            self._counts["key map full"] += is_partial and manifest.compacted > 0
+            self._counts["history of several files"] += len(manifest.files) > 1
+            self._counts["replica behind required"] += not records.has_compacted_required
+            self._counts["tombstones expired"] += records.last_order.tombstones_below > 0
+        if not replicas or not all(node.is_serving for node in self._cluster.members()):
+            return
+        erasures = self.evidence[number].erasures
+        for index, position in enumerate(self._erasure_positions[number]):
+            if erasures[index].done_s > self._scheduler.now and all(
+                each.log.orders and each.log.records.has_erased(position) for each in replicas
+            ):
+                erasures[index] = erasures[index]._replace(done_s=self._scheduler.now)
+                self._counts["erasure completed"] += 1
+
+    def unfinished(self, number: int) -> str | None:
+        """Describe the cleaning that a partition still waits for, or return None."""
+        evidence = self.evidence[number]
+        for node, parts, partition in self.of(number):
+            where, group = f"{TOPIC}/{number} on node {node.node_id}", partition.group
+            if group.log.needs_install or group.commit_end != group.log.end.end:
+                return f"{where} has not caught up"
+            if backlog := parts.data.cleaner.backlog.get(group.creation.group_id):
+                return f"{where} has {backlog}"
+            if evidence.is_fully_compacted and evidence.log:
+                history, last = partition.log.records.history, evidence.log[-1].offset
+                if max(history.manifest.compacted, partition.start) <= last:
+                    return f"{where} is compacted to {history.manifest.compacted}, not past {last}"
+                if history.first_tombstone is not None:
+                    return f"{where} has a tombstone at {history.first_tombstone}"
+        return None
+
+    def read_finals(self, number: int) -> str | None:
+        """Read all replicas of a partition as of one moment, or describe what prevented that."""
+        replicas = self.of(number)
+        ends = {partition.log.end.end for _, _, partition in replicas}
+        finals = []
+        for node, _, partition in replicas:
+            assert node.life is not None
+            task = node.life.loop.create_task(self._read_all(node, partition))
+            try:
+                finals.append(self._scheduler.complete(task, READ_WITHIN_S))
+            except (LogCorrupt, StreamlogError) as error:
+                return f"{TOPIC}/{number} on node {node.node_id} is unreadable: {error}"
+        if len(ends | {partition.log.end.end for _, _, partition in replicas}) != 1:
+            return f"{TOPIC}/{number} still grows"
+        self.evidence[number].finals = finals
+        return None
+
+    async def _read_all(self, node: SimNode, partition: Partition) -> Read:
+        began_s, start, end = self._scheduler.now, partition.start, partition.readable_end
+        records: list[Stored] = []
+        offset = start
+        while offset < end:
+            frames = await partition.read(offset, READ_BYTES_MAX)
+            for at, header in iterate_frames(frames):
+                records += (each for each in _records(header, frames, at) if each.offset >= start)
+                offset = Offset(header.end_offset)
+        name = f"node {node.node_id}"
+        return Read(name, began_s, self._scheduler.now, start, end, tuple(records))

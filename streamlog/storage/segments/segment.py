@@ -180,8 +180,8 @@ class Segment:
     def append(self, header: BatchHeader, frame: bytes, end: int) -> None:
         """Add a frame to the index and advance the end. This does not write the frame."""
         assert self.index is not None
-        control = header.format_and_flags & CONTROL
-        timestamp_ms = None if control else header.max_timestamp_ms
+        has_records = header.record_count and not header.format_and_flags & CONTROL
+        timestamp_ms = header.max_timestamp_ms if has_records else None
         self.index.append(self.end, self.size, frame, timestamp_ms)
         self.end = end
         self.size += len(frame)

@@ -10,8 +10,8 @@ the end of the data.
 
 A time entry (t, o) means that the largest timestamp of the segment's data batches rises to t within
 the range that begins at offset o. These timestamps ascend strictly, so the first batch at or after
-a given time is in the range of the first entry whose t is at or above that time. Control batches do
-not count.
+a given time is in the range of the first entry whose t is at or above that time. Control batches and
+batches without records do not count.
 
 On disk both indexes are sealed files (docs/internals/formats.md). Each has a header, with its own
 CRC32C so that it can be read alone, followed by columns. A missing or damaged index is rebuilt from
@@ -95,7 +95,7 @@ class SegmentIndex:
         return 16 * (len(self.offsets) + len(self.timestamps)) + 512
 
     def append(self, base: int, position: int, frame: bytes, timestamp_ms: int | None) -> None:
-        """Index an appended frame. `timestamp_ms` is its largest, or None for a control batch."""
+        """Index an appended frame. `timestamp_ms` is its largest, or None if it has no record."""
         begun = self.positions[-1]
         if position != begun and position - begun + len(frame) > self._interval:
             self._close_range(base, position)

@@ -92,8 +92,8 @@ async def scan_segment(
                     path, header.format_and_flags & VERSION_MASK, NEWEST_FORMAT_VERSION
                 )
             check_place(header, identity, end, at)
-            control = header.format_and_flags & CONTROL
-            index.append(end, begin + at, frame, None if control else header.max_timestamp_ms)
+            has_records = header.record_count and not header.format_and_flags & CONTROL
+            index.append(end, begin + at, frame, header.max_timestamp_ms if has_records else None)
             if visit is not None:
                 visit(header, frame)
             _, end = header.positions()

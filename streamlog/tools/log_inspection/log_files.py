@@ -414,5 +414,6 @@ class RebuiltIndex(SegmentIndex):
         base, _ = header.positions()
         if base in self._begins and batch.position != self.positions[-1]:
             self._close_range(base, batch.position)
-        timestamp_ms = None if header.control else header.max_timestamp_ms
+        has_records = header.record_count and not header.control
+        timestamp_ms = header.max_timestamp_ms if has_records else None
         self.append(base, batch.position, batch.frame, timestamp_ms)

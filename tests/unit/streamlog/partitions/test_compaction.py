@@ -410,3 +410,10 @@ def test_a_forced_recovery_keeps_the_history_and_reports_its_start(make_world):
     world.channels[1] = with_node_certificate.connect(world.node(1).address)
     answer = world.call("ForceRecoverPartition", "", topic="c", node_id=1, accept_data_loss="c/0")
     assert (answer.start_offset, answer.end_offset, world.records()) == (0, 240, latest(written))
+
+
+def test_a_file_that_has_lost_all_its_records_does_not_count_as_expired(make_world):
+    world = make_world({"cleanup.policy": "compact,delete"})
+    written = fill(world, keys=2)
+    world.run(5)
+    assert (world.replica(1).start, world.records()) == (0, latest(written))

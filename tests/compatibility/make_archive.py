@@ -38,6 +38,7 @@ from streamlog.client import (
 from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType, RoleMember, User
 from streamlog.tools.local_cluster import LocalCluster
 from streamlog.v1 import log_service_pb2 as log
+from tests.compatibility.stored_history import COMPACTED, fill_compacted
 from tests.compatibility.stored_queue import DEAD_LETTERS, fill_queue
 from tests.support.kafka_batches import COMPRESSIONS, KINDS, Event
 from tests.support.patience import PATIENT
@@ -56,6 +57,7 @@ SETTINGS: Final = {
     "STREAMLOG_SNAPSHOT_RECORDS": "10",
     "STREAMLOG_GROUPS_PARTITIONS": "2",
     "STREAMLOG_CHECKPOINT_INTERVAL_MS": "50",
+    "STREAMLOG_RETENTION_CHECK_MS": "500",
     "STREAMLOG_GROUPS_OFFSET_RETENTION_MS": "1125899906842624",
 }
 """So small that there are snapshots and closed segments, and that large batches bypass the journal;
@@ -276,7 +278,9 @@ async def fill(writer: Writer, bootstrap: str) -> None:
         await admin.return_to_service(2)
         await writer.send("configured", 1, 10)
     await fill_queue(bootstrap)
-    writer.acknowledged[DEAD_LETTERS, 0] = (await _read(bootstrap, DEAD_LETTERS, 0))["records"]
+    await fill_compacted(bootstrap)
+    for name in (DEAD_LETTERS, COMPACTED):
+        writer.acknowledged[name, 0] = (await _read(bootstrap, name, 0))["records"]
 
 
 async def add_user(bootstrap: str, name: str) -> str:

@@ -22,6 +22,7 @@ from tests.compatibility.make_archive import (
     scheduled,
     send_again,
 )
+from tests.compatibility.stored_history import COMPACTED, check_compacted
 from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
@@ -61,6 +62,8 @@ async def test_stored_data_opens_whole(
             await check_as_kafka(cluster, stored)
         if DEAD_LETTERS in stored["topics"]:
             await check_queue(cluster.bootstrap)
+        if stored["topics"].pop(COMPACTED, None):
+            await check_compacted(cluster.bootstrap)
 
         writer = Writer(cluster.bootstrap)
         writer.acknowledged = {

@@ -94,18 +94,20 @@ async def test_stored_data_opens_whole(
 def test_each_data_format_has_its_archive() -> None:
     """Each was made at the first commit that wrote its format, or at the commit of its release.
 
-    That of cluster version 7 was made at the last commit without dense offsets.
+    That of cluster version 7 was made at the last commit without dense offsets, and that of format 4
+    at the first commit whose archives have a compacted topic.
     """
     told = {
         "format-1.tar.xz": "3487d84",
         "format-2.tar.xz": "9189703",
         "format-3.tar.xz": "967bf6c",
+        "format-4.tar.xz": "37dd9302",
         "release-1133edc.tar.xz": "1133edc",
         "version-7.tar.xz": "6ca5eca3",
     }
     page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()
     formats = sum(name.startswith("format-") for name in told)
-    assert re.findall(r"\| Data format (\d+) \|", page) == [str(formats)]
+    assert re.findall(r"\| Data format (\d+)", page) == [str(formats)]
     assert [archive.name for archive in ARCHIVES] == sorted(told)
     for archive in ARCHIVES:
         with tarfile.open(archive) as packed:

@@ -21,11 +21,13 @@ def bootstrap(description: str | None) -> str:
     return str(parser.parse_args().bootstrap)
 
 
-def make_topic(addresses: str, name: str, partitions: int) -> None:
+def make_topic(
+    addresses: str, name: str, partitions: int, config: dict[str, str] | None = None
+) -> None:
     """Create the topic unless it exists. Ends the program when no node answers."""
     try:
         with Admin(addresses, policy=CallPolicy(total_timeout_ms=10_000)) as admin:
-            admin.create_topic(name, partitions=partitions)
+            admin.create_topic(name, partitions=partitions, config=config)
     except TopicExists:
         pass
     except ClientError as error:

@@ -46,6 +46,7 @@ EXAMPLES = {
     ],
     "group_work": ["20 parcels sorted by 2 members", "10 more by the one that stayed"],
     "blocking_script": ["first: 4500 cents", "then: 14500 cents"],
+    "price_table": ["tea: 250 -> 280", "coffee: 300 -> None", "now: {'tea': 280}"],
 }
 """What each of them prints, among other things."""
 PAGES = sorted(

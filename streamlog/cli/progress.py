@@ -83,6 +83,8 @@ class Progress:
         """Expect `total` records, if that is known. `shown` defaults to true on a terminal."""
         self.records = 0
         self.size_bytes = 0
+        self.share: float | None = None
+        """The part of the work that is done, if the number of records does not show it."""
         self.trouble: Callable[[], object] = lambda: None
         """Returns why the work is stalled, or None. It is called once per second, and its result is
         reported even without a terminal.
@@ -140,7 +142,8 @@ class Progress:
         before_s, records, size_bytes = self._last
         self._last = (now_s, self.records, self.size_bytes)
         passed_s = max(now_s - before_s, 1e-9)
-        part = f" ({self.records / self._total:.0%})" if self._total else ""
+        share = self.records / self._total if self._total else self.share
+        part = "" if share is None else f" ({share:.0%})"
         return (
             f"{self.records:,} records{part}, {size_text(self.size_bytes)};"
             f" {(self.records - records) / passed_s:,.0f} records/s,"

@@ -14,6 +14,8 @@ class Meter(Protocol):
 
     records: int
     size_bytes: int
+    share: float | None
+    """The part of the work that is done, from 0.0 to 1.0."""
 
     @property
     def seconds(self) -> float:
@@ -33,5 +35,4 @@ class Reporter:
 
     note: Note
     status: Callable[[], AbstractContextManager[Status]]
-    meter: Callable[[int], AbstractAsyncContextManager[Meter]]
-    """Its argument is the total number of records."""
+    meter: Callable[[], AbstractAsyncContextManager[Meter]]

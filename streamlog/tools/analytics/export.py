@@ -120,16 +120,18 @@ async def _append(
         state.splits = list(left.values())
         partial.save(state)
 
-    due_s = 0.0
+    def offsets_left() -> int:
+        return sum(split.end - split.start for split in left.values())
+
+    due_s, offsets = 0.0, offsets_left()  # A compacted topic has far fewer records than offsets.
     with partial.open_data() as data:
-        async with reporter.meter(
-            sum(split.end - split.start for split in state.splits)
-        ) as progress:
+        async with reporter.meter() as progress:
             async for batch in batches:
                 await in_thread(functools.partial(write, batch))
                 progress.records += len(batch)
                 progress.size_bytes += batch.nbytes
                 if time.monotonic() >= due_s:
+                    progress.share = 1 - offsets_left() / offsets if offsets else None
                     await in_thread(save)
                     due_s = time.monotonic() + CHECKPOINT_EVERY_S
     left.clear()

@@ -9,11 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from streamlog.client import ClientClosed, TableChange, WrongUse
+from streamlog.client import ClientClosed, TableChange, TableFull
 from streamlog.client.shared_loop import SHARED
 from streamlog.client.sync import Client
-
-OPTIONS = {"require_compaction": False}
 
 
 @pytest.fixture
@@ -25,7 +23,7 @@ def client(bootstrap):
 @pytest.fixture
 def topic(client):
     name = f"table-{uuid.uuid4().hex}"
-    client.admin().create_topic(name, partitions=2)
+    client.admin().create_topic(name, partitions=2, config={"cleanup.policy": "compact"})
     return name
 
 
@@ -34,9 +32,7 @@ def test_a_script_reads_and_watches(client, topic):
     producer = client.producer()
     producer.send(topic, b"1", key=b"a")
     with ThreadPoolExecutor(1) as pool:
-        with client.table(
-            topic, key_deserializer=bytes.decode, value_deserializer=int, **OPTIONS
-        ) as table:
+        with client.table(topic, key_deserializer=bytes.decode, value_deserializer=int) as table:
             assert table == {"a": 1}
             watch = table.watch("a")
             assert watch.get(timeout_ms=1) is None
@@ -52,7 +48,7 @@ def test_a_script_reads_and_watches(client, topic):
 
 
 def test_threads_iterate_while_it_changes(client, topic):
-    producer, table, done = client.producer(), client.table(topic, **OPTIONS), threading.Event()
+    producer, table, done = client.producer(), client.table(topic), threading.Event()
 
     def read():
         while not done.is_set():
@@ -82,7 +78,7 @@ def interrupt_soon():
 
 
 def test_ctrl_c_ends_a_wait_and_leaves_the_table_usable(client, topic):
-    table = client.table(topic, **OPTIONS)
+    table = client.table(topic)
     watch = table.watch()
     with pytest.raises(KeyboardInterrupt):  # noqa: PT012
         interrupt_soon()
@@ -106,9 +102,9 @@ def test_a_load_that_is_interrupted_or_fails_leaves_nothing_open(client, topic):
     handler = signal.signal(signal.SIGINT, raise_interrupt)
     try:
         with pytest.raises(KeyboardInterrupt) as first:
-            client.table(topic, value_deserializer=interrupt, **OPTIONS)
+            client.table(topic, value_deserializer=interrupt)
     finally:
         signal.signal(signal.SIGINT, handler)
-    with pytest.raises(WrongUse, match="not compacted") as second:
-        client.table(topic)
+    with pytest.raises(TableFull) as second:
+        client.table(topic, max_bytes=1)
     assert set(SHARED._open) <= before, (first, second)  # Their tracebacks keep the tables alive.

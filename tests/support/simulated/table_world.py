@@ -1,6 +1,7 @@
 """Nodes in virtual time with the topic `accounts`, and a client that opens tables of it."""
 
 import asyncio
+from dataclasses import replace
 
 from streamlog.client import Operation
 from tests.support.simulated.client_world import ClientWorld, on_topic
@@ -17,13 +18,16 @@ class TableWorld(ClientWorld):
         self.reader = self.client()
         self.complete(self.grant(MAY_READ))
 
+    def configured(self, number, config):
+        return replace(config, retention_check_ms=1_000)
+
     async def create(self, partitions=1, **config):
         settings = {name.replace("_", "."): value for name, value in config.items()}
         await self.admin.create_topic(
             TOPIC,
             partitions=partitions,
             replication_factor=len(self.cluster.nodes),
-            config={"retention.ms": -1, **settings},
+            config={"cleanup.policy": "compact", **settings},
         )
 
     async def write(self, *pairs, **options):
@@ -33,9 +37,7 @@ class TableWorld(ClientWorld):
                 producer.send_nowait(TOPIC, value, key=key, **options)
 
     async def table(self, **options):
-        return await self.reader.table(
-            TOPIC, **{"require_compaction": False, **options}
-        ).__aenter__()
+        return await self.reader.table(TOPIC, **options).__aenter__()
 
     def cut_off(self):
         """Separate the reader from all nodes, until `fabric.unblock_all`."""

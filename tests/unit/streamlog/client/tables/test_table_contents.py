@@ -59,7 +59,7 @@ async def test_catching_up_covers_what_was_acknowledged_before_the_call(world):
 @simulated
 async def test_it_is_readable_only_between_loading_and_closing(world):
     await world.create()
-    table = world.reader.table(TOPIC, require_compaction=False)
+    table = world.reader.table(TOPIC)
     assert table.staleness_ms == math.inf
     with pytest.raises(WrongUse, match="not loaded"):
         table.get(b"a")
@@ -96,9 +96,9 @@ async def test_a_topic_that_is_missing_or_not_compacted_is_refused(world):
 
 @simulated
 async def test_records_without_a_usable_key_are_counted_and_logged_once(world, caplog):
-    await world.create()
+    await world.create(cleanup_policy="delete", retention_ms=-1)
     await world.write((None, b"1"), (b"\xff", b"2"), (b"a", b"3"))
-    table = await world.table(key_deserializer=bytes.decode)
+    table = await world.table(require_compaction=False, key_deserializer=bytes.decode)
     assert (table, table.ignored_records) == ({"a": b"3"}, 2)
     assert [each.why for each in caplog.records if each.msg == "table_record_ignored"] == [
         "it has no key"

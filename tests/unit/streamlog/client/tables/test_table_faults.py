@@ -69,7 +69,7 @@ async def test_losing_the_cluster_during_the_load_is_an_error(world):
     await world.create()
     for number in range(40):
         await world.write((b"%d" % number, world.scheduler.random("v").randbytes(1_000)))
-    table = world.reader.table(TOPIC, require_compaction=False)
+    table = world.reader.table(TOPIC)
     table._reader._fetcher._policy = replace(
         table._reader._fetcher._policy, response_bytes=1, credit_bytes=1
     )

@@ -118,3 +118,8 @@ def text_of(field: str, value: bytes | None) -> dict[str, str | None]:
         return {field: value.decode()}
     except UnicodeDecodeError:
         return {field: base64.b64encode(value).decode(), f"{field}_encoding": "base64"}
+
+
+def records_text(count: int, is_upper_bound: bool) -> str:
+    """Return a number of records, such as "3 records" or "up to 3 records"."""
+    return f"{'up to ' if is_upper_bound else ''}{counted(count, 'record')}"

@@ -49,6 +49,7 @@ class Status:
             retention_used_percent=min(self._retention_used_percent(now), PERCENT_MAX),
             holds_retention=queue.config.hold_retention and not self._why_no_hold(),
         )
+        status.unread_is_upper_bound = status.unread > 0 and self._leaves_out_offsets()
         status.backlog = status.ready + status.leased + status.delayed + status.unread
         status.problems.extend(list(filter(None, self._problems(status)))[:PROBLEMS_MAX])
         return pb.QueueDescription(
@@ -58,6 +59,11 @@ class Status:
             created_at_ms=queue.head.created_at_ms,
             owner=queue.owner.user,
         )
+
+    def _leaves_out_offsets(self) -> bool:
+        topics = filter(None, map(self._view.topic, self._queue.topics))
+        filters = (each.filter.ByteSize() for each in self._queue.definition.bindings)
+        return any(filters) or any(topic.config.compacts for topic in topics)
 
     def _problems(self, status: pb.QueueStatus) -> Iterator[str]:
         queue = self._queue
@@ -83,8 +89,9 @@ class Status:
         waiting = (
             "behind an earlier message of their key" if queue.config.order == "key" else "ready"
         )
+        unread = f"{'up to ' if status.unread_is_upper_bound else ''}{status.unread:,}"
         return (
-            f"the queue has reached {limit}, so {status.unread:,} unread messages wait:"
+            f"the queue has reached {limit}, so {unread} unread messages wait:"
             f" {status.leased:,} are leased, {status.delayed:,} wait for a retry,"
             f" {status.ready:,} are {waiting}, and {status.dead:,} are to become dead letters"
         )

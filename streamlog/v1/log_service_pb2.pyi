@@ -136,7 +136,7 @@ class PartitionMetadata(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., leader_node_id: _Optional[int] = ..., leader_term: _Optional[int] = ..., replica_node_ids: _Optional[_Iterable[int]] = ..., group_id: _Optional[int] = ..., moving: bool = ..., leaving_node_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TopicMetadata(_message.Message):
-    __slots__ = ("name", "topic_id", "partitions", "routing", "error", "max_batch_bytes", "retention_ms", "dense_offsets")
+    __slots__ = ("name", "topic_id", "partitions", "routing", "error", "max_batch_bytes", "retention_ms", "dense_offsets", "compacted")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -145,6 +145,7 @@ class TopicMetadata(_message.Message):
     MAX_BATCH_BYTES_FIELD_NUMBER: _ClassVar[int]
     RETENTION_MS_FIELD_NUMBER: _ClassVar[int]
     DENSE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    COMPACTED_FIELD_NUMBER: _ClassVar[int]
     name: str
     topic_id: int
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionMetadata]
@@ -153,7 +154,8 @@ class TopicMetadata(_message.Message):
     max_batch_bytes: int
     retention_ms: int
     dense_offsets: bool
-    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionMetadata, _Mapping]]] = ..., routing: _Optional[_Union[Routing, _Mapping]] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., max_batch_bytes: _Optional[int] = ..., retention_ms: _Optional[int] = ..., dense_offsets: bool = ...) -> None: ...
+    compacted: bool
+    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionMetadata, _Mapping]]] = ..., routing: _Optional[_Union[Routing, _Mapping]] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., max_batch_bytes: _Optional[int] = ..., retention_ms: _Optional[int] = ..., dense_offsets: bool = ..., compacted: bool = ...) -> None: ...
 
 class GetMetadataResponse(_message.Message):
     __slots__ = ("cluster_id", "nodes", "topics", "metadata_offset")

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from streamlog.cli.escaping import printable
 from streamlog.cli.output import Cell, counted, duration_text, partitions_text, table, time_text
 from streamlog.model.csv_escaping import csv_cell
+from streamlog.model.text import records_text
 from streamlog.tools.doctor.stalls import NOT_KNOWN, stall_of
 
 if TYPE_CHECKING:
@@ -144,7 +145,7 @@ def lag_line(group: GroupDescription) -> str:
         return "lag: not known" if group.partitions else "lag: it has read nothing"
     line = "lag: none"
     if group.lag_records:
-        line = f"lag: {counted(group.lag_records, 'record')}, the oldest unread for"
+        line = f"lag: {records_text(group.lag_records, group.lag_is_upper_bound)}, the oldest unread for"
         line += f" {duration_text((group.lag_seconds or 0) * 1_000)}"
     if unknown := sum(each.lag_records is None for each in group.partitions):
         line += f", {counted(unknown, 'partition')} not known"

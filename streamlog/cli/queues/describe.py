@@ -79,6 +79,8 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
         *(f"! {printable(each)}" for each in findings),
     ]
     counts = table([content], [*_COUNTS, "waiting_receivers"])
+    if details.unread_is_upper_bound:
+        counts += "\nUNREAD and BACKLOG are upper bounds, because of a filter or a compacted topic."
     at_least = "at least " if waiting == DEAD_LETTERS_COUNTED_MAX and not in_sqs else ""
     stored = "an unknown number" if waiting is None else f"{at_least}{waiting:,}"
     dead = f"dead letters: {stored} waiting, {details.dead:,} not stored yet"

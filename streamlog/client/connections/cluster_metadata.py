@@ -88,6 +88,7 @@ class TopicView:
     retention_ms: int = 0
     """The topic's retention, or 0 if it is unlimited or unknown."""
     partitions: list[PartitionView] = field(default_factory=list)
+    compacted: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -526,6 +527,7 @@ class ClusterMetadata:
         view = known or TopicView(topic.name, topic.topic_id, 0, 0, 0)
         view.batch_bytes_max = topic.max_batch_bytes
         view.retention_ms = topic.retention_ms
+        view.compacted = topic.compacted
         view.routing_partitions = topic.routing.partition_count or count
         view.routing_epoch = topic.routing.epoch
         while len(view.partitions) < count:

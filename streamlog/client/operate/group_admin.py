@@ -20,7 +20,7 @@ from streamlog.client.arguments import (
     whole_number,
 )
 from streamlog.client.connections.backoff import RetryBudget
-from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.connections.cluster_metadata import ClusterMetadata, TopicView
 from streamlog.client.connections.connection import all_pages
 from streamlog.client.connections.offset_lookup import OffsetLookup, RecordAt
 from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown, rejected
@@ -140,7 +140,14 @@ class GroupOperations:
             described.coordinator_term,
             tuple(member(each, names) for each in described.members),
             tuple(
-                _with_lag(pair, owners.get(pair, ""), commits.get(pair), records.get(pair), wall_ms)
+                _with_lag(
+                    pair,
+                    owners.get(pair, ""),
+                    commits.get(pair),
+                    records.get(pair),
+                    wall_ms,
+                    self._metadata.known_topic(pair.topic),
+                )
                 for pair in pairs
             ),
             unowned,
@@ -358,6 +365,7 @@ def _with_lag(
     committed: CommittedOffset | None,
     at: RecordAt | None,
     wall_ms: int,
+    topic: TopicView | None,
 ) -> GroupPartitionLag:
     lag_records: int | None = None
     lag_seconds: float | None = None
@@ -376,4 +384,5 @@ def _with_lag(
         at.end_offset if at is not None else None,
         lag_records,
         lag_seconds,
+        compacted=topic is not None and topic.compacted,
     )

@@ -181,6 +181,8 @@ class GroupPartitionLag:
             upper bound. It is None if the leader did not answer or nothing was committed.
         lag_seconds: The age of the oldest unread record by its timestamp, or 0.0 if there is none.
             It is None whenever `lag_records` is.
+        compacted: Whether the topic is compacted. `lag_records` is then only an upper bound, because
+            it includes the offsets of removed records.
     """
 
     topic: str
@@ -191,6 +193,7 @@ class GroupPartitionLag:
     end_offset: int | None
     lag_records: int | None
     lag_seconds: float | None
+    compacted: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -275,6 +278,11 @@ class GroupDescription:
         """The total lag of all partitions whose lag is known, or None if none is known."""
         known = [each.lag_records for each in self.partitions if each.lag_records is not None]
         return sum(known) if known else None
+
+    @property
+    def lag_is_upper_bound(self) -> bool:
+        """Whether `lag_records` includes offsets of a compacted topic, which may have no record."""
+        return any(each.compacted and each.lag_records for each in self.partitions)
 
     @property
     def lag_seconds(self) -> float | None:

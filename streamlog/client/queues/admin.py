@@ -92,6 +92,8 @@ class QueueDescription:
         backlog: The sum of `ready`, `leased`, `delayed` and `unread`.
         retention_used_percent: How much of its topic's retention the oldest message has used up.
         holds_retention: Whether the queue keeps retention from deleting its backlog.
+        unread_is_upper_bound: Whether `unread` and `backlog` may include offsets that will not become
+            messages, because the queue has a filter or one of its topics is compacted.
     """
 
     name: str
@@ -114,6 +116,7 @@ class QueueDescription:
     backlog: int = 0
     retention_used_percent: int = 0
     holds_retention: bool = False
+    unread_is_upper_bound: bool = False
 
 
 class QueueOperations:

@@ -119,6 +119,7 @@ class MetadataService(ByListener):
             max_batch_bytes=self._batch_bytes_max(topic.config.max_batch_bytes),
             retention_ms=_oldest_ms(topic.config),
             dense_offsets=topic.slot_bits > 0,
+            compacted=topic.config.compacts,
         )
         live = self._host.live_nodes()
         for number, partition in enumerate(topic.partitions):

@@ -51,6 +51,7 @@ class Lag:
     seconds: float | None
     topics: tuple[str, ...]
     state: State
+    is_upper_bound: bool
 
 
 def by_lag(lag: Lag | None) -> tuple[float, int]:
@@ -112,7 +113,12 @@ async def _lags(admin: Admin) -> dict[str, Lag]:
                 topics = tuple(dict.fromkeys(partition.topic for partition in group.partitions))
                 state = state_of(group, stall_now(group))
                 lags[each.name] = Lag(
-                    each.name, group.lag_records, group.lag_seconds, topics, state
+                    each.name,
+                    group.lag_records,
+                    group.lag_seconds,
+                    topics,
+                    state,
+                    group.lag_is_upper_bound,
                 )
 
     await asyncio.gather(*(describe() for _ in range(DESCRIBED_AT_ONCE)))

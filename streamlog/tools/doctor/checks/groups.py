@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.settings.topic import DAY_MS, TopicConfig
-from streamlog.model.text import counted, duration_text, size_text
+from streamlog.model.text import counted, duration_text, records_text, size_text
 from streamlog.tools.doctor.facts import Facts
 from streamlog.tools.doctor.finding import Symptom, command, first_of
 from streamlog.tools.doctor.replicas import counts_records
@@ -122,9 +122,10 @@ def group_stuck(facts: Facts) -> Iterator[Symptom]:
             yield _stuck_on(group, stall.cause)
         elif stall.partitions:
             waiting = sum(each.lag_records or 0 for each in stall.partitions)
+            is_bound = any(each.compacted for each in stall.partitions)
             yield Symptom(
                 f"group {group.name} is stuck in {first_of(map(_name, stall.partitions))}, where"
-                f" {counted(waiting, 'record')} waited for up to"
+                f" {records_text(waiting, is_bound)} waited for up to"
                 f" {duration_text(_lag_ms(stall.partitions[0]))}; {NOT_KNOWN}",
                 "Look at the consumer's log, and restart a consumer that hangs. The command shows"
                 " each member's client id and host.",
@@ -164,7 +165,7 @@ def group_without_members(facts: Facts) -> Iterator[Symptom]:
         if idle_ms >= RESTART_MS:
             yield Symptom(
                 f"group {group.name} has had no members for {duration_text(idle_ms)}, and is"
-                f" {counted(group.lag_records, 'record')} behind",
+                f" {records_text(group.lag_records, group.lag_is_upper_bound)} behind",
                 "Start its consumers. If nobody needs the group any more, delete it.",
                 command("group delete", group.name),
             )

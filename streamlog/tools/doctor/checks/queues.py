@@ -33,9 +33,10 @@ def queue_near_retention(facts: Facts) -> Iterator[Symptom]:
     """Find the queues whose oldest message has used up more than half of its topic's retention."""
     for queue in sorted(facts.queues, key=lambda each: -each.retention_used_percent):
         if queue.retention_used_percent > RETENTION_PERCENT_MAX and not queue.holds_retention:
+            bound = "up to " if queue.unread_is_upper_bound else ""
             lost = f"; it has had {counted(queue.totals.deleted, 'message')} deleted before their delivery"
             yield Symptom(
-                f"queue {queue.name} has a backlog of {counted(queue.backlog, 'message')}, and the"
+                f"queue {queue.name} has a backlog of {bound}{counted(queue.backlog, 'message')}, and the"
                 f" oldest has used up {queue.retention_used_percent}% of its topic's retention"
                 + (lost if queue.totals.deleted else ""),
                 "Start more workers. Until they have caught up, set hold.retention if the disks"

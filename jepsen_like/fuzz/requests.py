@@ -130,6 +130,10 @@ def _samples(rng: Random, method: str, name: str, topic_id: int) -> list[Any]:
             return [{"entries": entries[:2]}, {"entries": entries[2:]}]
         case "Fetch":
             return [{"partitions": offsets, "credit_bytes": 1 << 20}, {"removals": [place]}]
+        case "EraseKeys":
+            return [{**place, "topic": name, "partitions": [0], "keys": [b"key", b""]}]
+        case "DescribeErasure":
+            return [{**place, "topic": name, "orders": [{"position": offset}], "finish": True}]
         case "Subscribe":
             return [{"topic": name, "start": 1, "offsets": [{"offset": offset}][: offset % 2]}]
         case "Membership":

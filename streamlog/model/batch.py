@@ -174,9 +174,11 @@ class BatchHeader(NamedTuple):
         """Return the positions at which the frame begins and ends in its Raft log."""
         base = self.base_offset
         end = base + self.last_offset_delta + 1
-        if slot := self.delete_horizon_ms:
+        slot = self.delete_horizon_ms
+        if self.format_and_flags & (CONTROL | HAS_DELETE_HORIZON):
             return _positions(base, end, self.format_and_flags, slot)
-        return base, end
+        bits = slot >> SLOT_BITS_AT & SLOT_BITS_MASK  # Every append comes here, so it saves a call.
+        return base << bits | slot & (1 << bits) - 1, end << bits
 
     @property
     def span(self) -> int:

@@ -122,7 +122,7 @@ class NodeParts:
             settings = unknown_topic if topic is None else topic.config
             age_ms = settings.segment_ms
             # Only a closed segment starts a compaction.
-            if settings.compacts and settings.max_compaction_lag_ms != UNLIMITED:
+            if settings.max_compaction_lag_ms != UNLIMITED and settings.compacts:
                 age_ms = min(age_ms, max(settings.max_compaction_lag_ms, SECOND_MS))
             return segment_settings(settings.segment_bytes, age_ms)
 

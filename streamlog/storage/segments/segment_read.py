@@ -9,7 +9,7 @@ a valid checksum too. A damaged range is checked in the same way, so that the fr
 damage can still be read.
 
 A reader that continues where its last result ended starts at the beginning of a range. It reads
-nothing twice and walks no frames.
+nothing twice and walks at most one frame.
 """
 
 from __future__ import annotations
@@ -89,8 +89,8 @@ def extract(
                 at, f"CRC32C of {range_end - at} bytes is {found:#010x}, not {checksum:#010x}"
             )
         at = range_end
-    if plan.first_offset == start and 0 <= plan.end_offset <= end and len(data) <= max_bytes:
-        return data
+    if 0 <= plan.end_offset <= end and len(data) <= max_bytes:
+        return data if plan.first_offset == start else _from_frame_of(data, start)
     if not plan.ranges:
         data = _checked(data, plan.first_offset, end, check_place)
     return _cut(data, start, end, max_bytes)
@@ -119,6 +119,17 @@ def _checked(data: bytes, offset: int, end: int, check_place: CheckPlace) -> byt
         _, offset = header.positions()
         at += header.frame_bytes
     return data[:at]
+
+
+def _from_frame_of(data: bytes, start: int) -> bytes:
+    """Drop the frames before the one that holds `start`, without walking the others."""
+    at = 0
+    while at < len(data):
+        length, _, frame_end = read_positions(data, at)
+        if frame_end > start:
+            return data[at:]
+        at += length
+    raise CorruptFrame(at, f"no frame holds offset {start}")
 
 
 def _cut(data: bytes, start: int, end: int, max_bytes: int) -> bytes:

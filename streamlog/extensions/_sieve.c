@@ -24,6 +24,16 @@ static PyObject *none_if_declined(PyObject *result) {
     return result || PyErr_Occurred() ? result : Py_NewRef(Py_None);
 }
 
+static PyObject *uncompressed_bytes(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *frames;
+    Number bytes_max;
+    size_t count;
+    uint64_t size;
+    if (!PyArg_ParseTuple(args, "SK", &frames, &bytes_max)) return NULL;
+    if (!measure_run(span_of(frames), bytes_max, &count, &size)) Py_RETURN_NONE;
+    return PyLong_FromUnsignedLongLong(size);
+}
+
 /* The table of keys. --------------------------------------------------------------------------- */
 
 typedef struct {
@@ -59,7 +69,7 @@ static void key_table_free(PyObject *self) {
 static Py_ssize_t key_table_length(PyObject *self) { return (Py_ssize_t)table_of(self)->key_count; }
 
 static SipDigest digest_of(const Table *table, PyObject *key) {
-    return siphash(table->secret, (uint8_t *)PyBytes_AS_STRING(key), (size_t)PyBytes_GET_SIZE(key));
+    return siphash(table->secret, span_of(key).data, span_of(key).size);
 }
 
 static PyObject *no_room(void) { return PyErr_Format(PyExc_OverflowError, "the key table is full"); }
@@ -402,6 +412,7 @@ static PyObject *rewrite(PyObject *Py_UNUSED(module), PyObject *args) {
 /* The module. ---------------------------------------------------------------------------------- */
 
 static PyMethodDef FUNCTIONS[] = {
+    {"uncompressed_bytes", uncompressed_bytes, METH_VARARGS, NULL},
     {"map_keys", map_keys, METH_VARARGS, NULL},
     {"count_removed", count_removed, METH_VARARGS, NULL},
     {"rewrite", rewrite, METH_VARARGS, NULL},

@@ -49,6 +49,9 @@ class SieveCodec(Protocol):
 
     SLOT_BYTES: int
 
+    def uncompressed_bytes(self, frames: bytes, bytes_max: int, /) -> int | None:
+        """Return the uncompressed size of the frames that the other functions would handle."""
+
     def map_keys(
         self,
         frames: bytes,

@@ -40,6 +40,10 @@ typedef struct {
     size_t batch_count, item_count;
 } Run;
 
+static inline Span span_of(PyObject *bytes) {
+    return (Span){(const uint8_t *)PyBytes_AS_STRING(bytes), (size_t)PyBytes_GET_SIZE(bytes)};
+}
+
 static inline bool is_timestamp(int64_t time_ms) {
     return -TIMESTAMP_MS_MAX <= time_ms && time_ms <= TIMESTAMP_MS_MAX;
 }
@@ -65,7 +69,7 @@ static bool open_payload(Batch *batch, PyObject *frames, PyObject *decompress) {
         Py_ssize_t at = (Py_ssize_t)batch->position;
         PyObject *plain = batch->decompressed = PyObject_CallFunction(decompress, "On", frames, at);
         if (!plain || !PyBytes_CheckExact(plain)) return false;
-        batch->plain = (Span){(uint8_t *)PyBytes_AS_STRING(plain), (size_t)PyBytes_GET_SIZE(plain)};
+        batch->plain = span_of(plain);
     }
     /* A record takes at least two bytes. */
     return batch->plain.size <= PAYLOAD_BYTES_MAX && batch->count <= batch->plain.size / 2 &&
@@ -73,17 +77,24 @@ static bool open_payload(Batch *batch, PyObject *frames, PyObject *decompress) {
            (is_kafka(frame) || batch->plain.size == field(frame, UNCOMPRESSED_BYTES));
 }
 
-/* Takes the first frames, up to the one that reaches `bytes_max` uncompressed bytes. */
-static bool open_run(Run *run, PyObject *frames, PyObject *decompress, uint64_t bytes_max) {
-    Span input = {(const uint8_t *)PyBytes_AS_STRING(frames), (size_t)PyBytes_GET_SIZE(frames)};
-    *run = (Run){0};
-    if (__BYTE_ORDER__ != __ORDER_LITTLE_ENDIAN__) return false;
-    size_t count = 0;
+/* Counts the first frames and their uncompressed bytes, up to the frame that reaches `bytes_max`. */
+static bool measure_run(Span input, uint64_t bytes_max, size_t *count, uint64_t *size) {
     Frame frame;
-    for (uint64_t at = 0, size = 0; at < input.size && size < bytes_max; at += frame.size, count++) {
+    *count = 0, *size = 0;
+    for (size_t at = 0; at < input.size && *size < bytes_max; at += frame.size, ++*count) {
         if (!read_whole_frame(input, at, &frame)) return false;
-        size += field(&frame, UNCOMPRESSED_BYTES);
+        *size += field(&frame, UNCOMPRESSED_BYTES);
     }
+    return __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__;
+}
+
+static bool open_run(Run *run, PyObject *frames, PyObject *decompress, uint64_t bytes_max) {
+    Span input = span_of(frames);
+    size_t count;
+    uint64_t size;
+    Frame frame;
+    *run = (Run){0};
+    if (!measure_run(input, bytes_max, &count, &size)) return false;
     if (count == 0 || !(run->batches = new_array(count, sizeof(Batch)))) return false;
     for (size_t at = 0; run->batch_count < count; at += frame.size) {
         read_frame(input, at, &frame);

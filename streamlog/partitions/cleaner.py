@@ -72,7 +72,7 @@ class Cleaner:
         self.passes = 0
         """The number of passes that have finished since the node started."""
         self.read_bytes = 0
-        """The stored bytes that passes have read since the node started."""
+        """The bytes that passes have read since the node started, at their uncompressed size."""
         self.removed_records = 0
         """The number of records that passes have removed from this node's replicas."""
 

@@ -452,8 +452,9 @@ class NodeConfig:
     )
     cleaner_bytes_per_second: int = setting(
         IntegerSetting(64 * MIB, 64 * KIB, 16 * GIB),
-        "How fast the node reads stored data while it compacts, merges or erases records. Raise it"
-        " if the cleaner falls behind, and lower it if cleaning slows clients down.",
+        "How fast the node reads stored data while it compacts, merges or erases records."
+        " Compressed batches count at their uncompressed size. Raise it if the cleaner falls"
+        " behind, and lower it if cleaning slows clients down.",
         live=True,
     )
     cleaner_memory_bytes: int = setting(

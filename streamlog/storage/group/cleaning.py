@@ -25,7 +25,7 @@ from replication.types import Offset, Position
 from streamlog.storage.group.group_files import LogHost
 from streamlog.storage.group.records import StoredRecords
 from streamlog.storage.history.history_file import FileWriter, HistoryFile
-from streamlog.storage.history.sieve import KeyMap, Rewriter, Rules
+from streamlog.storage.history.sieve import KeyMap, Rewriter, Rules, cost_bytes
 from streamlog.storage.segments.orders import Order
 
 READ_BYTES: Final = 256 << 10
@@ -98,7 +98,7 @@ class CleaningPass:
     ) -> None:
         """`order` is committed, and a checkpoint covers the log up to its `rewrite_below`.
 
-        `pace` is awaited with the size of each read, and may pause the pass.
+        `pace` is awaited with the `cost_bytes` of each read, and may pause the pass.
         """
         self._records, self._history, self._order = records, records.history, order
         self._settings, self._host, self._pace = settings, host, pace
@@ -231,7 +231,7 @@ class CleaningPass:
     async def _read(self, offset: Offset, end: Offset) -> bytes:
         position = self._records.creation.first_position(end)
         frames = await self._records.read(offset, position, READ_BYTES)
-        await self._pace(len(frames))
+        await self._pace(cost_bytes(frames))
         return frames
 
     async def _write(self, writer: FileWriter, frames: bytes) -> None:

@@ -74,6 +74,19 @@ def _batches(frames: bytes) -> Iterator[tuple[BatchHeader, bytes]]:
             return
 
 
+def cost_bytes(frames: bytes) -> int:
+    """Return what one call with these frames counts against the cleaner's rate.
+
+    That is the uncompressed size of the frames that it handles, because the CPU time follows it.
+    It is at least the stored size of all frames, which had to be read.
+    """
+    codec = compiled_sieve.codec
+    size_bytes = codec.uncompressed_bytes(frames, CALL_BYTES) if codec else None
+    if size_bytes is None:
+        size_bytes = sum(header.uncompressed_bytes for header, _ in _batches(frames))
+    return max(size_bytes, len(frames))
+
+
 def _records(header: BatchHeader, payload: bytes) -> list[Record]:
     """Return the batch's records. Raises MalformedPayload, also if they contradict the header."""
     if header.control or not header.record_count:

@@ -7,6 +7,7 @@ import sys
 import tracemalloc
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from itertools import product
 from types import SimpleNamespace
 from typing import Any
 
@@ -191,7 +192,8 @@ def cleaned(frames, given_pass):
     while rewriter.end < ends[-1]:
         written.append(rewriter.feed(read(rewriter.end)))
     written.append(rewriter.finish())
-    return survives, rewriter.removed, rewriter.first_tombstone, written
+    costs = [sieve.cost_bytes(read(offset)) for offset in (0, *ends[:-1])]
+    return costs, survives, rewriter.removed, rewriter.first_tombstone, written
 
 
 def outcome(frames, given_pass, codec):
@@ -237,6 +239,27 @@ def test_usual_batches_are_taken_and_give_the_same_bytes(batches, given_pass):
 def test_calls_in_python_and_in_c_can_alternate(batches, given_pass):
     frames = frames_of(each.draft() for each in batches)
     assert outcome(frames, given_pass, CODEC) == outcome(frames, given_pass, None)
+
+
+@pytest.mark.parametrize("is_kafka", [False, True])
+def test_every_bound_gives_the_same_result_at_every_offset(is_kafka):
+    """Random passes rarely put a bound exactly on the record that it decides about."""
+    values = [b"1", None, b"2" * 60]
+    records = [Record(key=key, value=value) for key, value in zip(KEYS, values, strict=False)]
+    records[0].offset_delta = 1  # A start within this hole removes no record of the batch.
+    frames = frames_of([Stored(records, is_kafka).draft()] * 3)
+    erasure = Erasure.of(KEYS, b"salt")
+    for at in range(13):
+        bounds: list[dict[str, Any]] = [
+            {"start": at},
+            {"mapped": (0, at)},
+            {"mapped": (at, 12)},
+            {"tombstones_below": at},
+            {"erasures": ((at, erasure),)},
+        ]
+        for bound, merged_bytes in product(bounds, (100, 1 << 18)):
+            given_pass = replace(Pass(mapped=None, merged_bytes=merged_bytes), **bound)
+            assert only_compiled(frames, given_pass) == outcome(frames, given_pass, None), bound
 
 
 SAMPLE = [

@@ -352,6 +352,16 @@ def test_the_cleaner_keeps_to_its_rate(make_world):
     assert 0.8 < world.parts(1).data.cleaner.read_bytes / (15 * 65_536) < 1.2
 
 
+def test_compressed_records_count_against_the_rate_at_their_full_size(make_world):
+    config = {**NOT_COMPACTED, "compression.type": "zstd", "segment.ms": "1000"}
+    world = make_world(config, cleaner_bytes_per_second=65_536)
+    for _ in range(4):
+        world.put(*((b"k%d" % number, bytes(8_192)) for number in range(8)))
+    world.configure(cleanup_policy="compact")
+    world.wait(lambda: world.parts(1).data.cleaner.passes > 0)
+    assert world.parts(1).data.cleaner.read_bytes >= 2 * 4 * 65_536
+
+
 def test_a_topic_can_be_deleted_while_it_is_cleaned(make_world):
     world = make_world(NOT_COMPACTED, cleaner_bytes_per_second=65_536)
     fill(world, keys=1_000_000, size=1_000)

@@ -39,7 +39,8 @@ def choose(arguments: argparse.Namespace) -> dict[str, Workload]:
     for name, workload in known.items():
         sides = [*workload.sides, *workload.more_sides]
         if arguments.only:
-            sides = [side for side in sides if side in map(SIDES.get, arguments.only)]
+            wanted = {SIDES[each].name for each in arguments.only}
+            sides = [side for side in sides if side.name in wanted]
         elif arguments.quick:
             sides = list(workload.sides)
         if name in names:
@@ -87,6 +88,7 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     add("--quick", action="store_true", help="Do less work. The run takes about ten minutes.")
     add("--kafka", action="store_true", help="Run the workloads of Kafka's clients.")
     add("--queues", action="store_true", help="Run the workloads of queues.")
+    add("--cleaner", action="store_true", help="Run the workloads of the cleaner.")
     add("--rounds", type=int, default=ROUNDS, help="Run this many rounds (default %(default)s).")
     add("--json", type=Path, metavar="FILE", help="Replace this file with the run's figures.")
     add = parser.add_mutually_exclusive_group().add_argument
@@ -97,6 +99,8 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
         arguments.workloads += suite.KAFKA_CLIENTS
     if arguments.queues:
         arguments.workloads += suite.QUEUES
+    if arguments.cleaner:
+        arguments.workloads += suite.CLEANER
     known = secure.SUITE if arguments.secure else suite.SUITE
     for name in arguments.workloads:
         if name not in known:

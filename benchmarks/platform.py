@@ -24,11 +24,15 @@ class Platform(System):
     name = "streamlog"
     clients = "platform"
     secure = False
+    defaults: Mapping[str, str] = {}
+    """The nodes get these environment variables."""
 
     def __init__(self, directory: Path, nodes: int) -> None:
         super().__init__(directory, nodes)
         forget_client_variables()
-        self._cluster = LocalCluster(directory, nodes, secure=self.secure, kafka=True)
+        self._cluster = LocalCluster(
+            directory, nodes, secure=self.secure, kafka=True, defaults=self.defaults
+        )
         self.bootstrap = self._cluster.bootstrap
         self.kafka_bootstrap = self._cluster.kafka_bootstrap
         self.variables = self._cluster.client_environment

@@ -72,3 +72,15 @@ def stopwatch(pids: Sequence[int]) -> Callable[[int], dict[str, float]]:
 def resident_mb(pid: int) -> float:
     """Return a process's resident memory, in millions of bytes."""
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * PAGE_BYTES / 1e6
+
+
+def peak_watch(pid: int) -> Callable[[], float]:
+    """Return a function that gives the most MB by which the resident memory has grown since now."""
+    Path(f"/proc/{pid}/clear_refs").write_text("5")  # This resets the peak: see proc(5).
+    before_mb = resident_mb(pid)
+
+    def growth_mb() -> float:
+        status = Path(f"/proc/{pid}/status").read_text()
+        return int(status.partition("VmHWM:")[2].split()[0]) * 1_024 / 1e6 - before_mb
+
+    return growth_mb

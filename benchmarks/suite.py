@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from benchmarks import kafka_clients, queue_features, queues, workloads
+from benchmarks import compaction, kafka_clients, queue_features, queues, workloads
+from benchmarks.cleaners import CleaningKafka, CleaningPlatform, UnthrottledPlatform
 from benchmarks.groups.kafka import CLASSIC, NEW, NEW_FASTEST, Variant
 from benchmarks.kafka_drivers import CONFLUENT, JAVA
 from benchmarks.peers.kafka import KafkaWithShareGroups
@@ -209,6 +210,54 @@ QUEUES = {
 }
 
 
+THROTTLED, UNTHROTTLED, KAFKA_CLEANER = (
+    Side(kind.name, kind) for kind in (CleaningPlatform, UnthrottledPlatform, CleaningKafka)
+)
+
+
+def _cleaning(title: str, compression: str | None) -> Workload:
+    return Workload(
+        partial(compaction.rate, compression=compression),
+        [
+            Line(f"compact {title} [MB/s]", "mb_per_s", _at_least(1, KAFKA)),
+            Line("  nodes' CPU for each record [µs]", "nodes_cpu_us"),
+            Line("  read the result [records/s]", "restore_per_s"),
+        ],
+        (UNTHROTTLED, KAFKA_CLEANER),
+    )
+
+
+CLEANER = {
+    "cleaner-uncompressed": _cleaning("uncompressed batches", "none"),
+    "cleaner-zstd": _cleaning("zstd batches", "zstd"),
+    "cleaner-singles": _cleaning("batches of one record", None),
+    "cleaner-keys": Workload(
+        compaction.many_keys,
+        [
+            Line(
+                f"compact {compaction.MANY_KEYS:,} keys: extra memory [MB]",
+                "extra_mb",
+                _at_most(300),
+            ),
+            Line("  time [s]", "seconds"),
+            Line("  passes", "passes"),
+        ],
+        (UNTHROTTLED,),
+    ),
+    "cleaner-latency": Workload(
+        compaction.latency,
+        [
+            Line("a producer's p99 before compaction [ms]", "alone"),
+            Line("  during compaction [ms]", "cleaning"),
+            Line("  the cleaner meanwhile [MB/s]", "mb_per_s"),
+            Line("a producer's p99 during compaction ÷ before", "factor", _at_most(2)),
+        ],
+        (THROTTLED,),
+        (KAFKA_CLEANER,),
+    ),
+}
+
+
 def _group(members: int, variant: Variant) -> Workload:
     title, goals = f"{members} members, {variant.name}", _at_most(0.2) if variant is NEW else []
     return Workload(
@@ -279,6 +328,7 @@ TABLES = {
     "Kafka's clients on both sides": KAFKA_CLIENTS,
     "Each system's own client": NATIVE_CLIENT,
     "Queues": QUEUES,
+    "The cleaner": CLEANER,
     "Other workloads": OTHERS,
 }
 SUITE = {name: workload for table in TABLES.values() for name, workload in table.items()}

@@ -33,11 +33,13 @@ class Amounts:
     crowd: int
     keyed: int
     sqs_messages: int
+    changelog: int
     crowd_s_max: float
     """Producers of confluent-kafka that send one record at a time are timed for at most this long."""
     commits_s: float
     queue_s: float
     history_phase_s: float
+    cleaner_quiet_s: float
     group_partitions: int
     group_deaths: bool
     server_warm_up_s: float
@@ -52,10 +54,12 @@ QUICK = Amounts(
     crowd=8_192,
     keyed=500_000,
     sqs_messages=16_000,
+    changelog=1_500_000,
     crowd_s_max=2.5,
     commits_s=3.0,
     queue_s=1.5,
     history_phase_s=2.0,
+    cleaner_quiet_s=8.0,
     group_partitions=100,
     group_deaths=False,
     server_warm_up_s=30.0,
@@ -69,10 +73,12 @@ FULL = Amounts(
     crowd=65_536,
     keyed=2_000_000,
     sqs_messages=48_000,
+    changelog=4_000_000,
     crowd_s_max=120.0,
     commits_s=5.0,
     queue_s=4.0,
     history_phase_s=10.0,
+    cleaner_quiet_s=20.0,
     group_partitions=1_000,
     group_deaths=True,
     server_warm_up_s=90.0,

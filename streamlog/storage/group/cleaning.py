@@ -27,6 +27,7 @@ from streamlog.storage.group.records import StoredRecords
 from streamlog.storage.history.history_file import FileWriter, HistoryFile
 from streamlog.storage.history.sieve import KeyMap, Rewriter, Rules, cost_bytes
 from streamlog.storage.segments.orders import Order
+from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 
 READ_BYTES: Final = 256 << 10
 FILES_MAX: Final = 1_000
@@ -55,6 +56,7 @@ class _Source(NamedTuple):
     end: Offset
     size_bytes: int
     created_at_ms: int
+    newest_ms: int
     file: HistoryFile | None
 
 
@@ -145,17 +147,19 @@ class CleaningPass:
         return keys, min(offset, end)
 
     async def _sources(self, end: Offset) -> list[_Source]:
-        sources = [
-            _Source(
-                file.info.base, file.info.end, file.info.size_bytes, file.info.created_at_ms, file
-            )
-            for file in self._history.files
-        ]
+        sources = []
+        for file in self._history.files:
+            info = file.info
+            times_ms = info.created_at_ms, info.max_timestamp_ms
+            sources.append(_Source(info.base, info.end, info.size_bytes, *times_ms, file))
         offset_at = self._records.creation.offset_at
         base = max(self._history.end_offset, self._start)
-        for segment in self._records.segments.segments:
+        for segment in list(self._records.segments.segments):
             if (stop := min(offset_at(Position(segment.end)), end)) > base:
-                sources.append(_Source(base, stop, segment.size, segment.created_at_ms, None))
+                if segment.max_timestamp_ms is None:
+                    await segment.load_index()
+                times_ms = segment.created_at_ms, segment.max_timestamp_ms or NO_TIMESTAMP
+                sources.append(_Source(base, stop, segment.size, *times_ms, None))
                 base = stop
         return sources
 
@@ -184,7 +188,7 @@ class CleaningPass:
 
     async def _is_unchanged(self, group: Sequence[_Source], rules: Rules, mapped: Offset) -> bool:
         """Return whether the group is one file of the history that loses no record."""
-        offset, end, _, _, file = group[0]
+        offset, end, *_, file = group[0]
         if len(group) > 1 or file is None:
             return False
         tombstone = file.info.first_tombstone
@@ -206,6 +210,7 @@ class CleaningPass:
             self._records.segments.directory.identity,
             self._settings.compression_level,
         )
+        newest_ms = max(source.newest_ms for source in group)
         while offset < end:
             rewriter = Rewriter(rules, identity, offset, level)
             writer = self._history.new_file(offset, group[0].created_at_ms)
@@ -214,7 +219,7 @@ class CleaningPass:
                 await self._write(writer, await self._worker.run(partial(rewriter.feed, frames)))
             await self._write(writer, await self._worker.run(rewriter.finish))
             async with self._history.changing():
-                files.append(await writer.finish(rewriter.first_tombstone))
+                files.append(await writer.finish(rewriter.first_tombstone, newest_ms))
             offset, self.removed = writer.end, self.removed + rewriter.removed
         invariant(offset == end, "a source ends where a batch does", offset=offset, end=end)
         return files

@@ -80,7 +80,7 @@ class IncomingHistory:
                 return
             if (writer.end, writer.size_bytes) != (info.end, info.size_bytes):
                 raise self._mismatch(f"a file ends at offset {writer.end}, which {info} does not")
-            self._files.append(await writer.finish(info.first_tombstone))
+            self._files.append(await writer.finish(info.first_tombstone, info.max_timestamp_ms))
             self._writer = None
 
     def check_complete(self) -> None:

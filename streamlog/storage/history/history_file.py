@@ -128,8 +128,12 @@ class FileWriter:
             self._synced_bytes = segment.size
             await directory.sync()
 
-    async def finish(self, first_tombstone: Offset | None) -> HistoryFile:
-        """Make the file and its indexes durable within its directory. Raises OSError."""
+    async def finish(self, first_tombstone: Offset | None, newest_ms: int) -> HistoryFile:
+        """Make the file and its indexes durable within its directory. Raises OSError.
+
+        `newest_ms` is the largest timestamp of the files that went into this one. Retention goes by
+        it, so that the start passes no offset sooner than it would have without the cleaning.
+        """
         segment = self._segment
         segment.seal()
         await self.directory.sync()
@@ -142,7 +146,7 @@ class FileWriter:
             self.end,
             segment.size,
             self._created_at_ms,
-            segment.max_timestamp_ms,
+            max(segment.max_timestamp_ms, newest_ms),
             first_tombstone,
         )
         return HistoryFile(self.directory, info)

@@ -427,3 +427,12 @@ def test_a_file_that_has_lost_all_its_records_does_not_count_as_expired(make_wor
     written = fill(world, keys=2)
     world.run(5)
     assert (world.replica(1).start, world.records()) == (0, latest(written))
+
+
+def test_offsets_expire_by_the_age_of_their_removed_records_too(make_world):
+    world = make_world({"cleanup.policy": "compact,delete", "retention.ms": "1h"})
+    old = {"key": b"old", "value": b"1", "timestamp_ms": world.parts(1).clock.wall_ms() - 7_200_000}
+    world.call("Publish", world.admin, topic="c", records=[old, {"key": b"new", "value": b"2"}])
+    world.at(1, world.replica(1).orders.erase([b"new"], b"salt"))
+    world.run(5)
+    assert (world.replica(1).start, world.records()) == (0, [(0, b"old", b"1")])

@@ -12,6 +12,9 @@ enough, which may include the active one.
    that long to reach the tombstone, whichever replicas it read from.
 
 The leader asks no replica how far it is, so one that is away delays nothing.
+
+**A partition's last record always stays**, even if it is a tombstone, as it does in Kafka. Programs
+read until they have the record before the end offset, and would otherwise wait forever.
 """
 
 from __future__ import annotations
@@ -82,6 +85,7 @@ def next_order(
     last: Order,
     end: Position | None,
     first_tombstone: Offset | None,
+    data_end: int,
     creation: GroupCreation,
     config: TopicConfig,
     now_ms: int,
@@ -89,8 +93,9 @@ def next_order(
     """Return the order to give after `last`, or None if none is needed.
 
     `end` is the result of `cleanable_end`, and `first_tombstone` the first in the leader's history.
+    `data_end` is the offset after the partition's last record.
     """
-    order = _aged(last, config.delete_retention_ms, now_ms) if config.compacts else last
+    order = _aged(last, data_end, config.delete_retention_ms, now_ms) if config.compacts else last
     if end is None:
         has_tombstones = first_tombstone is not None and first_tombstone < order.required_below
         return order if has_tombstones and order != last else None
@@ -103,7 +108,7 @@ def next_order(
     )
 
 
-def _aged(order: Order, retention_ms: int, now_ms: int) -> Order:
+def _aged(order: Order, data_end: int, retention_ms: int, now_ms: int) -> Order:
     """Move the marks that have waited long enough to their next stages."""
     required, grace_ms = order.required_below, min(retention_ms, GRACE_MS_MAX)
     marks = [mark for mark in order.marks if mark.offset <= required]
@@ -112,10 +117,10 @@ def _aged(order: Order, retention_ms: int, now_ms: int) -> Order:
         required = ripe[-1]
         marks.append(Mark(required, now_ms))
     expired = [mark.offset for mark in marks if now_ms - mark.since_ms >= retention_ms]
-    removed = max(expired, default=order.tombstones_below)
+    removed = max(order.tombstones_below, min(max(expired, default=0), data_end - 1))
     marks += [mark for mark in ordered if mark.offset > required]
     kept = tuple(mark for mark in marks if mark.offset > removed)
-    return replace(order, required_below=required, tombstones_below=removed, marks=kept)
+    return replace(order, required_below=required, tombstones_below=Offset(removed), marks=kept)
 
 
 def _thinned(marks: tuple[Mark, ...]) -> tuple[Mark, ...]:

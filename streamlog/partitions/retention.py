@@ -152,7 +152,8 @@ class Retention:
             if group.term != term or records.last_order is not last:
                 return None
             end = cleanable_end(base, extents, creation, config, now_ms, held)
-            return next_order(base, end, records.history.first_tombstone, creation, config, now_ms)
+            tombstone, data_end = records.history.first_tombstone, records.segments.state.data_end
+            return next_order(base, end, tombstone, data_end, creation, config, now_ms)
 
         if plan(await records.extents(_KEEP_ALL, now_ms), None, last) is None:
             return

@@ -105,6 +105,7 @@ def stored(client):
     with client.producer() as producer:
         for value in (b"1", b"2", None):
             producer.send(TOPIC, value, key=b"gone", partition=1)
+    admin.erase_keys(TOPIC, [b"hot2", b"gone"])  # Compaction keeps a partition's last record.
     until(lambda: not any(client.read(TOPIC, partitions=[1])), "the second partition is empty")
     values = {at: value for at, (key, value, _) in enumerate(records) if key.startswith(b"k")}
     last = max(values)

@@ -170,7 +170,7 @@ class CompactedReplicas:
                 history, last = partition.log.records.history, evidence.log[-1].offset
                 if max(history.manifest.compacted, partition.start) <= last:
                     return f"{where} is compacted to {history.manifest.compacted}, not past {last}"
-                if history.first_tombstone is not None:
+                if history.first_tombstone not in {None, last}:
                     return f"{where} has a tombstone at {history.first_tombstone}"
         return None
 

@@ -93,7 +93,7 @@ class Evidence:
     finals: list[Read] = field(default_factory=list)
     """What each replica serves, from its start to its end, once its cleaner has finished."""
     is_fully_compacted: bool = False
-    """Whether the settings require that no old value and no tombstone is left at the end."""
+    """Whether the settings require that no old value is left, and no tombstone but a last record."""
 
 
 def violations(evidence: Evidence, policy: Policy) -> list[str]:
@@ -199,7 +199,8 @@ class _Checker:
                 if self._is_erased(record, final.began_s):
                     yield f"not cleaned: {final.replay} keeps the erased {record}"
                 elif evidence.is_fully_compacted and (
-                    record.value is None or record.offset in self._replaced_s
+                    (record.value is None and record != evidence.log[-1])
+                    or record.offset in self._replaced_s
                 ):
                     yield f"not cleaned: {final.replay} keeps {record}"
 

@@ -110,12 +110,23 @@ def test_the_dirty_ratio_decides_when_to_compact_again(make_world):
 @pytest.mark.long
 def test_a_tombstone_stays_for_its_retention_and_then_goes(make_world):
     world = make_world({"delete.retention.ms": "20s"}, nodes=3)
-    world.put((b"gone", b"1"), (b"kept", b"2"), (b"gone", None))
+    world.put((b"gone", b"1"), (b"gone", None), (b"kept", b"2"))
     world.run(38)  # The grace period and the retention take 20 seconds each.
-    assert world.records() == [(1, b"kept", b"2"), (2, b"gone", None)]
+    assert world.records() == [(1, b"gone", None), (2, b"kept", b"2")]
     world.run(10)
-    assert [world.records(number) for number in world.up()] == [[(1, b"kept", b"2")]] * 3
-    assert world.replica(world.leader()).readable_end == 3
+    assert [world.records(number) for number in world.up()] == [[(2, b"kept", b"2")]] * 3
+
+
+def test_the_last_record_stays_until_another_follows_even_if_it_is_a_tombstone(make_world):
+    world = make_world({"delete.retention.ms": "1s"})
+    world.put((b"a", None), (b"b", None))
+    world.run(8)
+    end = world.replica(1).log.end
+    world.run(3)
+    assert (world.records(), world.replica(1).log.end) == ([(1, b"b", None)], end)
+    world.put((b"c", b"1"))
+    world.run(5)
+    assert world.records() == [(2, b"c", b"1")]
 
 
 @pytest.mark.long
@@ -153,17 +164,17 @@ def test_a_replica_serves_no_value_whose_tombstone_others_may_have_removed(make_
     world = make_world({"delete.retention.ms": "2s"}, nodes=3)
     slow = world.follower()
     world.parts(slow).data.cleaner._paced_until_ms = world.parts(slow).clock.monotonic_ms() + 30_000
-    world.put((b"gone", b"old"), (b"gone", None))
+    world.put((b"gone", b"old"), (b"gone", None), (b"new", b"0"))
     world.run(15)
-    assert world.records() == []
+    assert world.records() == [(2, b"new", b"0")]
     with pytest.raises(StreamlogError) as refused:
         world.records(slow)
     assert refused.value.reason is Reason.OFFSET_NOT_AVAILABLE
     world.put((b"new", b"1"))
     world.run(1)
-    assert b"new" in world.at(slow, world.replica(slow).read(2, 1_000))
+    assert b"new" in world.at(slow, world.replica(slow).read(3, 1_000))
     world.run(20)
-    assert world.records(slow) == [(2, b"new", b"1")]
+    assert world.records(slow) == [(3, b"new", b"1")]
 
 
 @pytest.mark.long

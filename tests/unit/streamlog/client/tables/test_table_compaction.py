@@ -33,6 +33,7 @@ def rebuilds(caplog):
 async def test_it_loads_a_topic_whose_last_offsets_are_holes(world, rebuilds):
     await world.create(delete_retention_ms=4_000, **EAGER)
     await world.write((b"a", b"1"), (b"a", b"2"), (b"b", b"1"), (b"b", None))
+    await world.root.admin().erase_keys(TOPIC, [b"b"])  # Compaction would keep the last record.
     await compacted_to(world, b"a")
     table = await world.table()
     assert table == {b"a": b"2"}
@@ -49,7 +50,7 @@ async def test_a_key_that_was_deleted_during_a_long_outage_does_not_stay(world, 
     watch = table.watch()
     world.cut_off()
     await asyncio.sleep(30)  # The fetch stream breaks, so that nothing waits in it.
-    await world.write((b"changed", b"2"), (b"deleted", None))
+    await world.write((b"deleted", None), (b"changed", b"2"))
     await compacted_to(world, b"changed", b"same")
     world.fabric.unblock_all()
     await table.catch_up()

@@ -27,15 +27,18 @@ def require(tool: str, package: str) -> None:
         raise RuntimeError(f"{tool} is missing; install {package}")
 
 
-async def install_jars(pom_name: str, folder: str) -> None:
-    """Download all jars of a POM file into a folder of CACHE, or none. Raises RuntimeError."""
+async def install_jars(pom_name: str | Path, folder: str) -> None:
+    """Download all jars of a POM file into a folder of CACHE, or none. Raises RuntimeError.
+
+    A relative `pom_name` names a file in this module's folder.
+    """
     require("java", "Java 17 or newer")
     libs = CACHE / folder
     if not libs.exists():
         require("mvn", "Maven")
         libs.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=libs.parent) as scratch:
-            pom, jars = Path(__file__).with_name(pom_name), libs.parent / scratch / "jars"
+            pom, jars = Path(__file__).parent / pom_name, libs.parent / scratch / "jars"
             goal = ["dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
             await output_of("Maven", ["mvn", "-q", "-B", "-f", str(pom), *goal])
             if not libs.exists():  # another checkout may have been faster

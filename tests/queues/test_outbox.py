@@ -2,23 +2,20 @@
 
 import asyncio
 import os
-import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 from collections import defaultdict
-from pathlib import Path
 from uuid import uuid4
 
-import psycopg
 import pytest
 
 from streamlog.client import Client
 from streamlog.storage.segments.log_state import PRODUCERS_MAX
-from streamlog.tools.local_cluster import LocalCluster, free_ports
+from streamlog.tools.local_cluster import LocalCluster
 from streamlog.tools.outbox.batches import Batches
 from streamlog.tools.outbox.table import DEFINITION, Row, quoted
+from tests.support.processes.postgres import running_postgres
 
 STREAMLOG = sys.executable, "-m", "streamlog.cli.main"
 WAITING = "SELECT 1 FROM pg_locks WHERE NOT granted"
@@ -41,58 +38,11 @@ main.main()
 """
 
 
-class Postgres:
-    def __init__(self, directory):
-        self.directory, (self.port,) = directory, free_ports(1)
-        self.dsn = f"host=127.0.0.1 port={self.port} dbname=postgres passfile={directory}/passfile"
-        self.user = "nobody" if os.getuid() == 0 else None
-        self.password = uuid4().hex
-        (directory / "password").write_text(self.password)
-        (directory / "passfile").write_text(f"*:*:*:*:{self.password}")
-        (directory / "passfile").chmod(0o600)
-        if self.user:
-            shutil.chown(directory, self.user)
-        self.run(
-            "initdb",
-            "-N",
-            "-Uowner",
-            "-EUTF8",
-            "--no-locale",
-            "-Ascram-sha-256",
-            "--pwfile=password",
-        )
-
-    def run(self, program, *arguments):
-        found = max(Path("/usr/lib/postgresql").glob(f"*/bin/{program}"), default=None)
-        assert found, "apt-get install postgresql"
-        subprocess.run(
-            [found, "-Ddata", *arguments], user=self.user, cwd=self.directory, check=True
-        )
-
-    def control(self, verb):
-        """It stops as by a crash."""
-        options = f"-h 127.0.0.1 -p {self.port} -k {self.directory} -c synchronous_commit=off"
-        self.run("pg_ctl", verb, "-mimmediate", "-llog", "-o", options)
-
-    def connect(self):
-        return psycopg.connect(self.dsn, user="owner", options="-c synchronous_commit=on")
-
-    def sql(self, statement):
-        with self.connect() as connection:
-            cursor = connection.execute(statement)
-            return cursor.fetchall() if cursor.description else None
-
-
 @pytest.fixture(scope="module")
 def postgres():
-    with tempfile.TemporaryDirectory() as directory:  # Only its owner can enter pytest's.
-        server = Postgres(Path(directory))
-        server.control("start")
-        try:
-            server.sql(f"CREATE USER reader PASSWORD '{server.password}'")
-            yield server
-        finally:
-            server.control("stop")
+    with running_postgres("synchronous_commit=off") as server:
+        server.sql(f"CREATE USER reader PASSWORD '{server.password}'")
+        yield server
 
 
 @pytest.fixture(scope="module")

@@ -331,3 +331,13 @@ def test_a_closed_cluster_with_the_least_rights(user, tmp_path):
         assert user.unread("g") == [b"a", b"b", b"c"]
     finally:
         closed.kill_all()
+
+
+def test_a_record_without_a_key_is_named_if_the_copy_is_compacted(user):
+    user.create()
+    for key, value in ((b"a", b"first"), (None, b"keyless"), (b"b", b"last")):
+        (offset,) = user.send(value, key=key)
+    compacted = "--config cleanup.policy=compact"
+    user.refused(f"offset {offset - 1} of .*has no key.*--skip-invalid", compacted)
+    assert f"skipped offset {offset - 1} " in user.run(f"{compacted} --skip-invalid")["notes"]
+    assert user.values() == [b"first", b"last"]

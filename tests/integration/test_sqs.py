@@ -758,3 +758,12 @@ def test_the_query_protocol_at_the_url_of_a_queue(make, gateways):
     )
     assert message.findtext("{*}Body") == body
     assert message.findtext("{*}MessageAttribute/{*}Value/{*}BinaryValue") == "/w=="
+
+
+def test_a_compacted_topic_refuses_a_message_without_a_group(make, native):
+    queue = make()
+    native.admin().alter_topic(queue.stored, config={"cleanup.policy": "compact"})
+    for delay_s in (0, 5):
+        with pytest.raises(ClientError, match=r"InvalidParameterValue.*has no key.*is compacted"):
+            queue.send("a", DelaySeconds=delay_s)
+    assert list(native.read(queue.stored)) == []

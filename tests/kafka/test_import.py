@@ -98,10 +98,13 @@ def test_a_compacted_topic(user):
             return consumer.consume(1, PATIENCE_S)[0].offset() == 2
 
     until(compacted, "the cleaner has run")
-    assert "cleanup.policy=compact min.cleanable.dirty.ratio=0.01" in user.run("--finish")["notes"]
+    assert "compaction applies from --finish on" in user.run()["notes"]
+    assert user.config()["cleanup.policy"] == "delete"
+    user.run("--finish")
     assert user.values() == [b"a", b"c", b"d", b"b", None]
     assert user.unread("g") == [b"d", b"b", None]
-    assert user.config()["retention.ms"] == "-1"
+    carried = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}
+    assert user.config().items() >= carried.items()
 
 
 def test_records_beyond_the_limits(user):

@@ -170,7 +170,7 @@ test-engines: install
 	$(BIN)/pip --python $(VENV)/engines/bin/python install --quiet --group engines --editable '.[server]'
 	$(VENV)/engines/bin/python -m pytest -p no:xdist tests/engines
 
-# Test the Kafka listener with Kafka's tools, a real Kafka and more clients. Needs Java 17, Maven, Go and npm.
+# Test the Kafka listener with Kafka's tools, a real Kafka and more clients. Needs Java 17, Maven, Go, npm and PostgreSQL.
 test-kafka: install
 	$(BIN)/pytest -p no:xdist $(REPORT) tests/kafka
 

@@ -1,17 +1,22 @@
 """Turns leases into the messages that a worker gets, by adding their records.
 
 A leased message is not delivered if its record was deleted, or cannot be read at the moment.
+Compaction can remove the records of many waiting messages at once. When that empties a delivery,
+the other waiting messages are checked too, so that no worker has to lease them one by one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
 from typing import Final, NamedTuple
 
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
 from streamlog.queues.core.open_messages import Only
+from streamlog.queues.core.state import READY
 from streamlog.queues.receipts import receipts_of
 from streamlog.queues.redrive import as_delivered
 from streamlog.queues.topic_access import Stored, TopicAccess
@@ -20,6 +25,8 @@ from streamlog.v1.record_pb2 import Record
 
 UNREADABLE_MS: Final = 1_000
 """The redelivery delay of messages whose records cannot be read at the moment."""
+CHECKED_ROWS_MAX: Final = 2_000
+"""The most rows of waiting messages that one empty delivery checks."""
 
 
 class Delivered(NamedTuple):
@@ -49,9 +56,12 @@ class Deliveries:
     ) -> None:
         self._queue, self._topic_access = dispatcher, topic_access
         self._now, self._on_change = now, on_change
+        self.dropped = 0
+        """The number of messages so far that were closed because they could not be delivered."""
 
     async def of(self, leases: Sequence[Lease], only: Only = None) -> list[Delivered]:
         """Return the messages of these leases. Raises StreamlogError if none can be read."""
+        dropped = self.dropped
         found, delivered = await self._records(leases), list[Delivered]()
         for lease in leases:
             if (parts := found.get(lease.id)) is None:
@@ -73,7 +83,26 @@ class Deliveries:
                     delivered.append(redriven)
             if next_id < end_id:
                 self._drop(range(next_id, end_id), "deleted")
+        if not delivered and self.dropped > dropped:
+            with suppress(StreamlogError):  # A later delivery checks the rest.
+                await self._drop_removed({each.message[:2]: None for each in leases})
         return delivered
+
+    async def _drop_removed(self, partitions: Container[PartitionId]) -> None:
+        """Drop the waiting messages of these partitions whose records no longer exist."""
+        held = self._queue.open
+        ready = (id_ for id_ in held.by_phase[READY] if held.messages[id_][:2] in partitions)
+        for id_ in list(islice(ready, CHECKED_ROWS_MAX)):
+            if (message := held.messages.get(id_)) is None:
+                continue
+            (parts,) = await self._topic_access.records([message])
+            if held.messages.get(id_) is not message or id_ not in held.by_phase[READY]:
+                continue  # It was leased or closed meanwhile.
+            next_id = id_
+            for stored in (*parts, Stored(message.length, [], [])):
+                if next_id < (first_id := id_ + stored.skipped):
+                    self._drop(range(next_id, first_id), "deleted")
+                next_id = first_id + len(stored.records)
 
     def release(self, leases: Iterable[Lease], delay_ms: int = 0) -> None:
         """Take back leases whose messages have not left the node."""
@@ -143,7 +172,9 @@ class Deliveries:
         )
 
     def _drop(self, ids: range, counter: str) -> None:
-        self._queue.counted[counter] += self._queue.drop_messages(ids)
+        count = self._queue.drop_messages(ids)
+        self._queue.counted[counter] += count
+        self.dropped += count
         self._on_change()
 
 

@@ -161,18 +161,29 @@ class Workers:
         check_range("max_messages", request.max_messages, 0, limits.RECEIVE_MESSAGES_MAX)
         check_range("wait_ms", request.wait_ms, 0, limits.RECEIVE_WAIT_MS_MAX)
         check_range("lease_ms", request.lease_ms, 0, limits.DURATION_MS_MAX)
-        came_ms, topics = self.moment().monotonic_ms, self.topics
+        came_ms, topics, wait_ms = self.moment().monotonic_ms, self.topics, request.wait_ms
+        while True:
+            dropped = self.deliveries.dropped
+            response = await self._lease_once(request, user, topics, came_ms, wait_ms)
+            # Messages whose records were removed must not make the queue look empty.
+            if response.messages or self.deliveries.dropped == dropped:
+                return response
+            wait_ms = max(0, int(came_ms + request.wait_ms - self.moment().monotonic_ms))
+
+    async def _lease_once(
+        self, request: pb.ReceiveRequest, user: str, topics: list[str], came_ms: float, wait_ms: int
+    ) -> pb.ReceiveResponse:
         call = _Call(request, self._only(request))
         with self.attached(call, user, call.served.set):
-            if not request.wait_ms and self._queue.open.counts[READY] <= request.max_messages:
+            if not wait_ms and self._queue.open.counts[READY] <= request.max_messages:
                 await self._catch_up()
             if call.only is not None:
                 await self._read_for(call.only)
             self.commits.check_running()
-            self.join(call, waits=request.wait_ms > 0)
+            self.join(call, waits=wait_ms > 0)
             try:
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(request.wait_ms / 1_000 or None):
+                    async with asyncio.timeout(wait_ms / 1_000 or None):
                         await call.served.wait()
                 if topics != self.topics:  # The retry checks the permissions again.
                     raise unavailable(f"the topics of queue {self._queue.head.name} have changed")

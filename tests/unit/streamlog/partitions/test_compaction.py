@@ -447,3 +447,15 @@ def test_offsets_expire_by_the_age_of_their_removed_records_too(make_world):
     world.at(1, world.replica(1).orders.erase([b"new"], b"salt"))
     world.run(5)
     assert (world.replica(1).start, world.records()) == (0, [(0, b"old", b"1")])
+
+
+def test_a_queue_skips_the_waiting_messages_that_were_compacted_in_one_call(make_world):
+    world = make_world()
+    world.create(bindings=[{"topic": "c"}])
+    written = fill(world, keys=3, batches=5, size=5)
+    world.run(5)
+    world.parts(1).queues.evict_topic(world.topic_id)
+    assert world.status().ready == 100
+    assert [each.offset for each in world.receive(1)] == [latest(written)[0][0]]
+    status = world.status()
+    assert (status.ready, status.totals.deleted, status.totals.deliveries) == (2, 97, 2)

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from streamlog.client import Admin, ReplicaDescription, TopicDescription
 
 _DENSE: Final = "dense offsets: yes (they begin at 0, and only records take offsets)"
+_HOLES: Final = "\nThe counts are upper bounds, because removed records leave holes in the offsets."
 _NOT_DENSE: Final = "dense offsets: no (elections and trims take offsets too)"
 
 
@@ -110,6 +111,8 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
             f" {counted(under_replicated, 'partition')} under-replicated"
         )
     parts.append(_DENSE if described.dense_offsets else _NOT_DENSE)
+    if described.dense_offsets and stored and not is_exact:
+        parts[-1] += _HOLES
     parts.append(table(settings, ["setting", "value", "from"]))
     if any((each.key, each.value) == (POLICY, "compact") for each in described.config):
         parts.append(NO_RETENTION)

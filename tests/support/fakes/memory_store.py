@@ -219,6 +219,8 @@ class MemoryReplicaLog:
         contents.snapshot = None if snapshot is None else (start, snapshot)
         return _Installer(self, self._store, contents)
 
+    orders = ()
+
     async def copy_history(self) -> None:
         return None
 

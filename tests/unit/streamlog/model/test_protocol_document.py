@@ -58,6 +58,7 @@ OTHER_NAMES = {
     "Check",
     "exp",
     "grpc-mtls",
+    "grpc.http2.ping_timeout_ms",
     "SCRAM-SHA-256",
     "SCRAM-SHA-512",
     "slk_…",

@@ -24,12 +24,12 @@ async def test_it_delivers_every_record_that_is_left_and_no_wrong_one(world, ord
     eager = {"segment_ms": 1_000, "min_cleanable_dirty_ratio": 0, "delete_retention_ms": 0}
     await world.create(min_compaction_lag_ms="1h", **eager)
     written = [(b"k%d" % n if n % 10 == 3 else b"hot", b"%d" % n) for n in range(300)]
-    await world.write(*written, (b"hot", None))
+    await world.write(*written, (b"hot", None), (b"last", b"301"))
     await world.admin.create_queue("q", topic=TOPIC, settings={"max.open": 100, "order": order})
     await asyncio.sleep(3)
     assert (await world.admin.describe_queue("q")).unread_is_upper_bound
     await world.admin.alter_topic(TOPIC, config={"min.compaction.lag.ms": 0})
-    while len(left := [each.offset async for each in world.root.read(TOPIC)]) > 30:
+    while len(left := [each.offset async for each in world.root.read(TOPIC)]) > 31:
         await asyncio.sleep(1)
     world.cluster.kill(world.node(1), power_cut=False)
     world.cluster.start(world.node(1))
@@ -39,4 +39,4 @@ async def test_it_delivers_every_record_that_is_left_and_no_wrong_one(world, ord
         received |= {each.offset: each.value for each in messages}
         await queue.ack(messages)
     assert received == {offset: b"%d" % offset for offset in left}
-    assert (state.totals.acknowledged, state.unread_is_upper_bound) == (30, False)
+    assert (state.totals.acknowledged, state.unread_is_upper_bound) == (31, False)

@@ -744,3 +744,16 @@ def test_a_retention_without_a_unit_is_pointed_out(shell: Shell) -> None:
     assert "as in retention.bytes=10GiB" in altered.stderr
     assert shell.run("topic", "alter", "no-unit", "--set", "retention.ms=7d").stderr == ""
     assert shell.run("topic", "delete", "no-unit", "--yes").returncode == 0
+
+
+def test_changes_that_endanger_a_compacted_topic_are_pointed_out(shell: Shell) -> None:
+    shell.create("state", "--config=cleanup.policy=compact")
+    alter = ("topic", "alter", "state", "--unset=cleanup.policy")
+    refused = shell.decided(*alter)
+    assert (refused.returncode, "beyond retention.ms = 7d" in refused.stderr) == (2, True)
+    assert (
+        "deleted beyond" not in shell.decided(*alter, "--set=retention.ms=-1", "--dry-run").stderr
+    )
+    added = shell.decided("topic", "add-partitions", "state", "9", "--dry-run")
+    assert "state is compacted" in added.stderr
+    assert shell.decided(*alter, "--yes").returncode == 0

@@ -34,7 +34,7 @@ from streamlog.cli.topics.leaders import (
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.setting import Setting, readable
-from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS
+from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS, UNLIMITED, TopicConfig
 
 NO_RETENTION = (
     "retention.ms and retention.bytes do not apply, because cleanup.policy is compact."
@@ -142,13 +142,15 @@ async def alter(
     ] = None,
     wait: Wait = True,
     timeout: Timeout = None,
+    yes: Yes = False,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """Change a topic's settings or replication factor.
 
     If one setting is refused, none is changed. With --replication-factor, the command waits until
-    each partition has that many replicas. Clients are not interrupted.
+    each partition has that many replicas. Clients are not interrupted. The command asks for
+    confirmation only if retention would begin to delete the keys of a compacted topic.
     """
     changes = parse_pairs(set_ or [], TOPIC_SETTINGS)
     has_settings = bool(changes or unset)
@@ -162,6 +164,11 @@ async def alter(
     content: dict[str, Any] = {"topic": topic}
     if replication_factor is not None:  # Validate this before changing any setting.
         await admin.set_replication_factor(topic, replication_factor, validate_only=True)
+    if POLICY in (*changes, *(unset or ())) and await _policy_of(admin, topic) == "compact":
+        wanted_config = await admin.alter_topic(
+            topic, config=changes, unset=unset or [], validate_only=True
+        )
+        await _confirm_retention(topic, wanted_config, yes=yes or dry_run)
     if has_settings:
         config = await admin.alter_topic(
             topic, config=changes, unset=unset or [], validate_only=dry_run
@@ -223,6 +230,11 @@ async def add_partitions(
         {"topic": topic, "partitions": partitions, "dry_run": dry_run},
         output,
     )
+    if "compact" in await _policy_of(admin, topic):
+        note(
+            f"{topic} is compacted, and compaction works within a partition: a key that maps to"
+            " another partition keeps its last record in the former one, even if it is deleted"
+        )
     await note_dead_nodes(admin, extended)
     if wait and not dry_run:
         await await_leaders(admin, extended, timeout)
@@ -301,6 +313,31 @@ def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> d
         except StreamlogError as error:
             raise CommandFailed(error.message, EXIT_USAGE) from error
     return parsed
+
+
+async def _policy_of(admin: Admin, topic: str) -> str:
+    """Return the topic's cleanup policy, or "" if the user may change it but not see it."""
+    from streamlog.client import PermissionDenied
+
+    try:
+        config = (await admin.describe_topic(topic)).config
+    except PermissionDenied:
+        return ""
+    return next((each.value for each in config if each.key == POLICY), "delete")
+
+
+async def _confirm_retention(topic: str, overrides: Mapping[str, str], *, yes: bool) -> None:
+    """Warn and ask if retention applies to a topic with these overrides that was only compacted."""
+    config = TopicConfig.from_stored(overrides)
+    limits = [
+        f"{key} = {readable(TOPIC_SETTINGS, key, config.value_text(key))}"
+        for key in ("retention.ms", "retention.bytes")
+        if config.deletes and config.value_text(key) != str(UNLIMITED)
+    ]
+    if limits:
+        beyond = " or ".join(limits)
+        note(f"with this policy, even the latest record of a key is deleted beyond {beyond}")
+        await confirm(f"let retention delete the records of {topic}?", yes=yes)
 
 
 def _note_odd_retention(settings: Mapping[str, str], overrides: Mapping[str, str]) -> None:

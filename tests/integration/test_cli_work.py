@@ -117,6 +117,22 @@ def test_records_that_are_refused_are_reported(shell: Shell) -> None:
     assert shell.ok("consume", "small", "--from", "start", "-e") == "a\nb\n"
 
 
+def test_the_line_without_a_key_is_named_and_not_the_first_of_its_batch(shell: Shell) -> None:
+    shell.create("keyed", "-p", "1", "-c", "cleanup.policy=compact")
+    lines = "a:1\nnokey\nb:2\n"
+    done = shell.run("produce", "keyed", "--key-separator=:", "--report", stdin=lines)
+    assert done.returncode == 1
+    assert "; line 2: INVALID_BATCH: this record has no key" in done.stderr
+    (blamed,) = [line for line in done.stdout.splitlines() if "this record has no key" in line]
+    assert blamed.startswith("record 2:")
+    assert "index" not in done.stdout + done.stderr
+
+    ids = ["" if line in {4_321, 5_900} else f"k{line}" for line in range(2, 6_000)]
+    rows = "id,text\n" + "".join(f"{each},{'x' * 500}\n" for each in ids)
+    done = shell.run("produce", "keyed", "-f", "csv", "--key-field=id", stdin=rows)
+    assert "; line 4321: INVALID_BATCH: this record has no key" in done.stderr
+
+
 def test_every_way_of_giving_a_record(shell: Shell, tmp_path: Path) -> None:
     """Template, time, partition, headers and nulls; what JSON printed, JSON copies."""
     shell.ok("topic", "create", "given", "-p", "3")

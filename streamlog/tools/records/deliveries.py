@@ -20,6 +20,10 @@ class Deliveries:
         self.first_line = 0
         """The number of the first line whose record failed, or 0 if none has."""
         self.first_error: ClientError | None = None
+        self.culprit: tuple[int, ClientError] | None = None
+        """The first line for which a node refused a whole batch, and that line's error."""
+        self._batch_error: ClientError | None = None
+        self._batch_index = 0
         self.only_rejections = True
         """Whether all failures so far were rejections of single records, so that others can
         succeed.
@@ -41,19 +45,41 @@ class Deliveries:
 
             def __call__(self, metadata: RecordMetadata | None, error: ClientError | None) -> None:
                 if error is not None:
-                    failed(self, error)
+                    error = failed(self, error)
                 if observer is not None:
                     observer(self, metadata, error)
 
         return Line
 
-    def _add_failure(self, line: int, error: ClientError) -> None:
+    def _add_failure(self, line: int, error: ClientError) -> ClientError:
+        """Count a failure, and return the error to show for the line."""
+        if "record_index" in error.metadata:
+            error = self._attribute(line, error)
         self.failed += 1
         if not self.first_line or line < self.first_line:
             self.first_line, self.first_error = line, error
         if self.only_rejections and not isinstance(error, RecordRejected):
             self.only_rejections = False
             self.stop_now()
+        return error
+
+    def _attribute(self, line: int, error: ClientError) -> ClientError:
+        """Reword the error of a batch, because the user knows lines and not places in batches.
+
+        The producer reports a batch's records in order, and passes the same error object to each.
+        """
+        self._batch_index = self._batch_index + 1 if error is self._batch_error else 0
+        self._batch_error = error
+        index = error.metadata["record_index"]
+        is_culprit = index == str(self._batch_index)
+        message = error.message.replace(
+            f"the record at index {index} of the batch",
+            "this record" if is_culprit else "another record of its batch",
+        )
+        own = RecordRejected(message, reason=error.reason, code=error.code, metadata=error.metadata)
+        if is_culprit and (self.culprit is None or line < self.culprit[0]):
+            self.culprit = line, own
+        return own
 
     def stop_now(self) -> None:
         """Stop reading input, because further records would be lost or are not wanted."""

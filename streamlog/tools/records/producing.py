@@ -196,12 +196,8 @@ class Production:
         sent = self._deliveries
         records = self._progress.records - sent.failed
         text = f"{counted(records, 'record')} {'is' if records == 1 else 'are'} stored"
-        if sent.first_error is not None:
-            perhaps = ", but perhaps stored" if sent.first_error.indefinite else ""
-            text = (
-                f"{counted(sent.failed, 'record')} not acknowledged{perhaps}; the first, of"
-                f" {self._input.unit} {sent.first_line}: {sent.first_error}; {text}"
-            )
+        if sent.failed:
+            text = f"{self._failures()}; {text}"
         next_line = self._number + 1 if sent.only_rejections else sent.first_line
         if next_line <= self._from_line or (self._at_end and sent.only_rejections):
             return text
@@ -209,6 +205,23 @@ class Production:
         blanks = sum(number >= next_line for number in self._blanks)
         again = 0 if sent.only_rejections else self._number + 1 - next_line - blanks - sent.failed
         return text + (f", which stores {again} of them again" if again > 0 else "")
+
+    def _failures(self) -> str:
+        """Describe how many records failed, and name the line that the user should look at."""
+        sent, unit = self._deliveries, self._input.unit
+        assert sent.first_error is not None
+        text = f"{counted(sent.failed, 'record')} not acknowledged"
+        if sent.culprit is not None and "record_index" in sent.first_error.metadata:
+            line, error = sent.culprit
+            text += f"; {unit} {line}: {error}"
+            if sent.failed > 1:
+                text += (
+                    "; a batch is refused as a whole, and the first refused record is that of"
+                    f" {unit} {sent.first_line}"
+                )
+            return text
+        perhaps = ", but perhaps stored" if sent.first_error.indefinite else ""
+        return f"{text}{perhaps}; the first, of {unit} {sent.first_line}: {sent.first_error}"
 
     async def _send(self, lines: list[bytes]) -> None:
         """Send the lines. If this raises LineUnreadable, `_number` is the line before the bad one."""

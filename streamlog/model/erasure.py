@@ -9,6 +9,23 @@ KEYS_MAX: Final = 1_000
 """The most keys in one erasure. Every partition of the topic stores a digest of each."""
 KEY_BYTES_MAX: Final = 512 << 10
 """The largest total size of the keys in one erasure."""
+REFERENCE_LENGTH_MAX: Final = 200
+_DISTINCTIVE_BYTES: Final = 6
+"""A shorter key, such as 12, can be part of a reference by chance."""
+
+
+def reference_problem(reference: str, keys: Sequence[bytes]) -> str | None:
+    """Return why a report cannot carry this reference, or None. The text never quotes a key."""
+    if len(reference) > REFERENCE_LENGTH_MAX or not reference.isprintable():
+        return (
+            f"the reference must be one line of at most {REFERENCE_LENGTH_MAX} printable characters"
+        )
+    text = reference.encode()
+    if text and any(
+        key == text or (len(key) >= _DISTINCTIVE_BYTES and key in text) for key in keys
+    ):
+        return "the reference contains one of the keys, which the report must not reveal"
+    return None
 
 
 def keys_problem(keys: Sequence[bytes]) -> str | None:

@@ -51,23 +51,39 @@ def test_keys_are_erased_from_all_files_although_a_node_is_away(cluster):
 
     misspelt = shell.told("did you mean", "topic", "erase", "peple", "-k", KEY, "--yes")
     assert (misspelt.returncode, "people" in misspelt.stderr) == (1, True)
-    unconfirmed = shell.decided("topic", "erase", "people", "-k", KEY, "-k", "nobody")
-    assert unconfirmed.returncode == 2
-    assert "40 records of the keys, and none for --key number 2" in unconfirmed.stderr
+    unconfirmed = shell.decided("topic", "erase", "people", "-k", KEY)
+    assert (unconfirmed.returncode, "(40 records found)" in unconfirmed.stderr) == (2, True)
 
-    keys = f"{KEY.encode().hex()}\n\n{BINARY_KEY.hex()}\r\n"
-    flags = "--keys-from=-", "--key-encoding=hex", "--yes", "--output=json"
-    erased = shell.decided("topic", "erase", "people", *flags, stdin=keys)
+    sheet = f'a\n"{KEY}"\n{KEY} \n{KEY};\nb\n{KEY}\xa0\n{KEY},Ada\nnobody\n'.encode("utf-16")
+    from_sheet = "topic", "erase", "people", "--keys-from=-", "--yes"
+    for mode in ("--count", "--dry-run"):  # That a and b keep their records is checked below.
+        refused = shell.decided(*from_sheet, mode, stdin=sheet)
+        assert (refused.returncode, KEY in refused.stdout + refused.stderr) == (1, False)
+        assert "no record matches 6 keys: lines 2-4, 6-8 of --keys-from" in refused.stderr
+        assert "lines 2-4, 6-7 of --keys-from would match records without" in refused.stderr
+    uncounted = shell.decided(*from_sheet, "--dry-run", "--no-count", stdin=sheet)
+    assert "part of the key in lines 2-4, 6-7 of --keys-from" in uncounted.stderr
+
+    keys = f"{KEY.encode().hex()}\n\n{BINARY_KEY.hex()}\r\nffff"
+    flags = "--keys-from=-", "--key-encoding=hex", "--yes", "--output=json", "--allow-unmatched"
+    erased = shell.decided("topic", "erase", "people", *flags, "--reference=DSR-12", stdin=keys)
     report = json.loads(erased.stdout)
-    assert (erased.returncode, report["complete"], report["key_count"]) == (1, False, 2)
+    assert (erased.returncode, report["complete"], report["key_count"]) == (1, False, 3)
+    assert report["unmatched_keys"] == ["line 4 of --keys-from"]
     assert "node 3 away" in erased.stderr
     assert "node-3" in holders(cluster, *secrets)
     assert KEY not in erased.stdout + erased.stderr + unconfirmed.stderr
 
     check = "topic", "check-erasure", "people", report["receipt"]
+    away = shell.decided(*check).stdout
+    assert "Start node 3" in away
+    assert "ipv4" not in away
     asyncio.run(cluster.restart(3))
     text = shell.ok(*check, f"--timeout={TIMEOUT_S - 30}")
-    assert "Erasure of 2 keys from topic people: COMPLETE" in text
+    assert "Erasure of 3 keys from topic people: COMPLETE, but 1 key MATCHED NO RECORD" in text
+    assert "Reference: DSR-12" in text
+    assert "the topic had 80 records of the keys" in text
+    assert "COMPLETE means that every node" in text
     assert "dead-letter topics" in text
     assert holders(cluster, *secrets) == []
     assert shell.ok("consume", "people", "--from=start", "--exit").split() == ["kept"] * 80
@@ -85,8 +101,8 @@ def test_keys_are_erased_from_all_files_although_a_node_is_away(cluster):
     ("arguments", "stdin", "code", "message"),
     [
         (["t"], "", 2, "no key was given"),
-        (["t", "-k", KEY, "-k", ""], "", 2, "--key number 2 is empty"),
-        (["t", "-k", KEY, "--key-encoding=hex"], "", 2, "--key number 1 is not valid hex"),
+        (["t", "-k", KEY, "-k", ""], "", 2, "--key option 2 is empty"),
+        (["t", "-k", KEY, "--key-encoding=hex"], "", 2, "--key option 1 is not valid hex"),
         (
             ["t", "--keys-from=-", "--key-encoding=base64"],
             f"YQ==\n{KEY}",
@@ -94,12 +110,12 @@ def test_keys_are_erased_from_all_files_although_a_node_is_away(cluster):
             "line 2 of --keys-from",
         ),
         (["t", "--keys-from=/no/such/file"], "", 2, "cannot read --keys-from"),
-        (["t", "--keys-from=-"], KEY.encode("utf-16"), 2, "UTF-16"),
+        (["t", "-k", KEY, f"--reference=for {KEY}"], "", 2, "contains one of the keys"),
         (["t", "--keys-from=-"], "\n".join(map(str, range(1_001))), 2, "1,001 keys were given"),
         (["__queues", "-k", KEY], "", 1, "is internal"),
         (["t", "-k", KEY], "", 1, "no node answers"),
     ],
-    ids=["none", "empty", "hex", "base64", "no file", "UTF-16", "too many", "internal", "dead"],
+    ids=["none", "empty", "hex", "base64", "no file", "reference", "too many", "internal", "dead"],
 )
 def test_mistakes_are_explained_without_quoting_a_key(tmp_path, arguments, stdin, code, message):
     shell = Shell(free_addresses(1)[0], tmp_path)

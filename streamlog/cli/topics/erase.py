@@ -1,28 +1,29 @@
-"""The commands `streamlog topic erase` and `streamlog topic check-erasure`, and their report."""
+"""The commands `streamlog topic erase` and `streamlog topic check-erasure`."""
 
 from __future__ import annotations
 
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from streamlog.cli.completion import TopicName
 from streamlog.cli.confirm import confirm
 from streamlog.cli.options import DryRun, Wait, Yes, timeout_option
-from streamlog.cli.output import Output, OutputOption, counted, note, say, table, time_text
+from streamlog.cli.output import Output, OutputOption, counted, note, say
 from streamlog.cli.progress import Progress, StatusLine
 from streamlog.cli.remote import client_of
 from streamlog.cli.target import Target
-from streamlog.cli.topics.erase_keys import KeyEncoding, read_keys
+from streamlog.cli.topics.erase_keys import KeyEncoding, Place, places_text, read_keys, tidied
+from streamlog.cli.topics.erase_text import NOT_COUNTED, check_line, remaining, report_text
 from streamlog.model.cluster_version import COMPACTION, version_needed
-from streamlog.model.command_failure import CommandFailed
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.erasure import reference_problem
 from streamlog.model.internal_topics import is_internal
-from streamlog.model.text import first_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ErasureReport
@@ -30,7 +31,10 @@ if TYPE_CHECKING:
 POLL_S: Final = 0.5
 _STUCK: Final = frozenset({"away", "blocked"})
 """The states of a node that do not pass without an operator."""
-_AGAIN: Final = "some partitions may have the order, and it is safe to run the command again"
+_AGAIN: Final = (
+    "some partitions may have the order, and it is safe to run the command again with"
+    " --allow-unmatched"
+)
 
 Patience = Annotated[
     int | None,
@@ -68,6 +72,23 @@ async def erase(
             "misspelt key.",
         ),
     ] = True,
+    allow_unmatched: Annotated[
+        bool,
+        typer.Option(
+            "--allow-unmatched",
+            help="Erase even if some keys match no record. Without it, such a key stops the "
+            "command before anything is erased.",
+        ),
+    ] = False,
+    reference: Annotated[
+        str,
+        typer.Option(
+            metavar="TEXT",
+            show_default=False,
+            help="A text that every report of this erasure repeats, such as the number of a "
+            "ticket. It must not contain a key.",
+        ),
+    ] = "",
     dry_run: DryRun = False,
     yes: Yes = False,
     wait: Wait = True,
@@ -82,24 +103,45 @@ async def erase(
     erasure is complete.
     """
     from streamlog.client import ClientError
+    from streamlog.client.operate.erasure_receipt import Receipt
 
     keys = read_keys(key or (), keys_from, key_encoding)
+    if (problem := reference_problem(reference, list(keys))) is not None:
+        raise CommandFailed(problem, EXIT_USAGE)
     await _check_erasable(admin, topic)
-    found = await _count(target, topic, keys) if count else None
-    counts = {
-        "records_found": None if found is None else found.total(),
-        "keys_not_found": None if found is None else [keys[k] for k in keys if not found[k]],
-    }
+    guesses = {each: tidied(each) for each in keys} if key_encoding is KeyEncoding.TEXT else {}
+    found = await _count(target, topic, set(keys).union(*guesses.values())) if count else None
+    records = None if found is None else sum(found[each] for each in keys)
+    unmatched = None if found is None else [keys[each] for each in keys if not found[each]]
+    _note_doubts(keys, guesses, found)
     what = f"all records of {counted(len(keys), 'key')} from {topic}"
+    if records is not None:
+        what += f" ({counted(records, 'record')} found)"
+    if unmatched:
+        missed = f"no record matches {counted(len(unmatched), 'key')}: {places_text(unmatched)}"
+        if allow_unmatched:
+            note(missed)
+    is_refused = bool(unmatched) and not allow_unmatched
     if dry_run:
-        content = {"topic": topic, "dry_run": True, "key_count": len(keys), **counts}
-        say(f"would erase {what}; {_found_text(counts)}", content, output)
+        content = {
+            "topic": topic,
+            "dry_run": True,
+            "key_count": len(keys),
+            "records_found": records,
+            "unmatched_key_count": None if unmatched is None else len(unmatched),
+            "unmatched_keys": None if unmatched is None else list(map(str, unmatched)),
+        }
+        say(f"would {'refuse to ' if is_refused else ''}erase {what}", content, output)
+    if is_refused:
+        raise CommandFailed(
+            f"nothing was erased, because {missed}; correct the input, or add --allow-unmatched to"
+            " erase the keys as they are"
+        )
+    if dry_run:
         return
-    if not yes or counts["keys_not_found"]:
-        note(_found_text(counts))
     await confirm(f"permanently erase {what} at {target.bootstrap}?", yes=yes)
     try:
-        receipt = await admin.erase_keys(topic, keys)
+        receipt = await admin.erase_keys(topic, keys, reference=reference)
     except asyncio.CancelledError:
         note(f"interrupted; {_AGAIN}")
         raise
@@ -107,10 +149,15 @@ async def erase(
         if error.retriable or error.indefinite:
             note(f"the erasure was not confirmed by all partitions; {_AGAIN}")
         raise
+    if unmatched is not None:
+        decoded = Receipt.decode(receipt)
+        receipt = decoded._replace(
+            records_found=records, unmatched_key_count=len(unmatched)
+        ).encode()
     note(
-        f"the erasure is ordered, and continues without this command: {_check_line(topic, receipt)}"
+        f"the erasure is ordered, and continues without this command: {check_line(topic, receipt)}"
     )
-    await _follow(admin, topic, receipt, timeout if wait else 0, output, counts)
+    await _follow(admin, topic, receipt, timeout if wait else 0, output, unmatched)
 
 
 async def check_erasure(
@@ -127,7 +174,7 @@ async def check_erasure(
 
     The command asks every node, and erases nothing. It exits with code 1 unless the erasure is complete.
     """
-    await _follow(admin, topic, receipt, timeout if wait or timeout else 0, output, {})
+    await _follow(admin, topic, receipt, timeout if wait or timeout else 0, output, None)
 
 
 async def _check_erasable(admin: Admin, topic: str) -> None:
@@ -145,7 +192,7 @@ async def _check_erasable(admin: Admin, topic: str) -> None:
         raise CommandFailed(version_needed("erasures", COMPACTION, version))
 
 
-async def _count(target: Target, topic: str, keys: Mapping[bytes, str]) -> Counter[bytes] | None:
+async def _count(target: Target, topic: str, keys: Collection[bytes]) -> Counter[bytes] | None:
     """Count the records of each key, or return None if the user may not read the topic."""
     from streamlog.client import ClientError, PermissionDenied
 
@@ -164,13 +211,30 @@ async def _count(target: Target, topic: str, keys: Mapping[bytes, str]) -> Count
     return found
 
 
+def _note_doubts(
+    keys: Mapping[bytes, Place], guesses: Mapping[bytes, set[bytes]], found: Counter[bytes] | None
+) -> None:
+    """Point out keys that seem to have picked up characters from a spreadsheet or an editor."""
+    extras = "quotes, surrounding spaces, invisible characters or further columns"
+    if found is None:
+        note(NOT_COUNTED)
+        if doubtful := [keys[each] for each, others in guesses.items() if others]:
+            note(f"{extras} are taken as part of the key in {places_text(doubtful)}")
+    elif doubtful := [
+        keys[each]
+        for each, others in guesses.items()
+        if not found[each] and any(found[other] for other in others)
+    ]:
+        note(f"{places_text(doubtful)} would match records without {extras}; remove those")
+
+
 async def _follow(
     admin: Admin,
     topic: str,
     receipt: str,
     timeout_s: float | None,
     output: Output,
-    counts: Mapping[str, Any],
+    unmatched: Sequence[Place] | None,
 ) -> None:
     """Poll the nodes, and print the last report. Raises CommandFailed if it is incomplete."""
     began_s = time.monotonic()
@@ -182,13 +246,15 @@ async def _follow(
                 if timeout_s is None
                 else time.monotonic() < began_s + timeout_s
             ):
-                status.show("; ".join(_remaining(report)))
+                status.show("; ".join(remaining(report)))
                 await asyncio.sleep(POLL_S)
                 report = await admin.check_erasure(topic, receipt)
     finally:  # After Ctrl-C, or if the cluster stops answering, the last report is still true.
-        say(_text(report, counts), {**asdict(report), **counts}, output)
+        places = None if unmatched is None else list(map(str, unmatched))
+        content = {**asdict(report), "unmatched_keys": places}
+        say(report_text(report, places_text(unmatched or ())), content, output)
     if not report.complete:
-        raise CommandFailed(f"the erasure is not complete: {'; '.join(_remaining(report))}")
+        raise CommandFailed(f"the erasure is not complete: {'; '.join(remaining(report))}")
 
 
 def _is_advancing(report: ErasureReport) -> bool:
@@ -214,55 +280,3 @@ def _without_majority(report: ErasureReport) -> set[int]:
         for partition, found in states.items()
         if 2 * sum(state not in {"away", "damaged", "missing"} for state in found) <= len(found)
     }
-
-
-def _remaining(report: ErasureReport) -> list[str]:
-    """Describe what keeps the erasure from being complete."""
-    states = Counter(each.state for each in report.replicas)
-    parts = [
-        f"{counted(number, 'replica')} {state}"
-        for state, number in states.items()
-        if state != "erased"
-    ]
-    parts += [f"node {node.node_id} {node.state}" for node in report.nodes if node.state != "clean"]
-    if states["recovered"]:
-        parts.append("a forced recovery may have lost the order, so erase the keys again")
-    return parts
-
-
-def _text(report: ErasureReport, counts: Mapping[str, Any]) -> str:
-    outcome = "COMPLETE" if report.complete else f"NOT COMPLETE ({'; '.join(_remaining(report))})"
-    lines = [
-        f"Erasure of {counted(report.key_count, 'key')} from topic {report.topic}: {outcome}",
-        f"Cluster: {report.cluster_id}, topic id {report.topic_id}",
-        f"Ordered: {time_text(report.ordered_at_ms)}",
-        f"Checked: {time_text(report.checked_at_ms)}",
-    ]
-    if counts:
-        lines.append(f"Before the erasure, {_found_text(counts)}.")
-    return "\n".join(
-        [
-            *lines,
-            "",
-            table([asdict(each) for each in report.replicas]),
-            "",
-            table([asdict(each) for each in report.nodes]),
-            "",
-            "This erasure does not cover:",
-            *(f"- {sentence}" for sentence in report.not_covered),
-            "",
-            f"To check again without erasing: {_check_line(report.topic, report.receipt)}",
-        ]
-    )
-
-
-def _found_text(counts: Mapping[str, Any]) -> str:
-    if counts["records_found"] is None:
-        return "the records were not counted (that needs --count and the READ permission)"
-    text = f"the topic had {counted(counts['records_found'], 'record')} of the keys"
-    missing: Sequence[str] = counts["keys_not_found"]
-    return f"{text}, and none for {first_of(missing)}" if missing else text
-
-
-def _check_line(topic: str, receipt: str) -> str:
-    return f"streamlog topic check-erasure {topic} {receipt}"

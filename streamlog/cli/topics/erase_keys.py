@@ -3,19 +3,37 @@
 from __future__ import annotations
 
 import base64
-import codecs
 import os
+import re
 import sys
-from collections.abc import Sequence
+import unicodedata
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
+from itertools import groupby
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
+from streamlog.files.small_files import (
+    QUOTES,
+    UnusableFile,
+    decode_text,
+    read_bytes,
+    read_stream,
+)
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.erasure import KEY_BYTES_MAX, keys_problem
 
 FILE_BYTES_MAX: Final = 8 * KEY_BYTES_MAX
 _SPLIT_ADVICE: Final = "split the keys, and run the command once for each part"
+_EXPORT_ADVICE: Final = "save only the keys as plain text, one per line"
+_BINARY_ADVICE: Final = "write binary keys with --key-encoding hex or base64"
+_DOCUMENT: Final = re.compile(
+    rb"PK\x03\x04|\xd0\xcf\x11\xe0|\x1f\x8b|%PDF-|(\xef\xbb\xbf)?\s*<(\?xml|!doctype|html)",
+    re.IGNORECASE,
+)
+"""The first bytes of ZIP (.xlsx, .ods, .docx), older Office, gzip, PDF, XML and HTML files."""
+_CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
+_FIRST_CELL: Final = re.compile(r'\s*"((?:[^"]|"")*)"|([^,;\t|]*)')
 
 
 class KeyEncoding(StrEnum):
@@ -26,17 +44,60 @@ class KeyEncoding(StrEnum):
     BASE64 = "base64"
 
 
-def read_keys(options: Sequence[str], path: str | None, encoding: KeyEncoding) -> dict[bytes, str]:
+class Place(NamedTuple):
+    """Where the user gave a key: the number of its line or of its `--key` option, from 1."""
+
+    in_file: bool
+    number: int
+
+    def __str__(self) -> str:
+        return places_text([self])
+
+
+def places_text(places: Iterable[Place]) -> str:
+    """Name all the places, as in "--key option 2, and lines 1-8, 11 of --keys-from"."""
+    parts = []
+    for in_file, group in groupby(sorted(places), lambda place: place.in_file):
+        runs: list[tuple[int, int]] = []
+        for _, number in group:
+            first = runs.pop()[0] if runs and runs[-1][1] == number - 1 else number
+            runs.append((first, number))
+        numbers = ", ".join(str(a) if a == b else f"{a}-{b}" for a, b in runs)
+        plural = "" if numbers.isdigit() else "s"
+        parts.append(
+            f"line{plural} {numbers} of --keys-from"
+            if in_file
+            else f"--key option{plural} {numbers}"
+        )
+    return ", and ".join(parts)
+
+
+def tidied(key: bytes) -> set[bytes]:
+    """Return the other keys that may have been meant, if a spreadsheet or an editor wrote this one.
+
+    They are only for hints. An erasure cannot be undone, so it never acts on a guess.
+    """
+    text = "".join(
+        c for c in key.decode(errors="surrogateescape") if unicodedata.category(c) != "Cf"
+    )
+    cell = _FIRST_CELL.match(text)
+    assert cell is not None
+    forms = text, cell[2] if cell[1] is None else cell[1].replace('""', '"')
+    return {_bare(form).encode(errors="surrogateescape") for form in forms} - {key, b""}
+
+
+def read_keys(
+    options: Sequence[str], path: str | None, encoding: KeyEncoding
+) -> dict[bytes, Place]:
     """Return the distinct keys, each with where it was first given. Raises CommandFailed."""
-    given = {f"--key number {n}": os.fsencode(text) for n, text in enumerate(options, start=1)}
-    if path is not None:
-        lines = _content(path).removeprefix(codecs.BOM_UTF8).split(b"\n")
-        for number, line in enumerate(lines, start=1):
-            if text := line.removesuffix(b"\r"):
-                given[f"line {number} of --keys-from"] = text
-    keys: dict[bytes, str] = {}
-    for source, text in given.items():
-        keys.setdefault(_decoded(text, encoding, source), source)
+    keys: dict[bytes, Place] = {}
+    for number, text in enumerate(options, start=1):
+        place = Place(in_file=False, number=number)
+        keys.setdefault(_decoded(text, encoding, place), place)
+    for number, text in enumerate(() if path is None else _lines(path), start=1):
+        if text.strip():
+            place = Place(in_file=True, number=number)
+            keys.setdefault(_decoded(text, encoding, place), place)
     if not keys:
         raise CommandFailed(
             "no key was given; use --key, or --keys-from with one key per line", EXIT_USAGE
@@ -46,33 +107,46 @@ def read_keys(options: Sequence[str], path: str | None, encoding: KeyEncoding) -
     return keys
 
 
-def _content(path: str) -> bytes:
+def _lines(path: str) -> list[str]:
     try:
         if path == "-":
-            content = sys.stdin.buffer.read(FILE_BYTES_MAX + 1)
+            content = read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX)
         else:
-            with Path(path).open("rb") as file:
-                content = file.read(FILE_BYTES_MAX + 1)
+            content, _ = read_bytes(Path(path), bytes_max=FILE_BYTES_MAX, pipe=True)
+        return _text_of(content).split("\n")
     except OSError as error:
-        raise CommandFailed(
-            f"cannot read --keys-from {path}: {error.strerror}", EXIT_USAGE
-        ) from None
-    if len(content) > FILE_BYTES_MAX:
-        why = f"--keys-from is larger than {FILE_BYTES_MAX >> 20} MiB; {_SPLIT_ADVICE}"
-        raise CommandFailed(why, EXIT_USAGE)
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        raise CommandFailed("--keys-from is encoded as UTF-16; save it as UTF-8", EXIT_USAGE)
-    return content
+        raise CommandFailed(f"cannot read --keys-from -: {error.strerror}", EXIT_USAGE) from None
+    except UnusableFile as error:
+        raise CommandFailed(error.about(f"--keys-from {path}"), EXIT_USAGE) from None
 
 
-def _decoded(text: bytes, encoding: KeyEncoding, source: str) -> bytes:
-    if not text:  # The usual cause is a shell variable that is not set.
-        raise CommandFailed(f"{source} is empty", EXIT_USAGE)
+def _text_of(content: bytes) -> str:
+    """Decode a file of keys. Raises UnusableFile if it clearly is something else."""
+    if _DOCUMENT.match(content):
+        raise UnusableFile(f"is a workbook, a document or an archive; {_EXPORT_ADVICE}")
+    text = decode_text(content)
+    if found := _CONTROL.search(text):
+        line = text.count("\n", 0, found.start()) + 1
+        raise UnusableFile(
+            f"has a control character in line {line}; {_EXPORT_ADVICE}, and {_BINARY_ADVICE}"
+        )
+    return text
+
+
+def _bare(text: str) -> str:
+    return text.strip().strip(QUOTES).strip()
+
+
+def _decoded(text: str, encoding: KeyEncoding, place: Place) -> bytes:
     try:
         if encoding is KeyEncoding.HEX:
-            return bytes.fromhex(text.decode("ascii"))
-        if encoding is KeyEncoding.BASE64:
-            return base64.b64decode(text, validate=True)
+            key = bytes.fromhex(_bare(text))
+        elif encoding is KeyEncoding.BASE64:
+            key = base64.b64decode(_bare(text), validate=True)
+        else:
+            key = text.encode() if place.in_file else os.fsencode(text)
     except ValueError:
-        raise CommandFailed(f"{source} is not valid {encoding}", EXIT_USAGE) from None
-    return text
+        raise CommandFailed(f"{place} is not valid {encoding}", EXIT_USAGE) from None
+    if not key:  # The usual cause is a shell variable that is not set.
+        raise CommandFailed(f"{place} is empty", EXIT_USAGE)
+    return key

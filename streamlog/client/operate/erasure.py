@@ -10,11 +10,12 @@ from streamlog.client.arguments import check_text, is_text, several, topic_name
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import Connection
 from streamlog.client.connections.leader_calls import LeaderCalls
-from streamlog.client.errors import ClientError, from_wire
+from streamlog.client.errors import ClientError, ConnectionLost, TlsFailed, from_wire
 from streamlog.client.operate.erasure_receipt import Receipt
 from streamlog.client.operate.erasure_report import Answers, ErasureReport, report_of
-from streamlog.model.erasure import keys_problem
+from streamlog.model.erasure import keys_problem, reference_problem
 from streamlog.v1 import log_service_pb2 as pb
+from streamlog.v1.access_service_pb2 import WhoAmIRequest, WhoAmIResponse
 
 ANSWER_TIMEOUT_MS: Final = 5_000.0
 """A node that does not answer within this time is reported as away."""
@@ -26,7 +27,9 @@ class ErasureOperations:
     _metadata: ClusterMetadata
     _leaders: LeaderCalls
 
-    async def erase_keys(self, topic: str, keys: Iterable[bytes | str]) -> str:
+    async def erase_keys(
+        self, topic: str, keys: Iterable[bytes | str], *, reference: str = ""
+    ) -> str:
         """Permanently erase all present records of some keys, in every partition of a topic.
 
         The call returns when the erasure is committed. Each replica then rewrites its files in the
@@ -37,13 +40,15 @@ class ErasureOperations:
         Args:
             topic: The name of the topic.
             keys: 1 to 1,000 keys. Text is encoded as UTF-8.
+            reference: Up to 200 characters that every report repeats, such as the number of a
+                ticket. Only the receipt stores them.
 
         Returns:
             A receipt for `check_erasure`. It is a line of text that contains nothing of the keys.
 
         Raises:
             TopicUnknown: The topic does not exist.
-            ValueError: There are no keys, or too many.
+            ValueError: There are no keys or too many, or the reference is too long or has a key.
 
         Example:
             ```python
@@ -55,10 +60,12 @@ class ErasureOperations:
         if isinstance(keys, str | bytes):  # The general message would quote the key.
             raise TypeError("keys is a single key; give a list of keys")
         encoded = list(dict.fromkeys(map(_key_bytes, several("keys", keys))))
-        if (problem := keys_problem(encoded)) is not None:
+        check_text(reference=reference)
+        if problem := keys_problem(encoded) or reference_problem(reference, encoded):
             raise ValueError(problem)
         cluster = await self._describe(topic_name(topic))
         topic_id, partition_count = cluster.topics[0].topic_id, len(cluster.topics[0].partitions)
+        user = await self._metadata.call_any(WhoAmIRequest(), WhoAmIResponse, idempotent=True)
 
         async def order(
             leader: Connection, numbers: Sequence[int], timeout_ms: float
@@ -80,7 +87,8 @@ class ErasureOperations:
             results = await self._leaders.each(wanted, order)
             orders += [results[partition] for partition in wanted]
         now_ms = self._metadata.environment.clock.wall_ms()
-        return Receipt.of(cluster.cluster_id, topic_id, now_ms, len(encoded), orders).encode()
+        receipt = Receipt.of(cluster.cluster_id, topic_id, now_ms, len(encoded), orders)
+        return receipt._replace(ordered_by=user.principal, reference=reference).encode()
 
     async def check_erasure(self, topic: str, receipt: str) -> ErasureReport:
         """Ask every node whether it still holds anything that an erasure removes.
@@ -125,7 +133,7 @@ class ErasureOperations:
                         request, pb.DescribeErasureResponse, ANSWER_TIMEOUT_MS
                     )
             except ClientError as error:
-                answers[node.node_id] = f"it did not answer ({error})"
+                answers[node.node_id] = _why_away(error)
             except TimeoutError:
                 answers[node.node_id] = f"it did not answer within {ANSWER_TIMEOUT_MS / 1_000:g} s"
             else:
@@ -142,6 +150,14 @@ class ErasureOperations:
         if cluster.topics[0].HasField("error"):
             raise from_wire(cluster.topics[0].error)
         return cluster
+
+
+def _why_away(error: ClientError) -> str:
+    if isinstance(error, TlsFailed):
+        return f"no secure connection to it could be made: {error.message}"
+    if isinstance(error, ConnectionLost):
+        return "it is not running, or cannot be reached from this machine"
+    return f"it could not be checked: {error.message}"
 
 
 def _key_bytes(key: object) -> bytes:

@@ -2,7 +2,7 @@
 
 A receipt is `e1-` followed by the zlib-compressed JSON list of the fields of `Receipt`, in URL-safe
 Base64 without padding. The checksum of zlib matters: a mistyped position could otherwise make an
-unfinished erasure look complete.
+unfinished erasure look complete. It is no signature, so a receipt does not prove who made it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ _TIME_END_MS: Final = 1 << 47
 
 
 class Receipt(NamedTuple):
-    """Says where an erasure was ordered. The two lists are indexed by partition."""
+    """Says where an erasure was ordered. The two lists are indexed by partition.
+
+    The fields with defaults are only passed on to `ErasureReport`, which describes them.
+    """
 
     cluster_checksum: int
     topic_id: int
@@ -30,6 +33,10 @@ class Receipt(NamedTuple):
     key_count: int
     positions: Sequence[int]
     recovery_epochs: Sequence[int]
+    ordered_by: str = ""
+    reference: str = ""
+    records_found: int | None = None
+    unmatched_key_count: int | None = None
 
     @classmethod
     def of(
@@ -56,9 +63,13 @@ class Receipt(NamedTuple):
         try:
             packed = base64.urlsafe_b64decode(text.strip().removeprefix(_PREFIX) + "==")
             receipt = cls(*json.loads(unpacker.decompress(packed, _DECODED_BYTES_MAX)))
-            numbers = [*receipt[:4], *receipt.positions, *receipt.recovery_epochs]
+            numbers: list[object] = [*receipt[:4], *receipt.positions, *receipt.recovery_epochs]
+            if (counts := [receipt.records_found, receipt.unmatched_key_count]) != [None, None]:
+                numbers += counts
             if (
                 unpacker.eof
+                and isinstance(receipt.ordered_by, str)
+                and isinstance(receipt.reference, str)
                 and all(isinstance(each, int) and 0 <= each < _NUMBER_END for each in numbers)
                 and receipt.ordered_at_ms < _TIME_END_MS
                 and receipt.orders()

@@ -22,17 +22,17 @@ NOT_COVERED: Final = (
     "Records that have another key or none, even if their values or headers name the same subject.",
     "Copies in other topics, such as dead-letter topics and the output of stream processors.",
     (
-        "Scheduled messages. The internal topic __schedules holds them until its log is shortened, some"
-        " time after they were sent or cancelled."
+        "Scheduled messages. The cluster keeps its own copy of each, in the internal topic"
+        " __schedules, until some time after it was sent or cancelled."
     ),
-    "The CRC-32 of a key, which a queue may store in the internal topic __queues.",
+    "A 32-bit checksum of a key (CRC-32), which a queue may store in the internal topic __queues.",
     "Backups, file system snapshots, exports and other clusters.",
     "Whatever consumers have already received, including their tables and databases.",
     "Disk blocks that the file system has freed but not overwritten, swap, and process memory.",
     "The disks of nodes that were removed from the cluster.",
     (
-        "A salted SHA-256 digest of each key, which stays in the log. It lets someone who can read the"
-        " nodes' files confirm a guessed key."
+        "A one-way fingerprint of each key (salted SHA-256), which stays in the nodes' files. It"
+        " lets someone who can read those files confirm a guessed key."
     ),
 )
 
@@ -96,6 +96,11 @@ class ErasureReport:
         topic: The name of the topic.
         topic_id: Its id.
         key_count: The number of distinct keys.
+        records_found: How many records the keys had just before the erasure, or None if they were
+            not counted. Only `streamlog topic erase` counts them.
+        unmatched_key_count: How many of the keys had no record then, or None likewise.
+        reference: The text that was given with the erasure, or "".
+        ordered_by: The principal that ordered the erasure, according to the receipt.
         ordered_at_ms: When the last partition had committed the order, in Unix milliseconds by the
             clock of the client that ordered it.
         checked_at_ms: When the nodes had answered, by the clock of this client.
@@ -110,6 +115,10 @@ class ErasureReport:
     topic: str
     topic_id: int
     key_count: int
+    records_found: int | None
+    unmatched_key_count: int | None
+    reference: str
+    ordered_by: str
     ordered_at_ms: int
     checked_at_ms: int
     receipt: str
@@ -138,6 +147,10 @@ def report_of(
         topic=topic.name,
         topic_id=topic.topic_id,
         key_count=receipt.key_count,
+        records_found=receipt.records_found,
+        unmatched_key_count=receipt.unmatched_key_count,
+        reference=receipt.reference,
+        ordered_by=receipt.ordered_by,
         ordered_at_ms=receipt.ordered_at_ms,
         checked_at_ms=now_ms,
         receipt=receipt.encode(),

@@ -286,8 +286,14 @@ def test_the_key_is_in_no_audit_line_and_no_log_event(make, caplog):
     world.complete(world.grant(on_topic(Operation.DELETE, TOPIC)))
     logging.disable(logging.NOTSET)
     with caplog.at_level(logging.DEBUG):
-        receipt = world.complete(alice.erase_keys(TOPIC, [KEY]))
+        receipt = world.complete(alice.erase_keys(TOPIC, [KEY], reference="Löschung 12"))
         world.until(receipt)
+    report = world.check(receipt)
+    assert (report.ordered_by, report.reference) == ("User:alice", "Löschung 12")
+    assert KEY.decode() not in repr((report, Receipt.decode(receipt)))
+    for reference in (f"for {KEY.decode()}", "x" * 201, "12\nChecked: never"):
+        with pytest.raises(ValueError, match="the reference"):
+            world.complete(alice.erase_keys(TOPIC, [KEY], reference=reference))
     assert world.complete(alice.check_erasure(TOPIC, receipt)).complete
     (change,) = (
         each
@@ -359,6 +365,8 @@ def test_a_receipt_is_valid_only_unchanged_and_for_its_topic():
     damaged = [text[:at] for at in range(len(text) - 1)]
     damaged += [text[:at] + "!" + text[at + 1 :] for at in range(3, len(text) - 1)]
     damaged += [receipt._replace(positions=bad).encode() for bad in positions]
+    fields: list[dict[str, Any]] = [{"reference": 5}, {"ordered_by": []}, {"records_found": 1}]
+    damaged += [receipt._replace(**bad).encode() for bad in fields]
     for each in damaged:
         with pytest.raises(ValueError, match="not the receipt"):
             Receipt.decode(each)

@@ -1,0 +1,133 @@
+"""Words the report of an erasure for an auditor, who need not know how streamlog works."""
+
+from __future__ import annotations
+
+import textwrap
+from collections import Counter
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Final
+
+from streamlog.cli.output import counted, table, time_text
+
+if TYPE_CHECKING:
+    from streamlog.client import ErasureReport
+
+NOT_COUNTED: Final = (
+    "The records were not counted, so a misspelt key would go unnoticed. Only 'streamlog topic"
+    " erase' counts them, with --count and the READ permission."
+)
+_COMPLETE: Final = (
+    "COMPLETE means that every node (server) of the cluster has confirmed that its files no longer"
+    " hold any record that this topic had under these exact keys when the erasure was ordered."
+)
+_NOT_COMPLETE: Final = (
+    "NOT COMPLETE means that some nodes (servers) of the cluster may still hold records of these"
+    " keys."
+)
+_REPLICAS: Final = (
+    "A topic is divided into partitions, and a replica is one node's copy of a partition. A replica"
+    " is 'erased' when its files hold none of the records."
+)
+_NODES: Final = (
+    "A node also writes records to a recovery file, its journal. A node is 'clean' when neither its"
+    " journal nor a leftover replica holds any of the records."
+)
+
+
+def report_text(report: ErasureReport, unmatched: str) -> str:
+    """Return the report. `unmatched` names the places of the keys without records, if known."""
+    outcome = "COMPLETE" if report.complete else f"NOT COMPLETE ({'; '.join(remaining(report))})"
+    if report.records_found is None:
+        outcome += ", records not counted"
+    elif report.records_found == 0:
+        outcome += ", but NO RECORD MATCHED"
+    elif report.unmatched_key_count:
+        joint = "but" if report.complete else "and"
+        outcome += f", {joint} {counted(report.unmatched_key_count, 'key')} MATCHED NO RECORD"
+    by = f" by {report.ordered_by}" if report.ordered_by else ""
+    steps = [] if report.complete else ["", "What to do:", *map(_item, _next_steps(report))]
+    return "\n".join(
+        [
+            f"Erasure of {counted(report.key_count, 'key')} from topic {report.topic}: {outcome}",
+            *([f"Reference: {report.reference}"] if report.reference else []),
+            f"Cluster: {report.cluster_id}, topic id {report.topic_id}",
+            f"Ordered: {time_text(report.ordered_at_ms)}{by}",
+            f"Checked: {time_text(report.checked_at_ms)}",
+            "",
+            _wrapped(_counts_text(report, unmatched)),
+            _wrapped(_COMPLETE if report.complete else _NOT_COMPLETE),
+            *steps,
+            "",
+            _wrapped(_REPLICAS),
+            table([asdict(each) for each in report.replicas], ["partition", "node_id", "state"]),
+            "",
+            _wrapped(_NODES),
+            table([asdict(each) for each in report.nodes]),
+            "",
+            "This erasure does not cover:",
+            *map(_item, report.not_covered),
+            "",
+            f"To check again without erasing: {check_line(report.topic, report.receipt)}",
+        ]
+    )
+
+
+def remaining(report: ErasureReport) -> list[str]:
+    """Describe what keeps the erasure from being complete."""
+    states = Counter(each.state for each in report.replicas)
+    parts = [
+        f"{counted(number, 'replica')} {state}"
+        for state, number in states.items()
+        if state != "erased"
+    ]
+    parts += [f"node {node.node_id} {node.state}" for node in report.nodes if node.state != "clean"]
+    if states["recovered"]:
+        parts.append("a forced recovery may have lost the order, so erase the keys again")
+    return parts
+
+
+def check_line(topic: str, receipt: str) -> str:
+    """Return the command that checks an erasure."""
+    return f"streamlog topic check-erasure {topic} {receipt}"
+
+
+def _counts_text(report: ErasureReport, unmatched: str) -> str:
+    if report.records_found is None:
+        return NOT_COUNTED
+    text = (
+        f"Before the erasure, the topic had {counted(report.records_found, 'record')} of the keys."
+    )
+    if not report.unmatched_key_count:
+        return f"{text} Every key had at least one."
+    places = f" ({unmatched})" if unmatched else ""
+    return (
+        f"{text} {counted(report.unmatched_key_count, 'key')} had none{places}. If such a key was"
+        " misspelt, the records of the intended key are still there."
+    )
+
+
+def _next_steps(report: ErasureReport) -> list[str]:
+    steps = []
+    for node in report.nodes:
+        if node.state == "away":
+            steps.append(
+                f"Start node {node.node_id}, or make it reachable. It then erases the records by"
+                " itself. If it is gone for good, remove it from the cluster and destroy its disk."
+            )
+        elif node.state == "blocked":
+            steps.append(f"Attend to node {node.node_id}: {node.detail}.")
+    states = {each.state for each in report.replicas}
+    if "damaged" in states:
+        steps.append("Run 'streamlog doctor' if a damaged replica is not replaced soon.")
+    if "recovered" in states:
+        return [*steps, "Erase the keys again with --allow-unmatched, and keep both reports."]
+    first = "Then" if steps else "Wait for the nodes to finish. Then"
+    return [*steps, f"{first} check again with the command at the end of this report."]
+
+
+def _item(text: str) -> str:
+    return _wrapped(f"- {text}", indent="  ")
+
+
+def _wrapped(text: str, indent: str = "") -> str:
+    return textwrap.fill(text, 100, subsequent_indent=indent, break_on_hyphens=False)

@@ -114,6 +114,7 @@ class Table(Mapping[Any, Any]):
         self._topic = topic_name(topic)
         check_functions(key_deserializer=key_deserializer, value_deserializer=value_deserializer)
         max_bytes = whole_number("max_bytes", max_bytes, 1, 2**62)
+        self._has_raw_keys = key_deserializer is None
         self._contents = Contents(max_bytes, key_deserializer, value_deserializer)
         self._wanted = asyncio.Event()
         """This is set when the next check should not wait for its time."""
@@ -170,11 +171,11 @@ class Table(Mapping[Any, Any]):
     # Reading.
 
     def __getitem__(self, key: Any) -> Any:
-        self._check_readable()
+        self._check_readable(key)
         return decoded(self._contents.entries[key].value)
 
     def __contains__(self, key: object) -> bool:
-        self._check_readable()
+        self._check_readable(key)
         return key in self._contents.entries
 
     def __len__(self) -> int:
@@ -226,10 +227,15 @@ class Table(Mapping[Any, Any]):
             ```
         """
         self._home.check()
-        self._check_readable()
+        self._check_readable(key)
         return self._contents.watch(key)
 
-    def _check_readable(self) -> None:
+    def _check_readable(self, key: object = None) -> None:
+        if self._has_raw_keys and isinstance(key, str):
+            raise TypeError(
+                f"the keys of this table are bytes, and {key!r:.100} is text; encode it, or open the"
+                " table with key_deserializer=bytes.decode"
+            )
         self._raise_failure()
         if not self._last_good_check:
             raise WrongUse("the table is not loaded; enter it with `async with`, or await catch_up")

@@ -160,3 +160,13 @@ async def test_the_newest_record_wins_if_a_key_is_in_two_partitions(world, newer
     await world.write((b"a", b"old"), (b"b", b"old"), partition=1 - newer, timestamp_ms=10**12)
     await world.write((b"a", b"new"), (b"b", None), partition=newer, timestamp_ms=10**12 + 1)
     assert await world.table() == {b"a": b"new"}
+
+
+@simulated
+async def test_text_is_refused_as_the_key_of_a_table_of_bytes(world):
+    await world.create()
+    await world.write((b"a", b"1"))
+    table = await world.table()
+    for look_up in (table.get, table.__contains__, table.watch):
+        with pytest.raises(TypeError, match="are bytes, and 'a' is text"):
+            look_up("a")

@@ -1,6 +1,6 @@
 /* The compiled code for the cleaner: it maps keys, judges records, and merges the survivors.
  *
- * `storage/history/sieve.py` is the reference, and this is its fast path. Each function handles a
+ * `sieve.py` and `rewriter.py` of `storage/history` are the reference. Each function here handles a
  * run of frames without the interpreter's lock. If anything in the run is unusual or wrong, it
  * returns None, and the caller does the same work in Python. `compiled_sieve.py` documents the
  * functions.

@@ -25,7 +25,8 @@ from replication.types import Offset, Position
 from streamlog.storage.group.group_files import LogHost
 from streamlog.storage.group.records import StoredRecords
 from streamlog.storage.history.history_file import FileWriter, HistoryFile
-from streamlog.storage.history.sieve import KeyMap, Rewriter, Rules, cost_bytes
+from streamlog.storage.history.rewriter import Rewriter
+from streamlog.storage.history.sieve import KeyMap, Rules, cost_bytes
 from streamlog.storage.segments.orders import Order
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 

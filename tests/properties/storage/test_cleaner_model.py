@@ -29,7 +29,7 @@ from streamlog.partitions.kafka_validation import validated
 from streamlog.protocols.kafka.records.batches import draft_of
 from streamlog.storage.entry_codec import BatchEntryCodec, order_draft
 from streamlog.storage.group.cleaning import CleaningSettings, drop_deleted, is_due
-from streamlog.storage.history import sieve
+from streamlog.storage.history import rewriter
 from streamlog.storage.segments.orders import Erasure
 from streamlog.storage.segments.segment_resources import SegmentSettings
 from streamlog.v1.record_pb2 import RecordSet
@@ -377,7 +377,7 @@ async def reopen(disk, shape, model):
 
 def check(steps, shape, *, crashes):
     program = Program(shape, len(steps), crashes)
-    with patch.multiple(sieve, MERGED_BYTES=shape.merged_bytes, SPAN_MAX=shape.span_max):
+    with patch.multiple(rewriter, MERGED_BYTES=shape.merged_bytes, SPAN_MAX=shape.span_max):
         run(program.run(steps))
         for disk, model in program.crashes:
             for again in run(recover(disk, shape, model, program.rng))[-2:]:

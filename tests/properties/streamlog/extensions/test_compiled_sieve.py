@@ -22,6 +22,7 @@ from streamlog.model import batch
 from streamlog.model.batch import BatchDraft, iterate_frames
 from streamlog.model.kafka_records import KafkaRecord, kafka_record_bytes, records_of
 from streamlog.model.record_set import MalformedPayload
+from streamlog.storage.history import rewriter as rewriting
 from streamlog.storage.history import sieve
 from streamlog.storage.segments.orders import Erasure
 from streamlog.v1.record_pb2 import Record, RecordSet
@@ -142,8 +143,8 @@ class Pass:
     erasures: tuple[tuple[int, Erasure], ...] = ()
     frames_per_call: int = 100
     call_bytes: int = sieve.CALL_BYTES
-    merged_bytes: int = sieve.MERGED_BYTES
-    span_max: int = sieve.SPAN_MAX
+    merged_bytes: int = rewriting.MERGED_BYTES
+    span_max: int = rewriting.SPAN_MAX
     memory_bytes: int = 1 << 20
 
 
@@ -167,7 +168,11 @@ def limited(given_pass, codec):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(compiled_sieve, "codec", codec)
         for name in ("call_bytes", "merged_bytes", "span_max"):
-            patch.setattr(sieve, name.upper(), getattr(given_pass, name))
+            patch.setattr(
+                sieve if name == "call_bytes" else rewriting,
+                name.upper(),
+                getattr(given_pass, name),
+            )
         yield patch
 
 
@@ -188,7 +193,7 @@ def cleaned(frames, given_pass):
             offset = keys.add(read(offset), offset)
     rules = sieve.Rules(start, keys, given_pass.tombstones_below, given_pass.erasures)
     survives = [rules.survives_to(read(offset)) for offset in (0, *ends[:-1])]
-    rewriter, written = sieve.Rewriter(rules, IDENTITY, start, 1), []
+    rewriter, written = rewriting.Rewriter(rules, IDENTITY, start, 1), []
     while rewriter.end < ends[-1]:
         written.append(rewriter.feed(read(rewriter.end)))
     written.append(rewriter.finish())
@@ -206,7 +211,7 @@ def outcome(frames, given_pass, codec):
 
 def only_compiled(frames, given_pass):
     with limited(given_pass, CODEC) as patch:
-        patch.setattr(sieve, "_batches", lambda _: pytest.fail("the compiled code declined"))
+        patch.setattr(sieve, "first_batches", lambda _: pytest.fail("the compiled code declined"))
         return cleaned(frames, given_pass)
 
 

@@ -1,0 +1,251 @@
+"""Merges the records that survive a cleaning into large batches. It does no I/O.
+
+A large batch that loses nothing keeps its payload and its format. All other records go into native
+batches without a producer, which keep each record's offset, timestamp and content. Batches with
+an append time or with different schemas are not merged, because those are fields of the batch.
+
+Like `sieve`, this runs on the worker, and is the reference for `streamlog/extensions/_sieve.c`. Both
+write the same bytes.
+
+Invariant: the frames that a `Rewriter` returns cover its offsets without a gap or an overlap.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, fields
+from typing import Final
+
+from replication.types import Offset
+from streamlog.extensions import compiled_sieve
+from streamlog.model import batch as format_
+from streamlog.model.batch import (
+    BatchDraft,
+    BatchHeader,
+    payload_crc32c,
+    read_header,
+)
+from streamlog.model.record_set import (
+    encode_serialized,
+    new_compressor,
+)
+from streamlog.storage.history import sieve
+from streamlog.storage.history.sieve import Rules
+from streamlog.storage.segments.segment_file import SegmentIdentity
+from streamlog.storage.segments.segment_index import NO_TIMESTAMP
+from streamlog.storage.validation import TIMESTAMP_MS_MAX
+from streamlog.v1.record_pb2 import Record, RecordSet
+
+MERGED_BYTES: Final = 256 << 10
+"""The uncompressed size of a merged batch, unless one record is larger. It is well below the sizes
+that consumers fetch by default."""
+SPAN_MAX: Final = 1 << 30
+"""The most offsets that one batch covers. Kafka's format allows 2^31."""
+
+_KEPT_FLAGS: Final = format_.APPEND_TIME | format_.HAS_EXPIRY
+_DELTA_MS_MAX: Final = 2**63 - 1
+
+
+@dataclass(slots=True)
+class _Merged:
+    """The records of the batch that is being built."""
+
+    like: BatchHeader
+    """The header of the first batch that contributed a record."""
+    flags: int = 0
+    was_compressed: bool = False
+    parts: list[bytes] = field(default_factory=list)
+    """Together they are the serialized RecordSet."""
+    count: int = 0
+    size_bytes: int = 0
+    max_timestamp_ms: int = NO_TIMESTAMP
+
+    def takes(self, header: BatchHeader) -> bool:
+        like = self.like
+        has_append_time = like.append_time or header.append_time
+        return header is like or (not has_append_time and like.schema_id == header.schema_id)
+
+    def add(
+        self, serialized: bytes, count: int, flags: int, was_compressed: bool, latest_ms: int
+    ) -> None:
+        self.parts.append(serialized)
+        self.count += count
+        self.size_bytes += len(serialized)
+        self.flags |= flags & _KEPT_FLAGS
+        self.was_compressed |= was_compressed
+        self.max_timestamp_ms = max(self.max_timestamp_ms, latest_ms)
+
+
+class Rewriter:
+    """Turns consecutive stored frames into the frames of one history file."""
+
+    def __init__(self, rules: Rules, identity: SegmentIdentity, base: Offset, level: int) -> None:
+        """`level` is the zstd level. With 0, records that were not compressed stay uncompressed."""
+        self._rules, self._identity, self._level = rules, identity, level
+        self._compressor = new_compressor(max(level, 1))
+        self._decompress = sieve.new_decompress()
+        self._base = base
+        """The offset at which the next frame begins."""
+        self._term = 0
+        self._merged: _Merged | None = None
+        self._frames: list[bytes] = []
+        self.end = base
+        """The offset after the last frame that was fed."""
+        self.removed = 0
+        """The number of records that did not survive."""
+        self.first_tombstone: Offset | None = None
+
+    def feed(self, frames: bytes) -> bytes:
+        """Sieve the first frames, of which the first holds `end`, and return the completed frames.
+
+        Raises MalformedPayload.
+        """
+        if self._feed_compiled(frames):
+            return self._taken()
+        for header, payload in sieve.first_batches(frames):
+            base, keeps = header.base_offset, self._rules.keeps
+            kept = [
+                r for r in sieve.checked_records(header, payload) if keeps(r, base + r.offset_delta)
+            ]
+            self.removed += 0 if header.control else header.record_count - len(kept)
+            if self.first_tombstone is None:
+                deletes = (r for r in kept if r.HasField("key") and not r.HasField("value"))
+                self.first_tombstone = next((Offset(base + r.offset_delta) for r in deletes), None)
+            if len(kept) == header.record_count and base >= self._base and _is_large(header):
+                self._close(Offset(base), header.term)
+                self._copy(header, payload)
+            else:
+                for record in kept:
+                    self._merge(header, record)
+            self.end, self._term = Offset(header.end_offset), header.term
+        return self._taken()
+
+    def finish(self) -> bytes:
+        """Return the remaining frames, which reach to `end`."""
+        self._close(self.end, self._term)
+        return self._taken()
+
+    def _taken(self) -> bytes:
+        frames, self._frames = self._frames, []
+        return b"".join(frames)
+
+    def _feed_compiled(self, frames: bytes) -> bool:
+        """Do the work of `feed` with the compiled code. Return False if it declines."""
+        if not (codec := compiled_sieve.codec):
+            return False
+        building = (0, 0, 0, 0, False)
+        if merged := self._merged:
+            like = merged.like
+            building = (
+                merged.count,
+                merged.size_bytes,
+                like.schema_id,
+                like.first_timestamp_ms,
+                like.append_time,
+            )
+        bounds = (MERGED_BYTES, SPAN_MAX, self._base, self._term)
+        result = codec.rewrite(
+            frames, self._decompress, sieve.CALL_BYTES, self._rules.compiled, bounds, building
+        )
+        if result is None:
+            return False
+        pieces, removed, tombstone, end, last_term = result
+        for at, offset, closes, term, survivors in pieces:
+            header, self._term = read_header(frames, at), term
+            if closes:
+                self._close(Offset(offset), header.term)
+            if survivors[0]:
+                self._merged = self._merged or _Merged(header)
+                self._merged.add(*survivors)
+            else:
+                self._copy(header, header.payload(frames, at))
+        self.removed += removed
+        if self.first_tombstone is None and tombstone is not None:
+            self.first_tombstone = Offset(tombstone)
+        self.end, self._term = Offset(end), last_term
+        return True
+
+    def _copy(self, header: BatchHeader, payload: bytes) -> None:
+        self._frames.append(_copy_of(header, payload))
+        self._base = Offset(header.end_offset)
+
+    def _merge(self, header: BatchHeader, record: Record) -> None:
+        offset = Offset(header.base_offset + record.offset_delta)
+        time_ms = header.first_timestamp_ms + record.timestamp_delta_ms
+        record.offset_delta = record.timestamp_delta_ms = 0
+        merged = self._merged
+        if offset - self._base >= SPAN_MAX or (
+            merged is not None
+            and (
+                not merged.takes(header)
+                or merged.count == format_.RECORDS_PER_BATCH_MAX
+                or merged.size_bytes + record.ByteSize() > MERGED_BYTES
+            )
+        ):
+            self._close(offset, header.term)
+        merged = self._merged = self._merged or _Merged(header)
+        delta_ms = time_ms - merged.like.first_timestamp_ms
+        record.offset_delta = offset - self._base
+        record.timestamp_delta_ms = max(-_DELTA_MS_MAX, min(delta_ms, _DELTA_MS_MAX))
+        merged.add(
+            RecordSet(records=[record]).SerializeToString(),
+            1,
+            header.format_and_flags,
+            header.codec != format_.CODEC_NONE,
+            header.max_timestamp_ms if header.append_time else time_ms,
+        )
+        self._term = header.term
+
+    def _close(self, end: Offset, term: int) -> None:
+        """Complete the frames up to `end`. Batches without records cover what the merged one cannot."""
+        while self._base < end:
+            span = min(end - self._base, SPAN_MAX)
+            self._frames.append(self._draft(span).frame(self._base, self._term or term))
+            self._base, self._merged = Offset(self._base + span), None
+
+    def _draft(self, span: int) -> BatchDraft:
+        merged = self._merged
+        compresses = merged is not None and (self._level > 0 or merged.was_compressed)
+        plain = b"".join(merged.parts) if merged else b""
+        encoded = encode_serialized(plain, self._compressor if compresses else None)
+        draft = BatchDraft(
+            topic_id=self._identity.topic_id,
+            partition=self._identity.partition,
+            format_and_flags=format_.FORMAT_VERSION | encoded.codec << format_.CODEC_SHIFT,
+            last_offset_delta=span - 1,
+            record_count=merged.count if merged else 0,
+            first_timestamp_ms=0,
+            max_timestamp_ms=0,
+            uncompressed_bytes=encoded.uncompressed_bytes,
+            payload=encoded.payload,
+            payload_checksum=0,
+        )
+        if merged is not None:
+            draft.format_and_flags |= merged.flags
+            draft.schema_id = merged.like.schema_id
+            draft.first_timestamp_ms = merged.like.first_timestamp_ms
+            latest_ms = merged.max_timestamp_ms
+            draft.max_timestamp_ms = max(-TIMESTAMP_MS_MAX, min(latest_ms, TIMESTAMP_MS_MAX))
+        draft.payload_checksum = payload_crc32c(draft, draft.payload)
+        return draft
+
+
+def _is_large(header: BatchHeader) -> bool:
+    """Return whether merging the batch with others would gain little."""
+    return (
+        2 * header.uncompressed_bytes >= MERGED_BYTES
+        or 2 * header.record_count >= format_.RECORDS_PER_BATCH_MAX
+    )
+
+
+_COPIED: Final = tuple(
+    each.name
+    for each in fields(BatchDraft)
+    if each.name not in {"payload", "payload_checksum", "delete_horizon_ms"}
+)
+
+
+def _copy_of(header: BatchHeader, payload: bytes) -> bytes:
+    """Return the frame without its slot, because the positions of a history are offsets."""
+    copied = {name: getattr(header, name) for name in _COPIED}
+    draft = BatchDraft(payload=payload, payload_checksum=header.payload_crc32c, **copied)
+    return draft.frame(header.base_offset, header.term)

@@ -187,7 +187,7 @@ _WARNINGS: Final = (
         10,
         "Damaged data on {instance} is not being repaired.",
         "`streamlog cluster status` names the partitions. Start the nodes that hold their other"
-        " replicas.",
+        " replicas. If there are none, `streamlog doctor` says what to do.",
         "operators/disks#respond-to-damaged-data",
     ),
     Alert(
@@ -203,8 +203,55 @@ _WARNINGS: Final = (
         "predict_linear(streamlog_disk_free_bytes[6h], 86400) < streamlog_disk_reserve_bytes",
         60,
         "At the rate of the last six hours, the disk of {instance} will be full within a day.",
-        "Add space, or shorten the retention of the largest topics.",
+        "Add space, or shorten the retention of the largest topics. A compacted topic shrinks at its"
+        " next compaction, which needs free space itself.",
         "operators/disks#plan-disk-space",
+    ),
+    Alert(
+        "CleanerFailing",
+        "streamlog_cleaner_failing_replicas > 0",
+        10,
+        "The cleaner on {instance} keeps failing on {topic}, so that topic grows.",
+        "`streamlog doctor` names the partition and the cause. Free disk space, or repair the"
+        " replica.",
+        "operators/troubleshooting#the-cleaner-fails",
+    ),
+    Alert(
+        "CleanerStuck",
+        "max by (job, instance) (streamlog_cleaner_due_seconds"
+        " unless streamlog_cleaner_failing_replicas > 0) > 300"
+        " and on (job, instance) rate(streamlog_cleaner_read_bytes_total[5m]) == 0",
+        10,
+        "The cleaner on {instance} has work to do, but reads nothing.",
+        "Check the node's disk. If it works, create a debug bundle and restart the node.",
+        "operators/troubleshooting#the-cleaner-falls-behind",
+    ),
+    Alert(
+        "CleanerBehind",
+        "streamlog_cleaner_due_seconds > 1800 unless streamlog_cleaner_failing_replicas > 0",
+        0,
+        "A cleaning of {topic} on {instance} has been due for more than 30 minutes.",
+        "Raise cleaner.bytes.per.second or cleaner.memory.bytes. `streamlog doctor` says which.",
+        "operators/troubleshooting#the-cleaner-falls-behind",
+    ),
+    Alert(
+        "CompactionBlocksReaders",
+        "streamlog_cleaner_unreadable_replicas > 0",
+        10,
+        "Replicas of {topic} on {instance} refuse readers of older records until they have caught"
+        " up with their compaction.",
+        "Raise cleaner.bytes.per.second. If `streamlog doctor` reports one as the leader, put the"
+        " node into maintenance, so that another replica leads.",
+        "operators/troubleshooting#the-cleaner-falls-behind",
+    ),
+    Alert(
+        "CompactionPostponed",
+        "max by (job, topic) (streamlog_cleaner_postponed_seconds) > 1800",
+        0,
+        "No cleaning of {topic} could be ordered for more than 30 minutes, so that topic grows.",
+        "`streamlog topic describe` says why. Add workers to the queue that holds the records"
+        " back, or synchronize the clocks.",
+        "operators/troubleshooting#a-topic-is-not-compacted",
     ),
     Alert(
         "FsyncSlow",
@@ -260,8 +307,8 @@ _WARNINGS: Final = (
         "RetentionStopped",
         "streamlog_node_clock_certain == 0",
         120,
-        "{instance} cannot confirm the time, so it deletes nothing by age and its disk is filling"
-        " up.",
+        "{instance} cannot confirm the time, so it neither deletes by age nor orders compactions,"
+        " and its disk is filling up.",
         "Synchronize the clocks, and start the nodes that are down.",
         "operators/nodes#keep-clocks-synchronized",
     ),

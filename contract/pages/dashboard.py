@@ -104,6 +104,14 @@ GRAPHS: Final = {
             unit="s",
         ),
     ),
+    "Compaction": (
+        _top("Uncleaned", "sum by (topic) (streamlog_cleaner_uncleaned_bytes)", "topic", "bytes"),
+        _top("Pass due for", "max by (topic) (streamlog_cleaner_due_seconds)", "topic", "s"),
+        _top("Postponed for", "max by (topic) (streamlog_cleaner_postponed_seconds)", "topic", "s"),
+        Panel("Read by the cleaner", _rate("streamlog_cleaner_read_bytes_total"), unit="Bps"),
+        Panel("Records removed", _rate("streamlog_cleaner_removed_records_total"), unit="ops"),
+        Panel("Failing replicas", "sum by (instance) (streamlog_cleaner_failing_replicas)"),
+    ),
     "Nodes": (
         Panel("CPU, share of one core", _rate("process_cpu_seconds_total"), unit="percentunit"),
         Panel("Memory", "process_resident_memory_bytes", unit="bytes"),

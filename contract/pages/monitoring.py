@@ -19,7 +19,7 @@ streamlog comes with alerting rules for Prometheus and a dashboard for Grafana. 
    [prometheus.yaml](../../deploy/monitoring/prometheus.yaml) does both for `streamlog dev --nodes 3`:
    `prometheus --config.file deploy/monitoring/prometheus.yaml --web.listen-address 127.0.0.1:9090`.
 3. In Alertmanager, route by the label `severity`. Page someone for `critical`. A `warning` can wait for the next working day.
-4. In Grafana, import [dashboard.json](../../deploy/monitoring/dashboard.json). It shows health, firing alerts, traffic, consumer groups, queues, replication, storage and nodes.
+4. In Grafana, import [dashboard.json](../../deploy/monitoring/dashboard.json). It shows health, firing alerts, traffic, consumer groups, queues, replication, storage, compaction and nodes.
 
 The thresholds suit most clusters, and you can change them in your copy. Acceptable lag depends on your application, so add your own rule, such as
 `streamlog_group_longest_lag_seconds{group="billing"} > 300`. Each node reports [metrics](metrics.md#consumer-groups) for at most 500 consumer groups, 500 of their partitions and 500 queues, and rules see only those.

@@ -122,7 +122,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Damaged data on {{ $labels.instance }} is not being repaired.'
-          description: '`streamlog cluster status` names the partitions. Start the nodes that hold their other replicas.'
+          description: '`streamlog cluster status` names the partitions. Start the nodes that hold their other replicas. If there are none, `streamlog doctor` says what to do.'
       - alert: StreamlogDiskFailing
         expr: 'increase(streamlog_storage_damaged_ranges_found_total[1d]) > 3'
         for: 0m
@@ -136,7 +136,42 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'At the rate of the last six hours, the disk of {{ $labels.instance }} will be full within a day.'
-          description: 'Add space, or shorten the retention of the largest topics.'
+          description: 'Add space, or shorten the retention of the largest topics. A compacted topic shrinks at its next compaction, which needs free space itself.'
+      - alert: StreamlogCleanerFailing
+        expr: 'streamlog_cleaner_failing_replicas > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The cleaner on {{ $labels.instance }} keeps failing on {{ $labels.topic }}, so that topic grows.'
+          description: '`streamlog doctor` names the partition and the cause. Free disk space, or repair the replica.'
+      - alert: StreamlogCleanerStuck
+        expr: 'max by (job, instance) (streamlog_cleaner_due_seconds unless streamlog_cleaner_failing_replicas > 0) > 300 and on (job, instance) rate(streamlog_cleaner_read_bytes_total[5m]) == 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The cleaner on {{ $labels.instance }} has work to do, but reads nothing.'
+          description: 'Check the node''s disk. If it works, create a debug bundle and restart the node.'
+      - alert: StreamlogCleanerBehind
+        expr: 'streamlog_cleaner_due_seconds > 1800 unless streamlog_cleaner_failing_replicas > 0'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A cleaning of {{ $labels.topic }} on {{ $labels.instance }} has been due for more than 30 minutes.'
+          description: 'Raise cleaner.bytes.per.second or cleaner.memory.bytes. `streamlog doctor` says which.'
+      - alert: StreamlogCompactionBlocksReaders
+        expr: 'streamlog_cleaner_unreadable_replicas > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Replicas of {{ $labels.topic }} on {{ $labels.instance }} refuse readers of older records until they have caught up with their compaction.'
+          description: 'Raise cleaner.bytes.per.second. If `streamlog doctor` reports one as the leader, put the node into maintenance, so that another replica leads.'
+      - alert: StreamlogCompactionPostponed
+        expr: 'max by (job, topic) (streamlog_cleaner_postponed_seconds) > 1800'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: 'No cleaning of {{ $labels.topic }} could be ordered for more than 30 minutes, so that topic grows.'
+          description: '`streamlog topic describe` says why. Add workers to the queue that holds the records back, or synchronize the clocks.'
       - alert: StreamlogFsyncSlow
         expr: 'histogram_quantile(0.99, rate(streamlog_fsync_seconds_bucket{operation="journal"}[5m])) > 0.064'
         for: 10m
@@ -184,7 +219,7 @@ groups:
         for: 120m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} cannot confirm the time, so it deletes nothing by age and its disk is filling up.'
+          summary: '{{ $labels.instance }} cannot confirm the time, so it neither deletes by age nor orders compactions, and its disk is filling up.'
           description: 'Synchronize the clocks, and start the nodes that are down.'
       - alert: StreamlogCertificateExpires
         expr: 'streamlog_certificate_expiry_timestamp_seconds - time() < 14 * 86400 and streamlog_certificate_renewal_due == 1'

@@ -17,11 +17,12 @@ import logging
 from dataclasses import dataclass
 from typing import Final, cast
 
-from replication.errors import OffsetOutOfRange, ReplicationError
+from replication.errors import DiskFull, LogCorrupt, OffsetOutOfRange, ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
 from replication.ports import Clock, Random
 from replication.types import GroupId
 from streamlog.cluster.view import ClusterView
+from streamlog.model.errors import Reason
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.topic import UNLIMITED, TopicConfig
@@ -45,9 +46,13 @@ class Backlog:
     """The state of a replica that has unfinished work. Times are monotonic milliseconds."""
 
     due_since_ms: float | None = None
-    """Since when a pass has been due without one finishing, or None if none is due."""
+    """When the oldest order arrived that the replica may not have carried out yet, or None."""
+    partial_passes: int = 0
+    """The number of passes since then that left their order unfinished, because of a full map."""
     failure: str = ""
     """Why the last attempt failed, or "" if it did not."""
+    failure_reason: str = ""
+    """The name of the error reason that fits `failure`."""
     retry_at_ms: float = 0.0
     held_since_ms: float | None = None
     """Since when the leader has kept cleaned entries for a follower."""
@@ -79,8 +84,10 @@ class Cleaner:
     async def run(self) -> None:
         """Clean until cancelled."""
         while True:
-            for group_id in self._ordered.take():
-                self.backlog.setdefault(group_id, Backlog())
+            for group_id, since_ms in self._ordered.take().items():
+                backlog = self.backlog.setdefault(group_id, Backlog())
+                if backlog.due_since_ms is None:
+                    backlog.due_since_ms = since_ms
             for group_id in sorted(self.backlog, key=self._urgency):
                 await asyncio.sleep(0)
                 if await self._attend(group_id, self.backlog[group_id]):
@@ -88,6 +95,13 @@ class Cleaner:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(PAUSE_MS / 1_000 if self.backlog else None):
                     await self._ordered.wait()
+
+    def due_since_ms(self, group_id: GroupId) -> float | None:
+        """Return since when a replica that needs a pass has waited, even behind other replicas."""
+        backlog = self.backlog.get(group_id)
+        if backlog is not None and backlog.due_since_ms is not None:
+            return backlog.due_since_ms
+        return self._ordered.since_ms.get(group_id)
 
     def _urgency(self, group_id: GroupId) -> int:
         """Put first the replicas that cannot serve readers, and those with an erasure."""
@@ -112,10 +126,10 @@ class Cleaner:
         except (ReplicationError, MalformedPayload, OSError) as error:
             if not backlog.failure:
                 _LOG.warning("cleaning_failed", extra={**self._names(group), "reason": str(error)})
-            backlog.failure = str(error)
+            backlog.failure, backlog.failure_reason = str(error), _reason_of(error).name
             backlog.retry_at_ms = self._clock.monotonic_ms() + self._settings.now.retention_check_ms
             return False
-        backlog.failure = ""
+        backlog.failure = backlog.failure_reason = ""
         return is_done
 
     async def _clean(self, group: ReplicatedGroup, backlog: Backlog) -> bool:
@@ -124,12 +138,14 @@ class Cleaner:
         order = committed_order(records.orders, group.commit_end)
         await drop_deleted(records, order)
         if is_due(records, order):
-            if backlog.due_since_ms is None:
-                backlog.due_since_ms = self._clock.monotonic_ms()
             await self._run_pass(group, order)
+            backlog.partial_passes += is_due(records, order)
         if log.records is not records or is_due(records, order):
             return False
-        backlog.due_since_ms = None
+        backlog.partial_passes = 0
+        # The next order may be waiting for its commit, and then for another replica's long pass.
+        is_next_due = is_due(records, records.last_order)
+        backlog.due_since_ms = self._clock.monotonic_ms() if is_next_due else None
         if not self._may_release(group, backlog):
             return False
         backlog.held_since_ms = None
@@ -196,3 +212,15 @@ class Cleaner:
     def _names(self, group: ReplicatedGroup) -> dict[str, object]:
         topic = self._view.topic_by_id(group.creation.topic_id)
         return {"topic": topic.name if topic else "", "partition": group.creation.partition}
+
+
+def _reason_of(error: Exception) -> Reason:
+    match error:
+        case DiskFull():
+            return Reason.DISK_FULL
+        case LogCorrupt():
+            return Reason.CORRUPT_LOG
+        case MalformedPayload():
+            return Reason.INVALID_BATCH
+        case _:
+            return Reason.STORAGE_FAILED

@@ -6,7 +6,7 @@ import logging
 from functools import partial
 
 from replication.cluster_clock import ClusterClock
-from replication.group import GroupHost
+from replication.group import GroupHost, ReplicatedGroup
 from replication.intervals import run_rounds
 from replication.ports import Ports, Service
 from replication.tasks import TaskOwner
@@ -16,6 +16,7 @@ from streamlog.model.settings.node import NodeConfig
 from streamlog.partitions import watermarks
 from streamlog.partitions.append import Appender
 from streamlog.partitions.cleaner import Cleaner
+from streamlog.partitions.cleaning_status import CleaningStatus, cleaning_status
 from streamlog.partitions.conversion import Conversions
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.deduplication import Deduplicator
@@ -48,7 +49,7 @@ class DataPlane:
         ordered: OrderedLogs,
     ) -> None:
         config, view = settings.now, cluster.view
-        self._settings, self._cluster = settings, cluster
+        self._settings, self._cluster, self._clock = settings, cluster, clock
         self._tasks = TaskOwner(log_task_failure)
         self.counters = counters
         self.partitions = Partitions(config.node_id, view, raft)
@@ -74,6 +75,13 @@ class DataPlane:
             Service(watermarks.SERVICE, {}, {"Watermarks": serve}, nodes_only=True),
             self.leader_calls.service(),
         ]
+
+    def cleaning_of(self, group: ReplicatedGroup) -> CleaningStatus | None:
+        """Describe the cleaning of a replica, or return None if nothing cleans it."""
+        if (topic := self._cluster.view.topic_by_id(group.creation.topic_id)) is None:
+            return None
+        now_ms = self._clock.monotonic_ms()
+        return cleaning_status(group, topic.config, self.cleaner, self.retention, now_ms)
 
     def start(self) -> None:
         """Start retention and the cleaner. The node must know its metadata."""

@@ -16,13 +16,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from enum import StrEnum
 from functools import partial
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
-from replication.types import Offset, Position
+from replication.types import GroupId, Offset, Position
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import StreamlogError
@@ -52,6 +53,26 @@ _KEEP_ALL: Final = RetentionPolicy(UNLIMITED, UNLIMITED)
 _LOG = logging.getLogger(__name__)
 
 
+class Obstacle(StrEnum):
+    """The reason why a leader orders no cleaning."""
+
+    QUEUE = "queue"
+    """A queue holds back the records that are due."""
+    COORDINATOR = "coordinator"
+    """A coordinator of queues does not answer, so its holds are unknown."""
+    METADATA = "metadata"
+    """The node's metadata may be stale, and with it the topic's settings."""
+    CLOCK = "clock"
+    """The time is uncertain."""
+
+
+class Postponement(NamedTuple):
+    """Why a leader orders no cleaning, and since when it has not (monotonic milliseconds)."""
+
+    cause: Obstacle
+    since_ms: float
+
+
 class Retention:
     """Applies retention to the partitions that have a replica on this node."""
 
@@ -64,6 +85,9 @@ class Retention:
         """The total by which this node has advanced log start offsets as a leader."""
         self.gather_holds: Callable[[], Awaitable[Holds | None]] = _no_holds
         """Returns the holds of all queues, or None if they are not known."""
+        self.postponed: dict[GroupId, Postponement] = {}
+        """The partitions led here whose cleaning the last round could not order."""
+        self._postponing: dict[GroupId, Postponement] = {}
 
     async def round(self) -> None:
         """Apply retention to each replica once, in sequence."""
@@ -93,6 +117,7 @@ class Retention:
                     "retention_postponed",
                     extra={"group": group.creation.group_id, "reason": str(error)},
                 )
+        self.postponed, self._postponing = self._postponing, {}
 
     async def _apply_to(self, group: ReplicatedGroup, holds: _AskHolds) -> None:
         topic, log = self._view.topic_by_id(group.creation.topic_id), cast("GroupLog", group.log)
@@ -114,6 +139,13 @@ class Retention:
             await self._delete_below(start, group, topic, holds)
         if certain_ms is not None and (config.compacts or config.merge_batches):
             await self._order_cleaning(group, topic, holds, now_ms)
+        elif config.compacts or config.merge_batches:
+            self._postpone(group, Obstacle.CLOCK)
+
+    def _postpone(self, group: ReplicatedGroup, cause: Obstacle) -> None:
+        before = self.postponed.get(group_id := group.creation.group_id)
+        since_ms = before.since_ms if before else self._clock.monotonic_ms()
+        self._postponing[group_id] = Postponement(cause, since_ms)
 
     async def _delete_below(
         self, start: Position, group: ReplicatedGroup, topic: Topic, holds: _AskHolds
@@ -158,10 +190,15 @@ class Retention:
         if plan(await records.extents(_KEEP_ALL, now_ms), None, last) is None:
             return
         if (kept := await holds(topic)) is None:
+            is_current = self._cluster.has_current_metadata
+            self._postpone(group, Obstacle.COORDINATOR if is_current else Obstacle.METADATA)
             return
         held = kept.get((topic.topic_id, creation.partition)) if config.compacts else None
         # Look again, because an order frees the most if it follows the last entry that it covers.
         extents = await records.extents(_KEEP_ALL, now_ms)
+        due_end = partial(cleanable_end, last, extents, creation, config, now_ms)
+        if held is not None and due_end() and not due_end(held):
+            self._postpone(group, Obstacle.QUEUE)
         orders = self._partitions.leader_in(topic, creation.partition).orders
         await orders.give(partial(plan, extents, held))
 

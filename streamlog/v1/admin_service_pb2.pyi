@@ -198,7 +198,7 @@ class DescribeReplicasRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., damage_only: bool = ...) -> None: ...
 
 class ReplicaDescription(_message.Message):
-    __slots__ = ("topic", "partition", "role", "start_offset", "end_offset", "committed_end_offset", "size_bytes", "segment_count", "end_term", "lost", "dense_offsets", "has_holes")
+    __slots__ = ("topic", "partition", "role", "start_offset", "end_offset", "committed_end_offset", "size_bytes", "segment_count", "end_term", "lost", "dense_offsets", "has_holes", "cleaning")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -211,6 +211,7 @@ class ReplicaDescription(_message.Message):
     LOST_FIELD_NUMBER: _ClassVar[int]
     DENSE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     HAS_HOLES_FIELD_NUMBER: _ClassVar[int]
+    CLEANING_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     role: ReplicaRole
@@ -223,7 +224,34 @@ class ReplicaDescription(_message.Message):
     lost: bool
     dense_offsets: bool
     has_holes: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., role: _Optional[_Union[ReplicaRole, str]] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., segment_count: _Optional[int] = ..., end_term: _Optional[int] = ..., lost: bool = ..., dense_offsets: bool = ..., has_holes: bool = ...) -> None: ...
+    cleaning: ReplicaCleaning
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., role: _Optional[_Union[ReplicaRole, str]] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., segment_count: _Optional[int] = ..., end_term: _Optional[int] = ..., lost: bool = ..., dense_offsets: bool = ..., has_holes: bool = ..., cleaning: _Optional[_Union[ReplicaCleaning, _Mapping]] = ...) -> None: ...
+
+class ReplicaCleaning(_message.Message):
+    __slots__ = ("compacts", "compacted_offset", "cleaned_bytes", "uncleaned_bytes", "due_ms", "partial_passes", "failure_reason", "failure", "refuses_readers", "postponed_by", "postponed_ms")
+    COMPACTS_FIELD_NUMBER: _ClassVar[int]
+    COMPACTED_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    CLEANED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    UNCLEANED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DUE_MS_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_PASSES_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_REASON_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
+    REFUSES_READERS_FIELD_NUMBER: _ClassVar[int]
+    POSTPONED_BY_FIELD_NUMBER: _ClassVar[int]
+    POSTPONED_MS_FIELD_NUMBER: _ClassVar[int]
+    compacts: bool
+    compacted_offset: int
+    cleaned_bytes: int
+    uncleaned_bytes: int
+    due_ms: int
+    partial_passes: int
+    failure_reason: str
+    failure: str
+    refuses_readers: bool
+    postponed_by: str
+    postponed_ms: int
+    def __init__(self, compacts: bool = ..., compacted_offset: _Optional[int] = ..., cleaned_bytes: _Optional[int] = ..., uncleaned_bytes: _Optional[int] = ..., due_ms: _Optional[int] = ..., partial_passes: _Optional[int] = ..., failure_reason: _Optional[str] = ..., failure: _Optional[str] = ..., refuses_readers: bool = ..., postponed_by: _Optional[str] = ..., postponed_ms: _Optional[int] = ...) -> None: ...
 
 class DescribeReplicasResponse(_message.Message):
     __slots__ = ("node_id", "disk_free_bytes", "replicas", "damaged_ranges", "damaged_range_count", "problems", "security")

@@ -20,7 +20,7 @@ from streamlog.model import batch, kafka_compression, record_filter, record_set,
 from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens
 from streamlog.model.settings import address, node, queue, topic
-from streamlog.partitions import record_ids
+from streamlog.partitions import cleaner, cleaning_plan, record_ids
 from streamlog.protocols.kafka import connection as kafka_connection
 from streamlog.protocols.kafka import service as kafka_service
 from streamlog.protocols.native import access as access_service
@@ -31,6 +31,7 @@ from streamlog.queues.core import definition, dispatcher, state
 from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule import service as schedule_service
 from streamlog.queues.workers import RECEIVERS_MAX
+from streamlog.storage.group import cleaning
 from streamlog.storage.segments import log_state
 from streamlog.tools.outbox import table
 from streamlog.tools.record_formats import input_lines
@@ -103,6 +104,10 @@ CONSTANTS = {
     "Scheduled messages per coordinator": decisions.PENDING_MAX,
     "Size of the scheduled messages": decisions.PENDING_BYTES_MAX,
     "Messages sent or cancelled": decisions.ENDED_MAX,
+    "Files of cleaned records": cleaning.FILES_MAX,
+    "Time that a replica has": cleaning_plan.GRACE_MS_MAX,
+    "Time that a leader keeps": cleaner.FOLLOWER_WAIT_MS,
+    "The same time if the segments": cleaner.ERASURE_WAIT_MS,
     "Users, API keys": access.ENTRIES_MAX,
     "Denials beyond that limit": access.EXTRA_DENIALS_MAX,
     "Entries per change": access_service.ENTRIES_PER_CALL_MAX,

@@ -97,6 +97,14 @@ def test_a_topic_is_created_changed_and_deleted(visitor, client):
 
 
 @pytest.mark.quick
+def test_only_a_cleaned_topic_shows_how_far_its_replicas_are(visitor, client, topic):
+    client.admin().create_topic("latest", partitions=2, config={"cleanup.policy": "compact"})
+    text = " ".join(text_of(visitor.open("/topic/partitions", topic="latest")).split())
+    assert "Compacted below" in text
+    assert text.count("up to date") == len(client.admin().describe_replicas("latest"))
+    assert "Uncleaned" not in text_of(visitor.open("/topic/partitions", topic=topic))
+
+
 def test_a_record_is_produced_and_shown_in_each_form(visitor, client, topic):
     form = f"/topic/produce?topic={topic}"
     visitor.submit(form, action="produce", key="k", value='{"a":\r\n1}', headers="h=1=2\r\n")

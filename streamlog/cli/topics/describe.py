@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
@@ -27,6 +28,7 @@ from streamlog.cli.topics.change import NO_RETENTION
 from streamlog.model.places import TIMES
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS
+from streamlog.tools.doctor.cleaning import remarks, state_of
 from streamlog.tools.doctor.replicas import by_partition, counts_records, in_sync
 
 if TYPE_CHECKING:
@@ -73,6 +75,9 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
 
     The output says whether the topic has dense offsets. If it does and it is not compacted, the
     record counts are exact. Otherwise they are upper bounds.
+
+    For a topic that is compacted or otherwise cleaned, a further table shows how far each replica
+    is, and what delays it.
     """
     from streamlog.client import PermissionDenied
 
@@ -113,6 +118,7 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     parts.append(_DENSE if described.dense_offsets else _NOT_DENSE)
     if described.dense_offsets and stored and not is_exact:
         parts[-1] += _HOLES
+    parts += _cleaning_text(stored)
     parts.append(table(settings, ["setting", "value", "from"]))
     if any((each.key, each.value) == (POLICY, "compact") for each in described.config):
         parts.append(NO_RETENTION)
@@ -128,6 +134,12 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
             "under_replicated_partitions": under_replicated if stored else None,
             "partitions": rows,
             "replicas": replica_rows,
+            "cleaning": [
+                {"partition": r.partition, "node": r.node_id, "state": state_of(r)}
+                | asdict(r.cleaning)
+                for r in stored
+                if r.cleaning
+            ],
             "settings": settings,
         },
         output,
@@ -145,6 +157,29 @@ def _replica_row(replica: ReplicaDescription) -> dict[str, Any]:
         "segments": replica.segments,
         "size_bytes": replica.size_bytes,
     }
+
+
+def _cleaning_text(replicas: list[ReplicaDescription]) -> list[str]:
+    """Return the table of the cleaned replicas with its remarks, or nothing if there are none."""
+    cleaned = [(each, each.cleaning) for each in replicas if each.cleaning]
+    rows = [
+        {
+            "partition": replica.partition,
+            "node": replica.node_id,
+            "cleaner": state_of(replica),
+            "compacted_below": cleaning.compacted_offset if cleaning.compacts else None,
+            "cleaned_bytes": cleaning.cleaned_bytes,
+            "uncleaned_bytes": cleaning.uncleaned_bytes,
+            "due_for_ms": cleaning.due_ms or None,
+        }
+        for replica, cleaning in cleaned
+    ]
+    lines = [
+        f"partition {replica.partition}, node {replica.node_id}: {' '.join(found)}"
+        for replica, cleaning in cleaned
+        if (found := remarks(cleaning))
+    ]
+    return ["\n".join([table(rows), *lines])] if rows else []
 
 
 def _setting_rows(topic: TopicDescription) -> list[dict[str, Any]]:

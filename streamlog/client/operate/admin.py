@@ -234,6 +234,44 @@ class NodeDescription:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicaCleaning:
+    """How far a node's cleaner has come with one replica.
+
+    Attributes:
+        compacts: Whether the topic is compacted. If not, the cleaner only merges batches or erases
+            keys.
+        compacted_offset: The offset below which the replica has at most one record of each key.
+        cleaned_bytes: The size of the cleaned records.
+        uncleaned_bytes: The size of the segments that are not cleaned yet, with the active one.
+        due_ms: How long a pass has been due, or 0 if none is. It begins again after a restart.
+        partial_passes: The number of passes in that time that ended early, because the keys did not
+            fit into `cleaner.memory.bytes`.
+        failure_reason: The kind of `failure`: "DISK_FULL", "CORRUPT_LOG", "INVALID_BATCH" or
+            "STORAGE_FAILED".
+        failure: Why the last pass failed, or "" if it did not.
+        refuses_readers: Whether the replica refuses readers of its older records until it has
+            compacted further.
+        postponed_by: Why the leader orders no cleaning: "queue" if a queue with `hold.retention`
+            still needs the records, "coordinator" if a coordinator of queues does not answer,
+            "metadata" if the node's metadata may be stale, or "clock" if the time is uncertain. It
+            is "" otherwise, and on followers.
+        postponed_ms: How long the leader has been unable to give an order, or 0.
+    """
+
+    compacts: bool
+    compacted_offset: int
+    cleaned_bytes: int
+    uncleaned_bytes: int
+    due_ms: int = 0
+    partial_passes: int = 0
+    failure_reason: str = ""
+    failure: str = ""
+    refuses_readers: bool = False
+    postponed_by: str = ""
+    postponed_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaDescription:
     """A partition's replica on one node.
 
@@ -254,6 +292,8 @@ class ReplicaDescription:
         dense_offsets: Whether the topic has dense offsets, as in `TopicDescription`.
         has_holes: Whether records may have been removed from the middle of the log. That is so
             if the topic is compacted, or the cleaner has rewritten retained records.
+        cleaning: How far it is cleaned. It is None unless the topic is compacted, merges its
+            batches or has been cleaned before, and while the replica is lost.
     """
 
     node_id: int
@@ -269,6 +309,7 @@ class ReplicaDescription:
     lost: bool = False
     dense_offsets: bool = False
     has_holes: bool = False
+    cleaning: ReplicaCleaning | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,8 +337,9 @@ class DamagedRange:
         partition: The number of the partition.
         start_offset: The first damaged offset.
         end_offset: The offset after the last damaged one.
-        of_snapshot: Whether the damage is in the snapshot that covers these offsets, and not in the
-            log.
+        of_snapshot: Whether the damage is in the snapshot or the history that covers these offsets,
+            and not in the log. A history holds a replica's cleaned records. Its range begins at 0
+            and ends where the damage does, so earlier records may still be readable.
     """
 
     node_id: int
@@ -722,6 +764,9 @@ class Admin(
                 node_id=answer.node_id,
                 role=_ROLES.get(replica.role, "unknown"),
                 segments=replica.segment_count,
+                cleaning=view(ReplicaCleaning, replica.cleaning)
+                if replica.HasField("cleaning")
+                else None,
             )
             for replica in answer.replicas
         )

@@ -218,7 +218,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 _C,
                 "Payload bytes that were stored, after compression, by topic.",
                 "Multiply its rate by the retention time to estimate the disk space for one copy"
-                " of the topic.",
+                " of the topic, unless the topic is compacted.",
                 TOPIC,
             ),
             MetricInfo(
@@ -440,7 +440,8 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 _G,
                 "Size of the replicas on this node, by topic. The metadata log appears as"
                 " (metadata).",
-                "To free space, shorten the retention of the largest topics.",
+                "To free space, shorten the retention of the largest topics. For a compacted topic,"
+                " see streamlog_cleaner_uncleaned_bytes.",
                 TOPIC,
             ),
             MetricInfo(
@@ -482,7 +483,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_storage_damaged_ranges",
                 _G,
-                "Damaged parts of segments and snapshots that were found since the node started"
+                "Damaged segments, snapshots and histories that were found since the node started"
                 " and are not repaired yet.",
                 "If it stays above 0 for minutes, no reachable replica has an intact copy. The"
                 " event repair_postponed shows each node's answer, and `streamlog cluster status`"
@@ -518,6 +519,85 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 " corruption in unread data goes unnoticed. The event scrub_interrupted names the"
                 " logs and the reasons.",
                 ("result",),
+            ),
+        ),
+    ),
+    (
+        "Compaction",
+        (
+            MetricInfo(
+                "streamlog_cleaner_passes_total",
+                _C,
+                "Passes that the cleaner finished. A pass compacts, merges or erases the records of"
+                " one replica.",
+                "If it grows while streamlog_cleaner_due_seconds does too, the keys may not fit into"
+                " cleaner.memory.bytes.",
+            ),
+            MetricInfo(
+                "streamlog_cleaner_read_bytes_total",
+                _C,
+                "Stored bytes that the cleaner read.",
+                "If its rate stays at cleaner.bytes.per.second, that setting limits the cleaner.",
+            ),
+            MetricInfo(
+                "streamlog_cleaner_removed_records_total",
+                _C,
+                "Records that the cleaner removed from the replicas on this node.",
+                "If it stays flat although passes finish, keys are rarely written twice, so"
+                " compaction frees little space.",
+            ),
+            MetricInfo(
+                "streamlog_cleaner_cleaned_bytes",
+                _G,
+                "Size of the cleaned records on this node, by topic. Only topics that are cleaned"
+                " have series by topic in this section.",
+                "In a compacted topic it grows with the number of keys. To shrink it, delete keys"
+                " with tombstones.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_cleaner_uncleaned_bytes",
+                _G,
+                "Size of the segments on this node that are not cleaned yet, including the active"
+                " ones, by topic.",
+                "It rises and falls. To keep it lower, lower the topic's min.cleanable.dirty.ratio"
+                " or segment.bytes.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_cleaner_due_seconds",
+                _G,
+                "The longest time for which a replica on this node has needed a pass, by topic. It"
+                " is 0 if none needs one.",
+                "If it keeps growing, raise cleaner.bytes.per.second or cleaner.memory.bytes."
+                " `streamlog doctor` says which.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_cleaner_failing_replicas",
+                _G,
+                "Replicas on this node whose last pass failed, by topic.",
+                "If it is above 0, `streamlog topic describe` says why. Free disk space, or repair"
+                " the replica.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_cleaner_unreadable_replicas",
+                _G,
+                "Replicas on this node that refuse readers of older records until they have caught"
+                " up with their compaction, by topic.",
+                "If it stays above 0, raise cleaner.bytes.per.second. Those readers wait if"
+                " such a replica is the leader.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_cleaner_postponed_seconds",
+                _G,
+                "The longest time for which this node, as a leader, has been unable to order a"
+                " cleaning, by topic.",
+                "If it keeps growing, a queue holds the records back or the time is uncertain."
+                " `streamlog topic describe` says which.",
+                TOPIC,
             ),
         ),
     ),
@@ -616,8 +696,8 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_replication_installs_total",
                 _C,
                 "Logs on this node that were replaced by a copy of the leader's log.",
-                "If it grows in normal operation, retention is deleting records that slow"
-                " replicas still need.",
+                "If it grows in normal operation, retention or the cleaner is deleting records"
+                " that slow replicas still need.",
             ),
             MetricInfo(
                 "streamlog_replication_copied_bytes_total",

@@ -99,6 +99,7 @@ def sample_member(
     _sample_storage(samples, parts, config)
     _sample_damage(samples, parts)
     _sample_use(samples, view, survey)
+    _sample_cleaning(samples, parts, survey)
     _sample_partitions(samples, parts, survey)
     _sample_replication(samples, parts)
     _sample_groups(samples, parts, config, monotonic_ms)
@@ -202,6 +203,25 @@ def _sample_use(samples: Samples, view: ClusterView, survey: Survey) -> None:
         samples.number("streamlog_topic_disk_bytes", use.size_bytes, name)
         samples.number("streamlog_topic_segments", use.segments, name)
         samples.number("streamlog_topic_replicas", use.replicas, name)
+
+
+def _sample_cleaning(samples: Samples, parts: NodeParts, survey: Survey) -> None:
+    cleaner = parts.data.cleaner
+    samples.number("streamlog_cleaner_passes_total", cleaner.passes)
+    samples.number("streamlog_cleaner_read_bytes_total", cleaner.read_bytes)
+    samples.number("streamlog_cleaner_removed_records_total", cleaner.removed_records)
+    for topic_id, replicas in survey.cleaning_by_topic.items():
+        if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
+            continue
+        for name, value in (
+            ("streamlog_cleaner_cleaned_bytes", sum(r.cleaned_bytes for r in replicas)),
+            ("streamlog_cleaner_uncleaned_bytes", sum(r.uncleaned_bytes for r in replicas)),
+            ("streamlog_cleaner_due_seconds", max(r.due_ms for r in replicas) / 1_000),
+            ("streamlog_cleaner_failing_replicas", sum(bool(r.failure) for r in replicas)),
+            ("streamlog_cleaner_unreadable_replicas", sum(r.refuses_readers for r in replicas)),
+            ("streamlog_cleaner_postponed_seconds", max(r.postponed_ms for r in replicas) / 1_000),
+        ):
+            samples.number(name, value, topic.name)
 
 
 def _sample_partitions(samples: Samples, parts: NodeParts, survey: Survey) -> None:

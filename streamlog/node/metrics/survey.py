@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -21,6 +22,7 @@ from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId, Position
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.membership_steps import LAG_MAX
+from streamlog.partitions.cleaning_status import CleaningStatus
 from streamlog.storage.group.group_log import GroupLog
 
 GROUPS_AT_ONCE: Final = 200
@@ -75,6 +77,8 @@ class Survey:
     """The lag of the slowest follower of each partition led here, if it is behind."""
     use_by_topic: dict[int, Use] = field(default_factory=dict)
     metadata_use: Use = field(default_factory=Use)
+    cleaning_by_topic: dict[int, list[CleaningStatus]] = field(default_factory=dict)
+    """The cleaning of each replica, for the topics that are cleaned."""
 
     @property
     def replicas(self) -> int:
@@ -82,7 +86,12 @@ class Survey:
         return self.led + self.followed + self.without_leader + self.failed
 
 
-async def take_survey(groups: MultiRaft, cluster: Cluster, node_id: NodeId) -> Survey:
+async def take_survey(
+    groups: MultiRaft,
+    cluster: Cluster,
+    node_id: NodeId,
+    cleaning_of: Callable[[Group], CleaningStatus | None],
+) -> Survey:
     """Survey every replica on this node."""
     survey = Survey()
     lost = {partition.group_id: None for partition in cluster.lost_replicas}
@@ -95,6 +104,8 @@ async def take_survey(groups: MultiRaft, cluster: Cluster, node_id: NodeId) -> S
             _measure(group, survey.metadata_use)
             continue
         _measure(group, survey.use_by_topic.setdefault(group.creation.topic_id, Use()))
+        if (cleaning := cleaning_of(group)) is not None:
+            survey.cleaning_by_topic.setdefault(group.creation.topic_id, []).append(cleaning)
         if group_id not in lost:
             _look_at(group, live, survey)
     for count, topic in enumerate(cluster.view.topics(), start=1):
@@ -169,5 +180,5 @@ def _measure(group: Group, use: Use) -> None:
     use.replicas += 1
     log = group.log
     if isinstance(log, GroupLog) and not log.needs_install:
-        use.size_bytes += log.segment_log.size_bytes
+        use.size_bytes += log.size_bytes
         use.segments += log.segment_count

@@ -76,7 +76,9 @@ class NativeApi:
             metadata,
             TopicService(cluster, metadata),
             OperationsService(node_id, cluster, metadata, raft),
-            ReplicaService(node_id, metadata, view, raft, ports.disk, store.damage, problems),
+            ReplicaService(
+                node_id, metadata, view, raft, ports.disk, store.damage, problems, data.cleaning_of
+            ),
             RecoveryService(settings, metadata, view, raft),
             self._history,
         )

@@ -570,7 +570,8 @@ class GroupLog:
 
     def _note_orders(self) -> None:
         if self.orders:
-            self._host.segment_logs.resources.ordered.add(self._creation.group_id)
+            resources = self._host.segment_logs.resources
+            resources.ordered.add(self._creation.group_id, resources.clock.monotonic_ms())
 
     def _start_moved(self) -> None:
         self._memberships = rebase_memberships(self._memberships, self.start.end)

@@ -140,20 +140,21 @@ class OrderedLogs:
     """Tells a node's cleaner which logs have received an order, or were opened with one."""
 
     def __init__(self) -> None:
-        self._group_ids: dict[GroupId, None] = {}
+        self.since_ms: dict[GroupId, float] = {}
+        """The monotonic time at which each log was first added since the last `take`."""
         self._added = asyncio.Event()
 
-    def add(self, group_id: GroupId) -> None:
+    def add(self, group_id: GroupId, now_ms: float) -> None:
         """Note that this log may have something to clean."""
-        self._group_ids[group_id] = None
+        self.since_ms.setdefault(group_id, now_ms)
         self._added.set()
 
     async def wait(self) -> None:
         """Wait until `take` has something to return."""
         await self._added.wait()
 
-    def take(self) -> list[GroupId]:
-        """Return the logs that were added since the last call."""
-        group_ids, self._group_ids = list(self._group_ids), {}
+    def take(self) -> dict[GroupId, float]:
+        """Return the logs that were added since the last call, as `since_ms` has them."""
+        taken, self.since_ms = self.since_ms, {}
         self._added.clear()
-        return group_ids
+        return taken

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import asdict
 from typing import Final, cast
 
@@ -14,6 +15,7 @@ from streamlog.cluster.local_replicas import KIND
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.problems import NodeProblems
 from streamlog.cluster.view import ClusterView
+from streamlog.partitions.cleaning_status import CleaningStatus
 from streamlog.partitions.orders import start_offset
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.storage.damage import DamageReports
@@ -39,6 +41,7 @@ class ReplicaService:
         disk: Disk,
         damage: DamageReports,
         problems: NodeProblems,
+        cleaning_of: Callable[[ReplicatedGroup], CleaningStatus | None],
     ) -> None:
         self._node_id = node_id
         self._metadata = metadata
@@ -47,6 +50,7 @@ class ReplicaService:
         self._disk = disk
         self._damage = damage
         self._problems = problems
+        self._cleaning_of = cleaning_of
 
     async def describe(self, request: pb.DescribeReplicasRequest) -> pb.DescribeReplicasResponse:
         """List replicas by topic and partition. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
@@ -105,6 +109,7 @@ class ReplicaService:
         log, start = cast("GroupLog", group.log), start_offset(group)
         order = log.orders[-1] if log.orders else NO_ORDER
         rewritten_end = group.creation.offset_at(order.rewrite_below)
+        cleaning = self._cleaning_of(group)
         return pb.ReplicaDescription(
             topic=topic.name,
             partition=group.creation.partition,
@@ -118,6 +123,7 @@ class ReplicaService:
             lost=group.log.needs_install,
             dense_offsets=group.creation.slot_bits > 0,
             has_holes=topic.config.compacts or rewritten_end > start,
+            cleaning=None if cleaning is None else pb.ReplicaCleaning(**asdict(cleaning)),
         )
 
     def _role(self, group: ReplicatedGroup) -> pb.ReplicaRole:

@@ -16,6 +16,7 @@ from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
 from streamlog.tools.console.cluster import by_lag, lags_of, storage_of, traffic_charts
 from streamlog.tools.console.visit import Page, Visit
+from streamlog.tools.doctor.cleaning import remarks, state_of
 
 PARTITIONS_MAX: Final = 10_000
 REPLICAS_MAX: Final = 7
@@ -78,7 +79,7 @@ async def figures(visit: Visit) -> dict[str, Any]:
 
 
 async def partitions(visit: Visit) -> Response:
-    """Show the topic's traffic, and the replicas of each partition."""
+    """Show the topic's traffic, and the replicas of each partition with their cleaning."""
     top = await heading(visit)
     name, admin = top["topic"].name, visit.admin
     shown = visit.paged(top["topic"].partitions)
@@ -93,12 +94,15 @@ async def partitions(visit: Visit) -> Response:
         visit.survey(("traffic", name), lambda: admin.metric_history(topic=name)),
         figures(visit),
     )
+    stored = replicas.value or {}
+    listed = (stored.get((p.partition, node)) for p in shown.rows for node in p.replica_node_ids)
     return visit.page(
         "topic_partitions.html",
         **top | more,
         partitions=shown,
         bounds=bounds.value or {},
-        replicas=replicas.value or {},
+        replicas=stored,
+        cleaned=[(r, state_of(r), remarks(r.cleaning)) for r in listed if r and r.cleaning],
         traffic=traffic,
         charts=traffic_charts(traffic.value or []),
     )

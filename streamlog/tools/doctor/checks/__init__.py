@@ -12,7 +12,15 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from streamlog.tools.doctor.checks import gaps, groups, nodes, partitions, queues, security
+from streamlog.tools.doctor.checks import (
+    compaction,
+    gaps,
+    groups,
+    nodes,
+    partitions,
+    queues,
+    security,
+)
 from streamlog.tools.doctor.facts import Facts
 from streamlog.tools.doctor.finding import Finding, Severity, Symptom
 
@@ -51,6 +59,8 @@ CHECKS: Final = (
           "Producers get DISK_FULL, and replicas on this node fall behind."),
     Check(_CRITICAL, partitions.data_damaged,
           "The node does not serve these records until it has a copy from another replica."),
+    Check(_CRITICAL, compaction.compaction_blocks_readers,
+          "Consumers that are behind, or that start at the beginning, have to wait."),
     Check(_CRITICAL, security.certificate_expired,
           "New connections to the node fail, including connections from other nodes."),
     Check(_WARNING, nodes.node_down,
@@ -67,7 +77,13 @@ CHECKS: Final = (
     Check(_WARNING, nodes.disk_low,
           "When the disk is full, the node refuses new records."),
     Check(_WARNING, nodes.clock_wrong,
-          "The node stops deleting records by age, so its disk fills up."),
+          "The node stops deleting records by age and ordering compactions, so its disk fills up."),
+    Check(_WARNING, compaction.cleaner_failing,
+          "The replica keeps growing, erasures do not finish, and it may have to refuse readers."),
+    Check(_WARNING, compaction.cleaner_behind,
+          "The replica keeps growing, erasures do not finish, and it may have to refuse readers."),
+    Check(_WARNING, compaction.compaction_postponed,
+          "All replicas of the partition keep growing."),
     Check(_WARNING, security.certificate_expiring,
           "Once the certificate has expired, new connections to the node fail."),
     Check(_WARNING, groups.group_missed_records,

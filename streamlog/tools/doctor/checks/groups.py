@@ -17,7 +17,7 @@ from streamlog.tools.doctor.replicas import counts_records
 from streamlog.tools.doctor.stalls import NO_PROGRESS, NOT_KNOWN, RESTART_MS, Holding, stall_of
 
 if TYPE_CHECKING:
-    from streamlog.client import GroupDescription, GroupPartitionLag
+    from streamlog.client import GroupDescription, GroupPartitionLag, ReplicaDescription
 
 RETENTION_SHARE_MAX: Final = 0.5
 """The doctor warns when more than this share of a topic's retention is unread."""
@@ -105,13 +105,24 @@ def _near(
             f"retention.ms={enough}",
         )
     replicas = facts.partitions.get((partition.topic, partition.partition), ())
-    offsets = max(1, (partition.end_offset or 0) - (partition.start_offset or 0))
-    size_bytes = max((each.size_bytes for each in replicas), default=0)
-    lag_bytes = size_bytes * (partition.lag_records or 0) // offsets
+    lag_bytes = max((_unread_bytes(partition, each) for each in replicas), default=0)
     if 0 < RETENTION_SHARE_MAX * config.effective_retention_bytes < lag_bytes:
         setting = f"retention.bytes={HEADROOM * lag_bytes}"
         return f"about {size_text(lag_bytes)}", size_text(config.effective_retention_bytes), setting
     return None
+
+
+def _unread_bytes(partition: GroupPartitionLag, replica: ReplicaDescription) -> int:
+    """Estimate the size of the lag. A compacted range has far fewer bytes per offset than the rest."""
+    start, end = partition.start_offset or 0, partition.end_offset or 0
+    parts = [(start, end, replica.size_bytes)]
+    if (cleaning := replica.cleaning) and start < (middle := cleaning.compacted_offset) <= end:
+        parts = [(start, middle, cleaning.cleaned_bytes), (middle, end, cleaning.uncleaned_bytes)]
+    unread = end - (partition.lag_records or 0)
+    return sum(
+        size_bytes * max(0, above - max(below, unread)) // max(1, above - below)
+        for below, above, size_bytes in parts
+    )
 
 
 def group_stuck(facts: Facts) -> Iterator[Symptom]:

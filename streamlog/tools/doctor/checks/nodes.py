@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from streamlog.model.settings.quantity import MIB
 from streamlog.model.text import size_text
 from streamlog.tools.doctor.facts import Facts
-from streamlog.tools.doctor.finding import Symptom, command, nodes_named
+from streamlog.tools.doctor.finding import Symptom, command, first_of, nodes_named
 
 if TYPE_CHECKING:
     from streamlog.client import NodeDescription
@@ -83,9 +83,28 @@ def node_silent(facts: Facts) -> Iterator[Symptom]:
 
 def disk_full(facts: Facts) -> Iterator[Symptom]:
     """Find the nodes that report a full disk."""
-    for name, problem in _reported(facts):
-        if name in _DISK_FULL:
-            yield Symptom(problem, _MAKE_ROOM, command("topic list --size"))
+    for node in facts.answers:
+        for each in node.problems:
+            if each.name in _DISK_FULL:
+                yield Symptom(
+                    f"node {each.node_id}: {each.detail}",
+                    _MAKE_ROOM + _about_compaction(facts, each.node_id),
+                    command("topic list --size"),
+                )
+
+
+def _about_compaction(facts: Facts, node_id: int) -> str:
+    """Return a warning about the node's compacted topics, largest first, or "" if it has none."""
+    replicas = facts.stored[node_id].replicas if node_id in facts.stored else ()
+    largest = sorted(replicas, key=lambda each: -each.size_bytes)
+    names = dict.fromkeys(r.topic for r in largest if r.cleaning and r.cleaning.compacts)
+    if not names:
+        return ""
+    return (
+        f" Do not trim a compacted topic ({first_of(names)}), because that deletes the latest values"
+        " of keys. Lower its min.cleanable.dirty.ratio instead. Compaction needs free space for one"
+        " segment."
+    )
 
 
 def clock_wrong(facts: Facts) -> Iterator[Symptom]:
@@ -125,7 +144,7 @@ def disk_low(facts: Facts) -> Iterator[Symptom]:
             yield Symptom(
                 f"node {node.node_id} has only {size_text(node.disk_free_bytes)} free on its disk,"
                 f" and stores {size_text(size_bytes)}",
-                _MAKE_ROOM,
+                _MAKE_ROOM + _about_compaction(facts, node.node_id),
                 command("topic list --size"),
             )
 

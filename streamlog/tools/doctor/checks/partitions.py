@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.text import counted
@@ -10,6 +11,9 @@ from streamlog.tools.doctor import replicas
 from streamlog.tools.doctor.checks.nodes import NODES_FOR_A_FAILURE, active_nodes
 from streamlog.tools.doctor.facts import Facts
 from streamlog.tools.doctor.finding import Symptom, command, first_of, nodes_named
+
+if TYPE_CHECKING:
+    from streamlog.client import NodeDamage
 
 
 def partitions_without_leader(facts: Facts) -> Iterator[Symptom]:
@@ -69,8 +73,29 @@ def data_damaged(facts: Facts) -> Iterator[Symptom]:
                 f" repair in {first_of(names)}",
                 "The node repairs damage from other replicas automatically. If the problem persists,"
                 " the event repair_postponed in its log says why. If no replica is intact, restore"
-                " the file from a backup, or trim the topic past the damage. Also check the disk.",
+                " the file from a backup, or trim the topic past the damage. Also check the disk."
+                + _about_histories(facts, node),
             )
+
+
+def _about_histories(facts: Facts, node: NodeDamage) -> str:
+    """Return the advice for damage to cleaned records, or "" if the node has none."""
+    stored = facts.stored[node.node_id].replicas if node.node_id in facts.stored else ()
+    cleaned = {(each.topic, each.partition) for each in stored if each.cleaning}
+    damaged = [e for e in node.ranges if e.of_snapshot and (e.topic, e.partition) in cleaned]
+    if not damaged:
+        return ""
+    single = {each.name for each in facts.topics if each.replication_factor == 1}
+    places = first_of(f"{e.topic}/{e.partition} below offset {e.end_offset}" for e in damaged)
+    advice = f" The damage is in the cleaned records of {places}."
+    if any(each.topic not in single for each in damaged):
+        advice += " The node replaces such a replica with a whole copy, so never copy single files."
+    if alone := dict.fromkeys(each.topic for each in damaged if each.topic in single):
+        advice += (
+            f" No other replica can repair {first_of(alone)}. A trim also deletes the intact records"
+            " before the damage, so save those first."
+        )
+    return advice
 
 
 def replicas_lost(facts: Facts) -> Iterator[Symptom]:

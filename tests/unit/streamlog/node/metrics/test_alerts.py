@@ -48,6 +48,13 @@ def certificate(days, due):
     return f"certificate_expiry_timestamp_seconds {days * DAY}; certificate_renewal_due {due}"
 
 
+def cleaner(due, failing=0, read="0+9"):
+    return (
+        f'cleaner_due_seconds{{topic="t"}} {due}; cleaner_failing_replicas{{topic="t"}} {failing};'
+        f" cleaner_read_bytes_total {read}"
+    )
+
+
 READY = 'queue_messages{queue="q",state="ready"}'
 DONE = 'queue_acknowledged_total{queue="q"}'
 COPIED = "replication_copied_bytes_total"
@@ -108,6 +115,20 @@ CASES = {
     "DiskFillingUp": (
         [f"disk_free_bytes 10000-10; {RESERVE}"],
         [f"disk_free_bytes 10000-5; {RESERVE}"],
+    ),
+    "CleanerFailing": ([cleaner(5, failing=1)], [cleaner(5), cleaner(5, failing="0x65 1")]),
+    "CleanerStuck": (
+        [cleaner("0+60", read=7), cleaner("0+60", read=7) + "; @2 cleaner_read_bytes_total 0+9"],
+        [cleaner("0+60"), cleaner(0, read=7), cleaner("0+60", failing=1, read=7)],
+    ),
+    "CleanerBehind": ([cleaner(1_801)], [cleaner(1_799), cleaner(1_801, failing=1)]),
+    "CompactionBlocksReaders": (
+        ['cleaner_unreadable_replicas{topic="t"} 1'],
+        ['cleaner_unreadable_replicas{topic="t"} 0x65 1'],
+    ),
+    "CompactionPostponed": (
+        ['cleaner_postponed_seconds{topic="t"} 1801; @2 cleaner_postponed_seconds{topic="t"} 1900'],
+        ['cleaner_postponed_seconds{topic="t"} 1799'],
     ),
     "FsyncSlow": ([fsyncs("journal", 2)], [fsyncs("journal", 0), fsyncs("sync", 2)]),
     "JournalAlmostFull": (

@@ -61,6 +61,7 @@ class Node:
             cast("Disk", SimpleNamespace(free_bytes=free_bytes)),
             self.damage,
             self.problems,
+            lambda _: None,
         )
 
     def report(self, group: int, start: int, end: int, *, of_snapshot: bool = False) -> None:

@@ -11,6 +11,7 @@ import typer
 from streamlog.cli.main import build
 from streamlog.client import (
     ClusterDescription,
+    ConfigValue,
     DamagedRange,
     GroupFinding,
     NodeCondition,
@@ -18,7 +19,9 @@ from streamlog.client import (
     NodeDescription,
     NodeProblem,
     NodeReplicas,
+    ReplicaCleaning,
     ReplicaDescription,
+    TopicDescription,
     TopicListing,
     TopicPartition,
 )
@@ -84,6 +87,43 @@ def test_more_damage_than_a_node_names_is_counted():
     (finding,) = found(health={1: NodeDamage(1, 2_000, ranges)})
     assert finding.problem.endswith("ranges awaiting repair in t/0, t/1, t/2, t/3, t/4, ...")
     assert "2000" in finding.problem
+
+
+def compacted(free_bytes=ROOMY):
+    """The offsets below 9,000 take 1,000 bytes, and the remaining 1,000 offsets take 9,000."""
+    cleaning = ReplicaCleaning(True, 9_000, 1_000, 9_000)
+    replica = ReplicaDescription(1, "t", 0, "leader", 0, 10_000, 10_000, 10_000, 2)
+    return {1: NodeReplicas(1, free_bytes, (replace(replica, cleaning=cleaning),))}
+
+
+def test_the_advice_for_a_full_disk_spares_compacted_topics():
+    warning = "Do not trim a compacted topic (t)"
+    full = {1: NodeDamage(1, 0, (), (NodeProblem(1, "disk_full", "it is full"),))}
+    assert warning in found(stored=compacted(free_bytes=1))[0].remedy
+    assert warning in found(stored=compacted(), health=full)[0].remedy
+    assert "compacted" not in found(health=full)[0].remedy
+
+
+def test_the_lag_in_a_compacted_topic_is_sized_by_where_it_lies():
+    group = described(partition("t", 0, offset=9_000, end=10_000, lag=(1_000, 1)))
+
+    def problems(policy):
+        settings = {"cleanup.policy": policy, "retention.bytes": "12000"}
+        config = tuple(ConfigValue(*each, True, "") for each in settings.items())
+        topics = {"t": TopicDescription("t", 1, (), config)}
+        findings = found(groups=[group], described=topics, stored=compacted())
+        return [each.problem for each in findings if each.check == "group_near_retention"]
+
+    (near,) = problems("compact,delete")
+    assert "is about 8.79 KiB behind" in near
+    assert problems("compact") == []
+
+
+def test_a_damaged_history_with_other_replicas_is_replaced_by_a_copy():
+    health = {1: NodeDamage(1, 1, (DamagedRange(1, "t", 0, 0, 9_000, of_snapshot=True),))}
+    damage = found(health=health, stored=compacted(), topics=[TopicListing("t", 1, 1, 3)])[0]
+    assert "of t/0 below offset 9000. The node replaces such a replica" in damage.remedy
+    assert "No other replica" not in damage.remedy
 
 
 def test_a_lost_replica():

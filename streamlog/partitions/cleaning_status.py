@@ -1,0 +1,78 @@
+"""Describes how far a replica is cleaned and what delays it, for operators.
+
+DescribeReplicas and the metrics both use this description. Building it does no I/O and changes
+nothing.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import cast
+
+from replication.group import ReplicatedGroup
+from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.cleaner import Backlog, Cleaner
+from streamlog.partitions.retention import Retention
+from streamlog.storage.group.cleaning import is_due
+from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.segments.orders import committed_order
+
+
+@dataclass(frozen=True, slots=True)
+class CleaningStatus:
+    """The state of one replica. `ReplicaCleaning` in admin_service.proto describes the fields."""
+
+    compacts: bool
+    compacted_offset: int
+    cleaned_bytes: int
+    uncleaned_bytes: int
+    due_ms: int
+    partial_passes: int
+    failure_reason: str
+    failure: str
+    refuses_readers: bool
+    postponed_by: str
+    postponed_ms: int
+
+
+def cleaning_status(
+    group: ReplicatedGroup,
+    config: TopicConfig,
+    cleaner: Cleaner,
+    retention: Retention,
+    now_ms: float,
+) -> CleaningStatus | None:
+    """Describe a replica at a monotonic time.
+
+    Return None if nothing cleans its topic, or if the replica waits for a copy of its log.
+    """
+    log, group_id = cast("GroupLog", group.log), group.creation.group_id
+    is_cleaned = config.compacts or config.merge_batches
+    if log.needs_install or not (is_cleaned or (log.orders and log.orders[-1].rewrite_below)):
+        return None
+    records, backlog = log.records, cleaner.backlog.get(group_id) or Backlog()
+    manifest = records.history.manifest
+    due_ms = 0
+    if is_due(records, committed_order(records.orders, group.commit_end)):
+        due_ms = _elapsed_ms(cleaner.due_since_ms(group_id), now_ms)
+    postponed = retention.postponed.get(group_id) if group.established else None
+    return CleaningStatus(
+        compacts=config.compacts,
+        compacted_offset=manifest.compacted,
+        cleaned_bytes=records.history.size_bytes,
+        uncleaned_bytes=sum(
+            each.size for each in records.segments.segments if each.end > manifest.end
+        ),
+        due_ms=due_ms,
+        partial_passes=backlog.partial_passes,
+        failure_reason=backlog.failure_reason,
+        failure=backlog.failure,
+        refuses_readers=not records.has_compacted_required,
+        postponed_by=postponed.cause if postponed else "",
+        postponed_ms=_elapsed_ms(postponed.since_ms, now_ms) if postponed else 0,
+    )
+
+
+def _elapsed_ms(since_ms: float | None, now_ms: float) -> int:
+    """Return at least 1, because 0 means that nothing is waiting."""
+    return 1 if since_ms is None else max(1, round(now_ms - since_ms))

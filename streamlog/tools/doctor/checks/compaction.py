@@ -1,0 +1,129 @@
+"""Checks of the cleaner, which compacts topics, merges their batches and erases keys.
+
+Each replica is cleaned by its own node, so each finding names a partition and a node. A replica
+has at most one finding, which is that of its worst state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from streamlog.model.errors import Reason
+from streamlog.model.text import duration_text, size_text
+from streamlog.tools.doctor.cleaning import State, postponement, state_of
+from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.finding import Symptom, command
+
+if TYPE_CHECKING:
+    from streamlog.client import ReplicaCleaning, ReplicaDescription
+
+_AFTER_FAILURE: Final = {
+    Reason.DISK_FULL.name: (
+        "Free disk space on the node. A pass needs room for one more file of the topic's"
+        " segment.bytes, and frees space only after it has written that file."
+    ),
+    Reason.CORRUPT_LOG.name: (
+        "The replica is damaged, and must be repaired first. Follow the finding data_damaged."
+    ),
+    Reason.INVALID_BATCH.name: (
+        "A producer stored a batch whose records cannot be decoded, so no replica can clean past it."
+        " Find the batch with a consumer. Then produce the current values of the earlier keys again,"
+        " and trim the partition past the batch."
+    ),
+}
+_AFTER_OTHER_FAILURE: Final = "Check the node's disk, and search its log for cleaning_failed."
+
+
+def _in_state(facts: Facts, state: State) -> list[tuple[ReplicaDescription, ReplicaCleaning]]:
+    """Return the replicas that are in this state, beginning with the one that has waited longest."""
+    found = [(r, r.cleaning) for r in facts.replicas if r.cleaning and state_of(r) is state]
+    return sorted(found, key=lambda each: -max(each[1].due_ms, each[1].postponed_ms))
+
+
+def _name(replica: ReplicaDescription) -> str:
+    return f"{replica.topic}/{replica.partition}"
+
+
+def _next_step(node_id: int, cleaning: ReplicaCleaning) -> str:
+    if cleaning.failure:
+        advice = _AFTER_FAILURE.get(cleaning.failure_reason, _AFTER_OTHER_FAILURE)
+        return f"{advice} The cleaner tries again by itself."
+    if cleaning.partial_passes:
+        return (
+            f"Raise cleaner.memory.bytes on node {node_id}, and send it SIGHUP. The keys do not fit"
+            " into the cleaner's memory, so it reads the partition several times."
+        )
+    return (
+        f"Raise cleaner.bytes.per.second on node {node_id}, and send it SIGHUP. If the cleaner reads"
+        " less than that already, the node's disk or CPU is the limit."
+    )
+
+
+def compaction_blocks_readers(facts: Facts) -> Iterator[Symptom]:
+    """Find the leaders that refuse readers of older records until they have compacted further."""
+    for replica, cleaning in _in_state(facts, State.BLOCKS_READERS):
+        failure = f", and its cleaner fails: {cleaning.failure}" if cleaning.failure else ""
+        remedy = _next_step(replica.node_id, cleaning)
+        if any(
+            each.cleaning and not each.cleaning.refuses_readers
+            for each in facts.partitions[replica.topic, replica.partition]
+        ):
+            remedy += (
+                " Until the node has caught up, let other nodes lead"
+                f" ({command('node maintenance', replica.node_id, 'on')})."
+            )
+        yield Symptom(
+            f"node {replica.node_id} leads {_name(replica)}, but refuses readers of older records"
+            f" until it has caught up with its compaction{failure}",
+            remedy,
+            command("topic describe", replica.topic),
+        )
+
+
+def cleaner_failing(facts: Facts) -> Iterator[Symptom]:
+    """Find the replicas whose last pass failed."""
+    for replica, cleaning in _in_state(facts, State.FAILING):
+        yield Symptom(
+            f"node {replica.node_id} cannot clean {_name(replica)}: {cleaning.failure}",
+            _next_step(replica.node_id, cleaning),
+            command("topic describe", replica.topic),
+        )
+
+
+def cleaner_behind(facts: Facts) -> Iterator[Symptom]:
+    """Find the replicas for which a pass has been due for long."""
+    for replica, cleaning in _in_state(facts, State.BEHIND):
+        yield Symptom(
+            f"the cleaning of {_name(replica)} on node {replica.node_id} has been due for"
+            f" {duration_text(cleaning.due_ms)}, with {size_text(cleaning.uncleaned_bytes)} uncleaned"
+            + (
+                ", and the replica refuses readers of older records"
+                if cleaning.refuses_readers
+                else ""
+            ),
+            _next_step(replica.node_id, cleaning),
+            command("topic describe", replica.topic),
+        )
+
+
+def compaction_postponed(facts: Facts) -> Iterator[Symptom]:
+    """Find the partitions whose leader has long been unable to order a compaction."""
+    for replica, cleaning in _in_state(facts, State.POSTPONED):
+        yield Symptom(
+            f"node {replica.node_id} has ordered no cleaning of {_name(replica)} for"
+            f" {duration_text(cleaning.postponed_ms)}, because {postponement(cleaning)}",
+            _end_postponement(cleaning),
+            command("queue list") if cleaning.postponed_by == "queue" else "",
+        )
+
+
+def _end_postponement(cleaning: ReplicaCleaning) -> str:
+    if cleaning.postponed_by == "queue":
+        return (
+            "Find the queue that reads this topic and has hold.retention. Start more workers for"
+            " it, or unset hold.retention if it may skip values that were overwritten."
+        )
+    if cleaning.postponed_by == "clock":
+        return "Enable NTP on all machines, and start the nodes that are down."
+    return "Start the nodes that are down, and check the network between the nodes."

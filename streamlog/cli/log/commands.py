@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 import json
+import logging
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import typer
 
 from streamlog.cli.command import Command, Group
 from streamlog.cli.escaping import printable
 from streamlog.cli.output import Output, OutputOption, echo
+
+_ORDER_WORDS: Final = {
+    "start": "start at offset {}",
+    "rewrite_below": "rewrite below {}",
+    "compact_below": "compact below {}",
+    "required_below": "serve readers only once compacted below {}",
+    "tombstones_below": "remove tombstones below {}",
+    "erased_keys": "erase keys: {}",
+}
 
 
 def dump(
@@ -21,6 +31,14 @@ def dump(
     records: Annotated[
         bool, typer.Option("--records", help="Print the records of each batch too.")
     ] = False,
+    everything: Annotated[
+        bool,
+        typer.Option(
+            "--all",
+            help="Print every segment file of a directory in full, including deleted records,"
+            " cleaned records and leftover files.",
+        ),
+    ] = False,
     output: OutputOption = Output.TABLE,
     as_json: Annotated[
         bool, typer.Option("--json", help="The same as -o json: one object per line.", hidden=True)
@@ -30,14 +48,23 @@ def dump(
 
     Each batch is validated. The command exits with code 1 at the first damaged one.
 
+    For a directory, it prints the records that readers get: first a replica's cleaned records, and
+    then those of its Raft log that are neither cleaned nor deleted. Outside a node's data directory,
+    recently deleted records may appear too. A file that you name is printed in full. Records that
+    are only in the journal are not printed. The control batches include the cleaning orders.
+
     The field 'position' is a byte of the file. In a topic with dense offsets, 'log_positions' is the
     batch's range in the Raft log, and files are named by these positions.
     """
-    from streamlog.tools.log_inspection.dump import dump_file, segment_files
+    from streamlog.tools.log_inspection.current_files import files_to_dump
+    from streamlog.tools.log_inspection.dump import dump_file
 
+    # The node's recovery runs in memory, and its log events are of no use here.
+    logging.getLogger("streamlog").addHandler(logging.NullHandler())
     as_json = as_json or output is Output.JSON
-    for path in segment_files(paths):
-        for part in dump_file(path, records=records):
+    for file in files_to_dump(paths, everything=everything):
+        path = file.path
+        for part in dump_file(file, records=records):
             if isinstance(part, dict):
                 echo(json.dumps({"file": str(path)} | part) if as_json else _text(part))
             elif not as_json:
@@ -45,8 +72,11 @@ def dump(
 
 
 def _text(line: dict[str, Any]) -> str:
-    values = line.pop("values", None)
+    values, order = line.pop("values", None), line.pop("order", None)
     head = "  ".join(f"{name} {value}" for name, value in line.items())
+    if order is not None:
+        steps = (words.format(order[name]) for name, words in _ORDER_WORDS.items() if order[name])
+        return f"{head}\n    order: {', '.join(steps)}"
     if values is None:
         return head
     return "\n".join(
@@ -68,7 +98,8 @@ def verify(
 
     The command verifies every checksum. It also checks that segments follow each other without
     gaps, that indexes and state files match them, and that everything the checkpoint and the
-    journal refer to exists. It runs the node's recovery in memory and writes nothing.
+    journal refer to exists. The files of cleaned records must match their manifest, and reach the
+    Raft log. It runs the node's recovery in memory and writes nothing.
 
     Each finding has one of these verdicts: 'ok'; 'normal after a crash' (the next start cleans it
     up); "not the node's" (the file is left alone); 'rebuilt at next start' (it is damaged, but no

@@ -27,6 +27,7 @@ from streamlog.storage.identity import NodeIdentity
 from streamlog.storage.journal import journal_file
 from streamlog.storage.recovery.recovery import Recovered, RecoveredGroup, Recovery
 from streamlog.storage.recovery.replay import GroupReplay
+from streamlog.storage.segments.orders import NO_ORDER
 from streamlog.storage.segments.segment_file import SegmentIdentity
 from streamlog.storage.segments.segment_logs import (
     GROUPS_DIRECTORY,
@@ -34,6 +35,7 @@ from streamlog.storage.segments.segment_logs import (
     copies_beside,
     group_directory,
     group_of,
+    history_directory,
     log_directory,
     snapshot_path,
 )
@@ -44,10 +46,12 @@ from streamlog.tools.log_inspection.finding import (
     NEWER_ADVICE,
     NODE_ADVICE,
     ONLY_COPY_ADVICE,
+    ONLY_HISTORY_ADVICE,
     Findings,
     Verdict,
     reason_of,
 )
+from streamlog.tools.log_inspection.history_files import SUFFIX, HistoryFiles, KnownHistory
 from streamlog.tools.log_inspection.journal_files import JournalCheck
 from streamlog.tools.log_inspection.log_files import KnownLog, LogFiles
 from streamlog.tools.log_inspection.node_files import (
@@ -111,7 +115,9 @@ class DataDirectory:
         checkpoints = await check_checkpoints(self._root, self._on_read, node, findings)
         running = await self._check_root()
         self._on_progress("the journal")
-        recovered, refusal = await self._recover(node) if node is not None else (None, "")
+        recovered, refusal = (
+            await recover_in_memory(self._root, node, self._on_read) if node else (None, "")
+        )
         journal_id = node.directory_id if node is not None else None
         journal = JournalCheck(self._disk, journal_id, checkpoints, recovered, findings)
         await journal.check(running=running)
@@ -122,23 +128,6 @@ class DataDirectory:
         if refusal and not findings.have_damage():
             findings.node_damaged(".", f"the node would not start: {refusal}")
         return findings
-
-    async def _recover(self, node: NodeIdentity) -> tuple[Recovered | None, str]:
-        """Return what the node will recover at its next start, or the reason why it will not start."""
-        disk = OverlayDisk(self._root, self._on_read)
-        resources = SegmentResources.create(disk, RealClock())
-        codec = BatchEntryCodec()
-        logs = SegmentLogs(resources, node.cluster_id, codec, lambda _: SegmentSettings())
-        try:
-            recovered = await Recovery(disk, node.directory_id, logs).run()
-        except StorageFailed as error:
-            return None, error.cause
-        except OSError as error:
-            return None, f"{error.filename}: {error.strerror}"
-        for group in recovered.groups:
-            if group.segments is not None:
-                await group.segments.close()
-        return recovered, ""
 
     async def _check_root(self) -> bool:
         """Check the names in the directory, and return whether the last stop was unclean."""
@@ -196,6 +185,14 @@ class DataDirectory:
             await self._check_snapshot(replay, known, findings)
             files = log_directory(replay.group_id, replay.generation)
             findings += await LogFiles(self._root, files, known, self._on_read).check()
+            findings += await HistoryFiles(
+                self._root,
+                history_directory(replay.group_id, replay.generation),
+                self._on_read,
+                identity=known.identity,
+                known=known_history(group),
+                advice=ONLY_HISTORY_ADVICE if advice == ONLY_COPY_ADVICE else advice,
+            ).check()
         what = f"group {replay.group_id} (topic {topic_identity(replay.creation)}, partition "
         what += f"{replay.creation.partition})"
         if replay.lost is not None:
@@ -209,6 +206,7 @@ class DataDirectory:
     ) -> None:
         path = snapshot_path(replay.group_id, replay.generation)
         start = replay.start.end
+        assert known.identity is not None
         try:
             loaded = await snapshot_file.load(self._disk, path, known.identity)
             end = loaded[0].end if loaded is not None else None
@@ -238,9 +236,42 @@ class DataDirectory:
             self._on_progress(f"group {group_id}")
             for below in await self._disk.list_directory(group_directory(group_id)):
                 directory = f"{group_directory(group_id)}/{below}"
-                if (self._root / directory).is_dir():
+                if not (self._root / directory).is_dir():
+                    continue
+                if below.endswith(SUFFIX):
+                    history = HistoryFiles(self._root, directory, self._on_read)
+                    self._findings += await history.check()
+                else:
                     log = LogFiles(self._root, directory, None, self._on_read)
                     self._findings += await log.check()
+
+
+async def recover_in_memory(
+    root: Path, node: NodeIdentity, on_read: Callable[[int], None]
+) -> tuple[Recovered | None, str]:
+    """Return what the node will recover at its next start, or the reason why it will not start."""
+    disk = OverlayDisk(root, on_read)
+    resources = SegmentResources.create(disk, RealClock())
+    codec = BatchEntryCodec()
+    logs = SegmentLogs(resources, node.cluster_id, codec, lambda _: SegmentSettings())
+    try:
+        recovered = await Recovery(disk, node.directory_id, logs).run()
+    except StorageFailed as error:
+        return None, error.cause
+    except OSError as error:
+        return None, f"{error.filename}: {error.strerror}"
+    for group in recovered.groups:
+        if group.segments is not None:
+            await group.segments.close()
+    return recovered, ""
+
+
+def known_history(group: RecoveredGroup) -> KnownHistory | None:
+    """Return what the history must fit, or None if recovery could not open the log."""
+    if (segments := group.segments) is None:
+        return None
+    order = segments.state.orders[-1] if segments.state.orders else NO_ORDER
+    return KnownHistory(group.replay.creation, order, group.state.start.end, segments.end.end)
 
 
 def known_log(replay: GroupReplay, cluster_id: int, advice: str) -> KnownLog:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 from google.protobuf.message import DecodeError, Message
@@ -11,10 +10,12 @@ from google.protobuf.message import DecodeError, Message
 from replication.types import METADATA_GROUP
 from streamlog.cluster.v1.metadata_pb2 import MetadataRecord
 from streamlog.model.batch import KAFKA_FORMAT_VERSION, BatchHeader
-from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.command_failure import CommandFailed
 from streamlog.model.kafka_records import records_of
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.text import text_of
+from streamlog.storage.segments.orders import Order, order_in
+from streamlog.tools.log_inspection.current_files import CurrentFile
 from streamlog.tools.log_inspection.segment_batches import (
     DamagedSegment,
     SegmentBatches,
@@ -22,34 +23,13 @@ from streamlog.tools.log_inspection.segment_batches import (
 )
 
 
-def segment_files(paths: list[Path]) -> list[Path]:
-    """Return the given files, and the segment files below given directories, sorted by name.
-
-    Raises CommandFailed if a path is missing or a directory has no segments.
-    """
-    files: list[Path] = []
-    for path in paths:
-        if not path.exists():
-            raise CommandFailed(f"{path}: No such file or directory", EXIT_USAGE)
-        if path.is_dir():
-            found = sorted(path.rglob("*.segment"))
-            if not found:
-                raise CommandFailed(
-                    f"{path} holds no segment files (*.segment); a node's most recent "
-                    "writes are still in its journal",
-                    EXIT_USAGE,
-                )
-            files += found
-        else:
-            files.append(path)
-    return files
-
-
-def dump_file(path: Path, *, records: bool) -> Iterator[str | dict[str, Any]]:
+def dump_file(file: CurrentFile, *, records: bool) -> Iterator[str | dict[str, Any]]:
     """Yield a description of a segment file, and then each batch in its JSON form.
 
-    Raises CommandFailed at the first damage.
+    Records below the file's bounds are left out, but control batches are not. Raises CommandFailed
+    at the first damage.
     """
+    path = file.path
     try:
         segment = SegmentBatches(path)
         identity, start = segment.info.identity, place_text(segment.end, segment.slot_bits)
@@ -60,6 +40,9 @@ def dump_file(path: Path, *, records: bool) -> Iterator[str | dict[str, Any]]:
         for batch in segment.batches():
             header = batch.header
             base, end = header.positions()
+            is_gone = end <= file.start_position or header.end_offset <= file.start_offset
+            if is_gone and not header.control:
+                continue
             line: dict[str, Any] = {
                 "position": batch.position,
                 "bytes": header.frame_bytes,
@@ -80,13 +63,29 @@ def dump_file(path: Path, *, records: bool) -> Iterator[str | dict[str, Any]]:
                     header.producer_epoch,
                     header.base_sequence,
                 ]
+            if (order := order_in(header, batch.frame, 0)) is not None:
+                line["order"] = _order(order, header.slot_bits)
             if records and not header.control:
-                line["values"] = _values(header, batch.payload, identity.group_id == METADATA_GROUP)
+                values = _values(header, batch.payload, identity.group_id == METADATA_GROUP)
+                line["values"] = [each for each in values if each["offset"] >= file.start_offset]
             yield line
-    except DamagedSegment as error:
+    except (DamagedSegment, DecodeError) as error:
         raise CommandFailed(f"{path}: {error}") from error
     except OSError as error:
         raise CommandFailed(f"{path}: {error.strerror}") from error
+
+
+def _order(order: Order, slot_bits: int) -> dict[str, Any]:
+    """Return a cleaning order in its JSON form, in offsets. Erased keys are only counted."""
+    return {
+        "start": order.start,
+        "rewrite_below": order.rewrite_below >> slot_bits,
+        "compact_below": order.compact_below,
+        "required_below": order.required_below,
+        "tombstones_below": order.tombstones_below,
+        "marks": [mark._asdict() for mark in order.marks],
+        "erased_keys": len(order.erasure.digests) if order.erasure else 0,
+    }
 
 
 def _values(header: BatchHeader, payload: bytes, is_metadata: bool) -> list[dict[str, Any]]:

@@ -20,6 +20,10 @@ COPY_ADVICE: Final = "start the node: it fetches what is missing from the other 
 ONLY_COPY_ADVICE: Final = (
     "put the file back as it was: this is the only replica, no other node has what is gone"
 )
+ONLY_HISTORY_ADVICE: Final = (
+    "this is the only replica: put the file back as it was, or save the intact records with"
+    " 'streamlog log dump', start the node, and 'streamlog topic trim' past these offsets"
+)
 LOST_ADVICE: Final = (
     "start the node: new replicas take the place of its own, from the others; where those that are "
     "left are no majority: 'streamlog partition force-recover'"

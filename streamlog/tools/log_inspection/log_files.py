@@ -66,7 +66,8 @@ _STATE_ADVICE: Final = "move the file away: the node recreates it from the segme
 class KnownLog:
     """A known log is what the checkpoint and the journal say about a log's files."""
 
-    identity: SegmentIdentity
+    identity: SegmentIdentity | None
+    """None accepts the identity of the first segment."""
     start: int
     """The first position that is needed."""
     end: int

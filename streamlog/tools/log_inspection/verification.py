@@ -20,6 +20,7 @@ from streamlog.tools.log_inspection.data_directory import (
     is_data_directory,
 )
 from streamlog.tools.log_inspection.finding import WHOLE_NODE_ADVICE, Findings
+from streamlog.tools.log_inspection.history_files import SUFFIX, HistoryFiles
 from streamlog.tools.log_inspection.log_files import LogFiles
 from streamlog.tools.log_inspection.segment_batches import DamagedSegment, SegmentBatches
 
@@ -55,7 +56,9 @@ class Verification:
     def _check_directory(self, path: Path) -> None:
         nodes = [path] if is_data_directory(path) else []
         nodes = nodes or [below for below in sorted(path.iterdir()) if is_data_directory(below)]
-        logs = [] if nodes else sorted({found.parent for found in path.rglob("*.segment")})
+        logs = (
+            [] if nodes else sorted({_directory_of(file, path) for file in path.rglob("*.segment")})
+        )
         if not nodes and not logs:
             expected = ", ".join((*FILES, *(f"{name}/" for name in DIRECTORIES)))
             raise CommandFailed(
@@ -69,8 +72,12 @@ class Verification:
                 self._add(root, asyncio.run(check.check()))
         for directory in logs:
             self._at(directory, "segments")
-            found = asyncio.run(LogFiles(directory, ".", None, self._read).check())
-            self._add(directory, found)
+            files = (
+                HistoryFiles(directory, ".", self._read)
+                if directory.resolve().suffix == SUFFIX
+                else LogFiles(directory, ".", None, self._read)
+            )
+            self._add(directory, asyncio.run(files.check()))
 
     def _check_file(self, path: Path) -> None:
         self._at(path, "one file")
@@ -101,3 +108,10 @@ class Verification:
     def _show(self) -> None:
         self._shown_s = time.monotonic()
         self._show_status(f"{self._where}; {size_text(self.read_bytes)} read")
+
+
+def _directory_of(segment: Path, below: Path) -> Path:
+    """Return the directory of a segment's log, or that of its whole history if `below` holds it."""
+    history = segment.parent.parent
+    is_history = segment.parent != below and history.resolve().suffix == SUFFIX
+    return history if is_history else segment.parent

@@ -1,0 +1,138 @@
+"""Chooses the files and the records that `streamlog log dump` prints for a directory.
+
+A directory also holds records that no reader gets: those that were deleted or cleaned but are still
+in a segment, leftovers of the cleaner, and older copies of a log. The history's manifest and the
+node's own recovery, which runs in memory, tell them apart. A log outside a data directory has only
+its manifest, which may not know of the latest deletions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.storage.history.history import MANIFEST, Manifest
+from streamlog.storage.recovery.recovery import RecoveredGroup
+from streamlog.storage.sealed_file import DamagedFile
+from streamlog.storage.segments.segment_logs import GROUPS_DIRECTORY, group_of, log_directory
+from streamlog.tools.log_inspection.data_directory import known_history, recover_in_memory
+from streamlog.tools.log_inspection.finding import Findings, reason_of
+from streamlog.tools.log_inspection.history_files import (
+    SUFFIX,
+    KnownHistory,
+    listed_path,
+    read_manifest,
+)
+from streamlog.tools.log_inspection.node_files import check_node_identity
+from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
+
+
+@dataclass(frozen=True, slots=True)
+class CurrentFile:
+    """A segment file, and the bounds below which no reader gets its records."""
+
+    path: Path
+    start_offset: int = 0
+    start_position: int = 0
+    """The same as a position of the Raft log. It is 0 for a file of a history."""
+
+
+def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[CurrentFile]:
+    """Yield the given files, and the segment files below the given directories.
+
+    Unless `everything` is set, a directory yields what readers get of each log, in order. Raises
+    CommandFailed if a path is missing, a directory has no segments, or a history is unusable.
+    """
+    found = [(path, _segment_files(path)) for path in paths]
+    logs = _Logs()
+    for path, files in found:
+        if everything or not path.is_dir():
+            yield from map(CurrentFile, files)
+            continue
+        inside = path.resolve()
+        by_log: dict[Path, list[Path]] = {}
+        for file in (inside / each.relative_to(path) for each in files):
+            if (history := file.parent.parent).suffix == SUFFIX:
+                by_log.setdefault(history.with_suffix(""), [])
+            else:
+                by_log.setdefault(file.parent, []).append(file)
+        for directory, segments in by_log.items():
+            for each in logs.current(directory, segments):
+                if each.path.is_relative_to(inside):
+                    yield replace(each, path=path / each.path.relative_to(inside))
+
+
+def _segment_files(path: Path) -> list[Path]:
+    if not path.exists():
+        raise CommandFailed(f"{path}: No such file or directory", EXIT_USAGE)
+    if not path.is_dir():
+        return [path]
+    if found := sorted(path.rglob("*.segment")):
+        return found
+    raise CommandFailed(
+        f"{path} holds no segment files (*.segment); a node's most recent writes are still in its"
+        " journal",
+        EXIT_USAGE,
+    )
+
+
+class _Logs:
+    """Looks up logs, and recovers each data directory only once."""
+
+    def __init__(self) -> None:
+        self._recovered: dict[Path, dict[int, RecoveredGroup]] = {}
+
+    def current(self, directory: Path, segments: Sequence[Path]) -> list[CurrentFile]:
+        """Return the files of a log's history, followed by `segments`, which are in `directory`."""
+        root, group = directory.parent.parent.parent, self._group_in(directory)
+        if group is not None and group.replay.creation.freed_by_snapshots:
+            return list(map(CurrentFile, segments))  # It has no readers, only a state machine.
+        if group and directory != root / log_directory(
+            group.replay.group_id, group.replay.generation
+        ):
+            return []
+        known = known_history(group) if group else None
+        history = directory.parent / f"{directory.name}{SUFFIX}"
+        manifest = _manifest(history, known)
+        start = max(manifest.start, known.order.start if known else 0)
+        position = max(manifest.end, known.log_start if known else 0)
+        cleaned = (history / listed_path(info) for info in manifest.files if info.end > start)
+        return [
+            *(CurrentFile(path, start) for path in cleaned),
+            *(CurrentFile(path, start, position) for path in segments),
+        ]
+
+    def _group_in(self, directory: Path) -> RecoveredGroup | None:
+        groups, group_id = directory.parent.parent, group_of(directory.parent.name)
+        if groups.name != GROUPS_DIRECTORY or group_id is None:
+            return None
+        if (root := groups.parent) not in self._recovered:
+            self._recovered[root] = asyncio.run(_recover(root))
+        return self._recovered[root].get(group_id)
+
+
+async def _recover(root: Path) -> dict[int, RecoveredGroup]:
+    """Return the node's Raft groups by id, or none if the node could not start on these files."""
+    node = await check_node_identity(OverlayDisk(root, _ignore), Findings())
+    recovered, _ = await recover_in_memory(root, node, _ignore) if node else (None, "")
+    return {group.replay.group_id: group for group in recovered.groups} if recovered else {}
+
+
+def _manifest(history: Path, known: KnownHistory | None) -> Manifest:
+    """Return the manifest, or an empty one if the Raft log has all records. Raises CommandFailed."""
+    manifest, problem = None, ""
+    if history.is_dir():
+        try:
+            manifest = asyncio.run(read_manifest(OverlayDisk(history, _ignore), ".", None, known))
+        except (DamagedFile, OSError) as error:
+            problem = reason_of(error)
+    if problem := known.gap(manifest) if known else problem:
+        raise CommandFailed(f"{history / MANIFEST}: {problem}. Add --all to print every file.")
+    return manifest or Manifest()
+
+
+def _ignore(_: int) -> None:
+    """Take the number of bytes that were read."""

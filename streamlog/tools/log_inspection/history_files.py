@@ -1,0 +1,176 @@
+"""Checks a replica's history, which holds its cleaned records (`streamlog/storage/history`).
+
+- Each file that the manifest lists must have exactly the listed offsets and size.
+- Each retained record must be in the history or in the Raft log.
+- A file that the manifest does not list is a leftover, which the node removes.
+
+The second rule needs the result of the node's recovery (`KnownHistory`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from replication.types import GroupCreation, Position
+from streamlog.storage.history.history import MANIFEST, MANIFEST_MAGIC, Manifest
+from streamlog.storage.history.history_file import FileInfo
+from streamlog.storage.log_file import read_log_file
+from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
+from streamlog.storage.segments.orders import Order
+from streamlog.storage.segments.segment_file import (
+    SEGMENT,
+    TEMPORARY,
+    SegmentIdentity,
+    file_name,
+)
+from streamlog.tools.log_inspection.finding import (
+    NEWER_ADVICE,
+    WHOLE_NODE_ADVICE,
+    Findings,
+    Verdict,
+    reason_of,
+)
+from streamlog.tools.log_inspection.log_files import KnownLog, LogFiles
+from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
+
+SUFFIX: Final = ".history"
+"""The name of a history's directory is that of its log's directory with this suffix."""
+
+
+@dataclass(frozen=True, slots=True)
+class KnownHistory:
+    """What recovery says about the Raft log above a history."""
+
+    creation: GroupCreation
+    order: Order
+    """The log's last cleaning order."""
+    log_start: Position
+    log_end: Position
+
+    def gap(self, manifest: Manifest | None) -> str:
+        """Describe the retained offsets that neither part holds, or return "" if there are none.
+
+        This is the rule of `StoredRecords.check_whole`.
+        """
+        offset_at = self.creation.offset_at
+        start = max(self.order.start, offset_at(manifest.end) if manifest else 0)
+        end = offset_at(self.log_start)
+        if self.order.rewrite_below and start < end:
+            return f"offsets {start} to {end - 1} are in neither the history nor the log"
+        return ""
+
+
+def listed_path(info: FileInfo) -> str:
+    """Return the path of a listed segment file, relative to the history's directory."""
+    return f"{info.serial:010d}/{file_name(info.base, SEGMENT)}"
+
+
+async def read_manifest(
+    disk: OverlayDisk, directory: str, identity: SegmentIdentity | None, known: KnownHistory | None
+) -> Manifest | None:
+    """Return the manifest, or None if there is none. Raises DamagedFile and OSError."""
+    path = f"{directory}/{MANIFEST}"
+    if (content := await read_log_file(disk, path, MANIFEST_MAGIC, identity)) is None:
+        return None
+    try:
+        manifest = Manifest.decode(content)
+    except DecodeError as error:
+        raise DamagedFile(path, f"is malformed: {error}") from error
+    if known is not None and manifest.end > known.log_end:
+        raise DamagedFile(path, "reaches beyond the end of its log")
+    return manifest
+
+
+class HistoryFiles:
+    """Checks the directory of one history, which need not exist."""
+
+    def __init__(
+        self,
+        root: Path,
+        directory: str,
+        on_read: Callable[[int], None],
+        *,
+        identity: SegmentIdentity | None = None,
+        known: KnownHistory | None = None,
+        advice: str = WHOLE_NODE_ADVICE,
+    ) -> None:
+        """Take a `directory` that is relative to `root`."""
+        self._root, self._directory, self._on_read = root, directory, on_read
+        self._identity, self._known, self._advice = identity, known, advice
+        self._disk = OverlayDisk(root, on_read)
+        self._findings = Findings()
+
+    async def check(self) -> Findings:
+        """Return a finding for each file that exists or is missing."""
+        manifest, is_needed = await self._check_manifest()
+        listed = manifest.files if manifest else ()
+        for info in listed:
+            await self._check_listed(info)
+        serials = {info.serial for info in listed}
+        for name in await self._disk.list_directory(self._directory):
+            path = f"{self._directory}/{name}"
+            if name.endswith(f".{TEMPORARY}"):
+                self._findings.note(path, "was being written", Verdict.NORMAL)
+            elif not (name.isdecimal() and (self._root / path).is_dir()):
+                if name != MANIFEST:
+                    self._findings.note(path, "is no file of a history", Verdict.FOREIGN)
+            elif manifest is None and is_needed:
+                self._findings += await LogFiles(self._root, path, None, self._on_read).check()
+            elif int(name) not in serials:
+                what = "is a leftover of the cleaner, which the manifest does not list"
+                self._findings.note(path, what, Verdict.NORMAL)
+        return self._findings
+
+    async def _check_manifest(self) -> tuple[Manifest | None, bool]:
+        """Return the manifest if it is usable, and whether the files may be needed without it."""
+        path, known, findings = f"{self._directory}/{MANIFEST}", self._known, self._findings
+        manifest, problem = None, ""
+        try:
+            manifest = await read_manifest(self._disk, self._directory, self._identity, known)
+        except UnknownVersion as error:
+            findings.damaged(path, error.detail, NEWER_ADVICE)
+            return None, True
+        except (DamagedFile, OSError) as error:
+            problem = reason_of(error)
+        if gap := known.gap(manifest) if known else "":
+            problem = problem or ("ends below the start of the log" if manifest else "is missing")
+            findings.damaged(path, f"{problem}: {gap}", self._advice)
+        elif problem and known:
+            findings.note(path, f"{problem}; the log has all records", Verdict.REBUILT)
+        elif problem:
+            findings.damaged(path, problem, self._advice)
+        elif manifest:
+            what = f"files {len(manifest.files)}, compacted below offset {manifest.compacted}"
+            findings.note(path, what)
+        return manifest, bool(gap) or known is None
+
+    async def _check_listed(self, info: FileInfo) -> None:
+        path, findings = f"{self._directory}/{listed_path(info)}", self._findings
+        if self._known is not None and info.end <= self._known.order.start:
+            findings.note(path, "holds only deleted records", Verdict.NORMAL)
+            return
+        extent = f"the file is for the offsets from {info.base} up to {info.end}"
+        try:
+            size_bytes = (self._root / path).stat().st_size
+        except OSError as error:
+            is_missing = isinstance(error, FileNotFoundError)
+            what = "is missing" if is_missing else reason_of(error)
+            findings.damaged(path, f"{what}; {extent}", self._advice)
+            return
+        known = KnownLog(self._identity, info.base, info.end, info.end, False, self._advice)
+        found = await LogFiles(self._root, path.rpartition("/")[0], known, self._on_read).check()
+        for each in found:
+            if each.file != path:
+                findings.append(each)
+            elif size_bytes != info.size_bytes:
+                what = f"has {size_bytes} bytes, but the manifest says {info.size_bytes}"
+                findings.damaged(path, f"{what}; {extent}", self._advice)
+            elif each.verdict is Verdict.DAMAGED:
+                findings.damaged(path, f"{each.what}; {extent}", self._advice)
+            else:
+                findings.append(each)

@@ -347,7 +347,7 @@ def test_a_lag_is_near_retention(cluster_of, setting, monkeypatch):
     for line in (compact, "streamlog topic describe orders"):
         assert "retention.bytes do not apply" in world.type(line)
     assert world.findings() == []
-    world.type("streamlog topic alter orders --unset cleanup.policy")
+    world.type("streamlog topic alter orders --unset cleanup.policy --yes")
     world.type(near.command)
     assert world.findings() == []
 

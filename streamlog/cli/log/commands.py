@@ -35,7 +35,7 @@ def dump(
         bool,
         typer.Option(
             "--all",
-            help="Print every segment file of a directory in full, including deleted records,"
+            help="Print every segment file of a cleaned replica in full, including deleted records,"
             " cleaned records and leftover files.",
         ),
     ] = False,
@@ -48,9 +48,10 @@ def dump(
 
     Each batch is validated. The command exits with code 1 at the first damaged one.
 
-    For a directory, it prints the records that readers get: first a replica's cleaned records, and
-    then those of its Raft log that are neither cleaned nor deleted. Outside a node's data directory,
-    recently deleted records may appear too. A file that you name is printed in full. Records that
+    For a replica that has been compacted, merged or erased from, it prints the records that readers
+    get: first the cleaned records, and then those of its Raft log that are neither cleaned nor
+    deleted. Outside a node's data directory, recently deleted records may appear too. Other
+    replicas, and files that you name, are printed in full. Records that
     are only in the journal are not printed. The control batches include the cleaning orders.
 
     The field 'position' is a byte of the file. In a topic with dense offsets, 'log_positions' is the

@@ -1,7 +1,8 @@
 """Chooses the files and the records that `streamlog log dump` prints for a directory.
 
-A directory also holds records that no reader gets: those that were deleted or cleaned but are still
-in a segment, leftovers of the cleaner, and older copies of a log. The history's manifest and the
+A log without a history is printed in full, as earlier releases print it. A cleaned log holds many
+records that no reader gets: those that were deleted or cleaned but are still in a segment,
+leftovers of the cleaner, and older copies of a log. The history's manifest and the
 node's own recovery, which runs in memory, tell them apart. A log outside a data directory has only
 its manifest, which may not know of the latest deletions.
 """
@@ -43,7 +44,7 @@ class CurrentFile:
 def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[CurrentFile]:
     """Yield the given files, and the segment files below the given directories.
 
-    Unless `everything` is set, a directory yields what readers get of each log, in order. Raises
+    Unless `everything` is set, a directory yields what readers get of each cleaned log. Raises
     CommandFailed if a path is missing, a directory has no segments, or a history is unusable.
     """
     found = [(path, _segment_files(path)) for path in paths]
@@ -88,14 +89,14 @@ class _Logs:
     def current(self, directory: Path, segments: Sequence[Path]) -> list[CurrentFile]:
         """Return the files of a log's history, followed by `segments`, which are in `directory`."""
         root, group = directory.parent.parent.parent, self._group_in(directory)
-        if group is not None and group.replay.creation.freed_by_snapshots:
-            return list(map(CurrentFile, segments))  # It has no readers, only a state machine.
+        known = known_history(group) if group else None
+        history = directory.parent / f"{directory.name}{SUFFIX}"
+        if not history.is_dir() and not (known and known.order.rewrite_below):
+            return list(map(CurrentFile, segments))
         if group and directory != root / log_directory(
             group.replay.group_id, group.replay.generation
         ):
             return []
-        known = known_history(group) if group else None
-        history = directory.parent / f"{directory.name}{SUFFIX}"
         manifest = _manifest(history, known)
         start = max(manifest.start, known.order.start if known else 0)
         position = max(manifest.end, known.log_start if known else 0)

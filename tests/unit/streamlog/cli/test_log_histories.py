@@ -189,14 +189,14 @@ def test_a_dump_has_the_records_that_a_reader_gets(alone, waiting):
     assert dumped(waiting.root / waiting.group / "00000001") == waiting.records[-2:]
 
 
-@pytest.mark.parametrize(
-    "options",
-    [{"slot_bits": 0}, {"config": {"cleanup.policy": "delete"}}],
-    ids=["offsets with gaps", "trimmed without a history"],
-)
-def test_other_kinds_of_log_are_dumped_alike(tmp_path, options):
-    stopped = Stopped(tmp_path, **options)
+def test_a_log_whose_offsets_have_gaps_is_dumped_alike(tmp_path):
+    stopped = Stopped(tmp_path, slot_bits=0)
     assert (dumped(tmp_path / stopped.group), verified(tmp_path)) == (stopped.records, [])
+
+
+def test_a_log_without_a_history_is_dumped_in_full_as_earlier_releases_did(tmp_path):
+    stopped = Stopped(tmp_path, config={"cleanup.policy": "delete"})
+    assert (dumped(tmp_path / stopped.group), verified(tmp_path)) == (stopped.before_trim, [])
 
 
 def test_outside_a_data_directory_the_manifest_decides(waiting, tmp_path):

@@ -131,7 +131,7 @@ async def erase(
             "unmatched_key_count": None if unmatched is None else len(unmatched),
             "unmatched_keys": None if unmatched is None else list(map(str, unmatched)),
         }
-        say(f"would {'refuse to ' if is_refused else ''}erase {what}", content, output)
+        say("would erase nothing" if is_refused else f"would erase {what}", content, output)
     if is_refused:
         raise CommandFailed(
             f"nothing was erased, because {missed}; correct the input, or add --allow-unmatched to"
@@ -225,7 +225,7 @@ def _note_doubts(
         for each, others in guesses.items()
         if not found[each] and any(found[other] for other in others)
     ]:
-        note(f"{places_text(doubtful)} would match records without {extras}; remove those")
+        note(f"{places_text(doubtful)} would match records without {extras}; correct them")
 
 
 async def _follow(

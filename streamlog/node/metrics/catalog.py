@@ -536,7 +536,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_cleaner_read_bytes_total",
                 _C,
-                "Stored bytes that the cleaner read.",
+                "Bytes that the cleaner read. Compressed batches count at their uncompressed size.",
                 "If its rate stays at cleaner.bytes.per.second, that setting limits the cleaner.",
             ),
             MetricInfo(

@@ -103,7 +103,7 @@ CHECKS: Final = (
     Check(_WARNING, queues.queue_paused,
           "Workers receive no messages, and retention may delete the waiting messages."),
     Check(_WARNING, queues.queue_without_workers,
-          "No worker is processing its messages, and the topic may remove them meanwhile."),
+          "No worker is processing its messages. Without hold.retention, the topic may remove them."),
     Check(_WARNING, queues.subscription_held,
           "Its queue does not get the topic's messages, and the topic keeps them for only a day."),
     Check(_WARNING, queues.dead_letters,

@@ -125,7 +125,7 @@ class KeyMap:
             self._capacity = int(memory_bytes // self._codec.SLOT_BYTES * LOAD_MAX)
         self.table = self._new_table(self._capacity)
         self.is_full = False
-        """Whether a batch was left out for lack of room. The first batch is always taken."""
+        """Whether the last call took no batch for lack of room. An empty map takes any batch."""
 
     def add(self, frames: bytes, offset: Offset) -> Offset:
         """Add the keys of the first frames, of which the first holds `offset`.
@@ -144,9 +144,9 @@ class KeyMap:
             )
         ):
             return Offset(end)
-        for header, payload in first_batches(frames):
+        for number, (header, payload) in enumerate(first_batches(frames)):
             if len(self.table) + header.record_count > self._capacity and self.table:
-                self.is_full = True
+                self.is_full = number == 0  # The compiled code leaves this to the next call too.
                 break
             records = checked_records(header, payload)
             if len(records) > self._capacity:

@@ -8,6 +8,7 @@ previous life left. `streamlog.node.node.build_node` builds the node on these po
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -28,11 +29,13 @@ from replication.group import ReplicatedGroup
 from replication.ports import Ports
 from replication.types import METADATA_GROUP, GroupId, NodeId
 from streamlog.access.ports import AccessPorts
+from streamlog.extensions import compiled_sieve
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.address import KAFKA, ListenerConfig
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.parts import NodeParts
+from streamlog.storage.history.sieve import KEY_BYTES, LOAD_MAX
 from streamlog.storage.identity import IdentityRefused
 
 PORT: Final = 9092
@@ -409,6 +412,13 @@ RETENTION_CHECK_MS: Final = 500
 SESSION_LIFETIME_MS: Final = 2_000
 
 
+def _key_map_bytes(keys: int) -> int:
+    """Return the memory for this many keys, so that a seed is the same without compiled code."""
+    if (codec := compiled_sieve.codec) is None:
+        return keys * KEY_BYTES
+    return math.ceil(keys / LOAD_MAX) * codec.SLOT_BYTES
+
+
 def node_config(options: SimOptions, number: int) -> NodeConfig:
     """Return the configuration of one node."""
     controllers = tuple((n, f"node{n}:{PORT}") for n in range(1, options.controllers + 1))
@@ -435,7 +445,7 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
         config = replace(
             config,
             retention_check_ms=RETENTION_CHECK_MS // 2,
-            cleaner_memory_bytes=options.cleaner_memory_bytes,
+            cleaner_memory_bytes=_key_map_bytes(options.cleaner_keys),
             cleaner_bytes_per_second=options.cleaner_bytes_per_second,
         )
     if options.kafka or options.compaction:

@@ -238,7 +238,8 @@ class SimOptions:
     """Whether the run has a queue. See `queue_clients`."""
     compaction: bool = False
     """Whether the run has a compacted topic, and Kafka listeners. See `compaction_clients`."""
-    cleaner_memory_bytes: int = 128 << 20
+    cleaner_keys: int = 1 << 20
+    """The number of keys that fit into the cleaner's key map."""
     cleaner_bytes_per_second: int = 64 << 20
     without: tuple[str, ...] = ()
     """The kinds in `faults` that are switched off, so that their strikes do nothing."""
@@ -372,7 +373,7 @@ def _with_compaction(draw: _Draw, options: SimOptions) -> SimOptions:
         heartbeat_interval_ms=100,
         election_timeout_ms=500,
         drift=draw.one("small drift", [0.0, 0.0, 0.01]),
-        cleaner_memory_bytes=draw.one("cleaner memory", [4 << 10, 128 << 20]),
+        cleaner_keys=draw.one("cleaner memory", [54, 1 << 20]),
         cleaner_bytes_per_second=draw.one("cleaner rate", [256 << 10, 64 << 20, 64 << 20]),
     )
 

@@ -14,6 +14,7 @@ from jepsen_like.sim.runs.narrowing import Narrowing
 from jepsen_like.sim.runs.runner import Summary, digest_elsewhere, failure_of
 from jepsen_like.sim.runs.struck import add_struck, never_struck, struck_shown
 from jepsen_like.sim.simulation import Outcome, simulate
+from streamlog.extensions import compiled_sieve
 
 pytestmark = pytest.mark.flaky(reruns=0)
 """A seed decides everything: one that fails once must not pass for one that does not."""
@@ -24,7 +25,13 @@ IN_CI = (0, 10, 20, 30, 40, 70, 80, 100)
 """First seeds of chunks: with 15 closed clusters, 20 of Kafka, and those that catch planted bugs."""
 QUEUES_IN_CI = (*range(8), 75, 76)
 """The last two are secured clusters."""
-COMPACTION_TIERS = {2: pytest.mark.quick, 0: (), 1: (), 3: (), 75: ()}
+COMPACTION_TIERS: dict[int, pytest.MarkDecorator | tuple[()]] = {
+    2: pytest.mark.quick,
+    0: (),
+    1: (),
+    3: (),
+    75: (),
+}
 """The seeds that CI runs. The last has a secured cluster."""
 SHRINK_S = 30.0
 
@@ -116,6 +123,15 @@ def test_a_seed_replays_bit_for_bit(seed: int) -> None:
     """Trace, history, number of events and final time are the same in this process and in
     another one whose strings hash differently."""
     assert simulate(seed).digest == digest_elsewhere(seed, hash_seed=4_711 + seed)
+
+
+@pytest.mark.exhaustive
+def test_a_seed_is_the_same_without_the_compiled_sieve(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That includes the moments at which the key map is full."""
+    outcome = simulate(COMPACTION_FROM + 19)
+    assert outcome.strikes["key map full"]
+    monkeypatch.setattr(compiled_sieve, "codec", None)
+    assert simulate(COMPACTION_FROM + 19).digest == outcome.digest
 
 
 def test_a_narrowed_seed_replays_bit_for_bit() -> None:

@@ -83,13 +83,16 @@ class CompactedReplicas:
         self._scheduler, self._cluster, self._counts = scheduler, cluster, counts
         self._erasure_positions: dict[int, list[Position]] = defaultdict(list)
         self._ordered_ends: set[tuple[int, int]] = set()
+        self._starts: Counter[int] = Counter()
+        self._recorded_ends: Counter[int] = Counter()
 
-    def committed(self, group: ReplicatedGroup, _base: int, _end: int, frame: bytes) -> None:
+    def committed(self, group: ReplicatedGroup, _base: int, end: int, frame: bytes) -> None:
         """Record a committed entry. This is the `on_committed` of `Invariants`."""
         creation, now_s = group.creation, self._scheduler.now
         if not self.topic_id or creation.topic_id != self.topic_id:
             return
         evidence, ((_, header),) = self.evidence[creation.partition], iterate_frames(frame)
+        self._recorded_ends[creation.partition] = end
         inside = range(header.base_offset + 1, header.end_offset)
         self.inside_batches[creation.partition].update(inside)
         for record in _records(header, frame, 0):
@@ -115,6 +118,14 @@ class CompactedReplicas:
                     continue
         return found
 
+    def is_recorded(self, number: int) -> bool:
+        """Return whether every committed entry of the partition was recorded.
+
+        `Invariants` reads only what needs no disk, so a cleaner can remove an entry before that.
+        """
+        end = self._recorded_ends[number]
+        return all(each.group.commit_end <= end for _, _, each in self.of(number))
+
     def copies(self) -> list[tuple[SimNode, SimNode]]:
         """Return the sender and receiver of each copy of a history that is being staged."""
         return [
@@ -138,7 +149,7 @@ class CompactedReplicas:
         return any(a.role is Role.LEADER and a.term < b.term for a in groups for b in groups)
 
     def observe(self, number: int) -> None:
-        """Count the rare states of a partition's replicas, and note which erasures are complete."""
+        """Count the rare states of a partition's replicas, and note where it starts."""
         replicas = [partition for _, _, partition in self.of(number)]
         for log in (each.log for each in replicas if each.log.orders):
             records, manifest = log.records, log.records.history.manifest
@@ -147,15 +158,20 @@ class CompactedReplicas:
             self._counts["history of several files"] += len(manifest.files) > 1
             self._counts["replica behind required"] += not records.has_compacted_required
             self._counts["tombstones expired"] += records.last_order.tombstones_below > 0
-        if not replicas or not all(node.is_serving for node in self._cluster.members()):
-            return
+        # A follower that has just installed a history may lack the order that says where it starts.
+        starts = (each.start for each in replicas if each.group.established)
+        now_s, start = self._scheduler.now, max(starts, default=0)
+        if start > (before := self._starts[number]):
+            # Moving the start claims that no record below it is needed, as an empty response does.
+            self._starts[number] = start
+            self.evidence[number].reads.append(Read("the start", now_s, now_s, before, start, ()))
+
+    def erased(self, number: int, position: int) -> None:
+        """Note that the erasure at this position was reported as complete."""
         erasures = self.evidence[number].erasures
-        for index, position in enumerate(self._erasure_positions[number]):
-            if erasures[index].done_s > self._scheduler.now and all(
-                each.log.orders and each.log.records.has_erased(position) for each in replicas
-            ):
+        for index, at in enumerate(self._erasure_positions[number]):
+            if at == position:
                 erasures[index] = erasures[index]._replace(done_s=self._scheduler.now)
-                self._counts["erasure completed"] += 1
 
     def unfinished(self, number: int) -> str | None:
         """Describe the cleaning that a partition still waits for, or return None."""

@@ -53,7 +53,7 @@ class Trim(NamedTuple):
 
 
 class Erased(NamedTuple):
-    """A committed erasure of a key below an offset. At `done_s`, every replica reported it done."""
+    """A committed erasure of a key below an offset. At `done_s`, it was reported as complete."""
 
     key: bytes
     before: int

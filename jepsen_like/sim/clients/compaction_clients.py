@@ -10,7 +10,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from math import inf
@@ -28,14 +28,13 @@ from jepsen_like.sim.cluster import SimCluster
 from jepsen_like.sim.kafka.client import KafkaClient
 from jepsen_like.sim.kafka.producer import KafkaProducer
 from jepsen_like.sim.options import CLOCK_FAULTS
-from replication.errors import ReplicationError
 from streamlog.client.errors import ClientError
 from streamlog.client.operate.admin import Admin
+from streamlog.client.operate.erasure_receipt import Receipt
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.model.errors import Reason
 from streamlog.partitions import cleaner
-from streamlog.partitions.partition import Partition
 
 BURSTS_PER_RECORD: Final = 4
 """The ratio of a writer's bursts to `records_per_producer`, so that shrinking reduces both."""
@@ -79,6 +78,7 @@ class CompactionClients:
         self._recorder = Recorder(self._scheduler)
         self._sends: dict[str, _Send] = {}
         self._tasks: list[asyncio.Task[None]] = []
+        self._receipts: list[str] = []
         self._is_calm = False
         self._keys, self._tombstones = rng.choice([4, 30, 150]), rng.choice([0.05, 0.3])
         self._policies = rng.choice(POLICIES)
@@ -109,10 +109,11 @@ class CompactionClients:
             request_timeout_ms=1_000,
             environment=native.environment,
         )
+        self._operating = self._operator.loop.create_task(self._operate())
+        self._erasing = self._operator.loop.create_task(self._check_erasures())
         self._tasks += [
             native.loop.create_task(self._write(producer)),
             kafka.loop.create_task(self._write_by_kafka(kafka_client)),
-            self._operator.loop.create_task(self._operate()),
         ]
         self._readers = self._replayers.start()
         self._observe()
@@ -123,9 +124,9 @@ class CompactionClients:
         return [*self._tasks, self._operator.loop.create_task(self._calm_settings())]
 
     def stop_readers(self) -> list[asyncio.Task[None]]:
-        """Return tasks that end when the readers have stopped."""
+        """Return tasks that end when the readers have stopped and every erasure is complete."""
         self._replayers.working = False
-        return self._readers
+        return [*self._readers, self._erasing]
 
     def read_replicas(self) -> str | None:
         """Read all replicas if their cleaners have finished, or else describe what to wait for."""
@@ -140,6 +141,10 @@ class CompactionClients:
             _, key, value, _ = self._sends[ok.value]
             evidence[ok.partition].acknowledged.append((ok.offset, key, summary_of(value)))
         for number, each in evidence.items():
+            if not self.replicas.is_recorded(number):
+                self.counts["compacted partitions not judged"] += 1
+                continue
+            self.counts["compacted partitions judged"] += 1
             self.counts["keyed records"] += len(each.log)
             for final in each.finals[:1]:
                 kept = sum(record.offset >= final.first for record in each.log)
@@ -261,7 +266,7 @@ class CompactionClients:
                 number = rng.randrange(self._options.partitions)
                 try:
                     if erases and rng.random() < 0.6:
-                        self._erase(rng, number)
+                        await self._erase(admin, rng, number)
                     if trims and rng.random() < 0.6:
                         await self._trim(admin, rng, number)
                     if len(self._policies) > 1:
@@ -280,18 +285,35 @@ class CompactionClients:
         evidence.trims[-1] = trim._replace(done_s=self._scheduler.now)
         self.counts["trim inside a batch"] += trim.before in self.replicas.inside_batches[number]
 
-    def _erase(self, rng: random.Random, number: int) -> None:
+    async def _erase(self, admin: Admin, rng: random.Random, number: int) -> None:
         log = self.replicas.evidence[number].log
-        keys = [record.key for record in rng.sample(log, min(len(log), 2))]
-        self.replicas.keys_to_erase |= dict.fromkeys(keys)
-        for node, _, partition in self.replicas.of(number):
-            if keys and node.is_serving and node.life and partition.leads:
-                self._workload.trace.add("operator", f"erases {keys} in {TOPIC}/{number}")
-                node.life.loop.create_task(_order_erasure(partition, keys, rng.randbytes(16)))
+        if keys := [record.key for record in rng.sample(log, min(len(log), 2))]:
+            self.replicas.keys_to_erase |= dict.fromkeys(keys)
+            self._workload.trace.add("operator", f"erases {keys}")
+            self._receipts.append(await admin.erase_keys(TOPIC, keys))
+
+    async def _check_erasures(self) -> None:
+        """Ask about the oldest erasure until it is complete, and then about the next."""
+        async with self._admin() as admin:
+            while self._receipts or not self._operating.done():
+                await asyncio.sleep(0.3)
+                try:
+                    if not self._receipts:
+                        continue
+                    report = await admin.check_erasure(TOPIC, self._receipts[0])
+                except ClientError as error:
+                    self._look_at(error)
+                    continue
+                if report.complete:
+                    self.counts["erasure completed"] += 1
+                    for order in Receipt.decode(self._receipts.pop(0)).orders():
+                        self.replicas.erased(order.partition, order.position)
+                elif self._is_calm and len(self._cluster.members()) < self._options.nodes:
+                    return  # A retired node keeps its files.
 
     async def _calm_settings(self) -> None:
         """End retention, and have everything compacted unless the topic only merges."""
-        await self._tasks[-1]
+        await self._operating
         config = {"retention.ms": str(LONG_MS)}
         if self._policies != (MERGE,):
             config |= {**self._requesting("compact"), "max.compaction.lag.ms": "1500"}
@@ -307,8 +329,3 @@ class CompactionClients:
                     await asyncio.sleep(0.1)
                 else:
                     return
-
-
-async def _order_erasure(partition: Partition, keys: list[bytes], salt: bytes) -> None:
-    with suppress(ReplicationError):
-        await partition.orders.erase(keys, salt)

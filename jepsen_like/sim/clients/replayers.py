@@ -136,6 +136,9 @@ class Replayers:
             reads.append(Read(replay, began_s, scheduler.now, offset, end, got, is_current))
             self._counts["records replayed"] += len(got)
             self._counts["reader switched replica"] += served_by not in {node, NO_NODE}
+            self._workload.witnessed["Kafka read on follower"] += any(
+                at.node_id == node and not each.leads for at, _, each in self._replicas.of(number)
+            )
             if end <= offset:
                 self._workload.defects.append(f"a fetch from offset {offset} ends at {end}")
             if end <= offset or end >= answer.high_watermark:

@@ -11,7 +11,7 @@ import pytest
 
 from jepsen_like.planted.apart import look_for_apart
 from jepsen_like.planted.bugs import BUGS, BySeeds, PlantedBug
-from jepsen_like.sim.options import QUEUES_FROM
+from jepsen_like.sim.options import COMPACTION_FROM, QUEUES_FROM
 from tests.integration.test_simulation import SEEDS
 
 ROOT = Path(__file__).parents[2]
@@ -21,6 +21,7 @@ IN_CI = [
     ONE_OF_EACH["acks-before-commit"],
     ONE_OF_EACH["cached-right-outlives-revocation"],
     ONE_OF_EACH["commit-without-epoch-check"],
+    ONE_OF_EACH["compacted-topic-expires"],
     ONE_OF_EACH["journal-not-fsynced"],
     ONE_OF_EACH["kafka-retry-stored-twice"],
     ONE_OF_EACH["queue-settled-before-commit"],
@@ -64,7 +65,10 @@ def test_enough_bugs_are_caught_by_few_seeds() -> None:
     for bug in BY_SEEDS:
         assert isinstance(bug.way, BySeeds)
         assert bug.way.at_most <= 200, bug.name
-        assert bug.way.seeds[-1] < SEEDS or 0 <= bug.way.seeds[-1] - QUEUES_FROM < 100, bug.name
+        last = bug.way.seeds[-1]
+        assert last < SEEDS or any(0 <= last - n < 100 for n in (QUEUES_FROM, COMPACTION_FROM)), (
+            bug.name
+        )
 
 
 @pytest.mark.exhaustive

@@ -9,6 +9,7 @@ from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import LogCorrupt, OffsetOutOfRange
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions import cleaner
+from streamlog.storage.history.history_copy import OutgoingHistory
 from tests.support.simulated.compacted_world import CompactedWorld
 from tests.support.tiers import tiered
 
@@ -94,6 +95,17 @@ def test_nothing_is_compacted_before_a_segment_is_closed_or_within_the_minimum_l
     assert world.records() == latest(written)
 
 
+def test_only_records_within_the_ordered_range_replace_older_ones(make_world):
+    """A later record may be uncommitted, and would then take the key's last value with it."""
+    world = make_world({"min.compaction.lag.ms": "10s", "max.compaction.lag.ms": "10s"})
+    world.put((b"k", b"1"), (b"k", b"2"))
+    world.run(9)
+    world.put((b"filler", random.Random(0).randbytes(20_000)))  # It closes the segment.
+    world.put((b"k", b"3"))
+    world.run(4)
+    assert [value for _, key, value in world.records() if key == b"k"] == [b"2", b"3"]
+
+
 def test_the_dirty_ratio_decides_when_to_compact_again(make_world):
     world = make_world({"max.compaction.lag.ms": None, "min.cleanable.dirty.ratio": "0.4"})
     written = fill(world, keys=10_000)
@@ -149,6 +161,28 @@ def test_a_deleted_key_does_not_come_back_from_a_replica_that_was_away(make_worl
 
 
 @pytest.mark.long
+@pytest.mark.long
+def test_a_copy_whose_history_ends_early_is_not_installed(make_world, monkeypatch):
+    monkeypatch.setattr(cleaner, "FOLLOWER_WAIT_MS", 1_000)
+    world = make_world(nodes=3)
+    world.stop(away := world.follower())
+    written = fill(world, keys=1_000)
+    world.run(6)
+    read = OutgoingHistory.read
+
+    async def without_the_last_file(copy, max_bytes):
+        return await read(copy, max_bytes) if len(copy._unsent) > 1 else b""
+
+    monkeypatch.setattr(OutgoingHistory, "read", without_the_last_file)
+    world.start(away)
+    world.wait(lambda: bool(files(world, away, ".history/0")))
+    world.run(2)
+    assert installs(world, away) == 0
+    monkeypatch.setattr(OutgoingHistory, "read", read)
+    world.run(10)
+    assert (installs(world, away), world.records(away)) == (1, latest(written))
+
+
 def test_a_replica_that_returns_soon_needs_no_copy(make_world):
     world = make_world(nodes=3)
     world.stop(away := world.follower())

@@ -451,7 +451,7 @@ class NodeConfig:
         live=True,
     )
     cleaner_bytes_per_second: int = setting(
-        IntegerSetting(64 * MIB, 64 * KIB, 16 * GIB),
+        IntegerSetting(32 * MIB, 64 * KIB, 16 * GIB),
         "How fast the node reads stored data while it compacts, merges or erases records."
         " Compressed batches count at their uncompressed size. Raise it if the cleaner falls"
         " behind, and lower it if cleaning slows clients down.",

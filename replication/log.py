@@ -253,6 +253,11 @@ class HistoryCopy(Protocol):
         ...
 
     @property
+    def end_min(self) -> Position:
+        """A committed position that the copied log must reach, for the history to be usable."""
+        ...
+
+    @property
     def log_state(self) -> bytes:
         """The state of the prefix below `start`. See `ReplicaLog.log_state`."""
         ...
@@ -282,6 +287,11 @@ class LogInstaller(Protocol):
     @property
     def end(self) -> LogPosition:
         """The end of the entries received so far."""
+        ...
+
+    @property
+    def may_finish(self) -> bool:
+        """Whether the part received so far is a usable log. See `HistoryCopy.end_min`."""
         ...
 
     async def write_history(self, frames: bytes) -> None:

@@ -260,14 +260,14 @@ def _may_keep(group: Group, begin: InstallBegin, installer: LogInstaller) -> boo
     """Return whether the received part of a copy may replace the log.
 
     That part is committed, like the whole copy, so it need not be from the current term. It must
-    extend beyond everything in the log, and have an entry, which proves that the history before it
-    is complete. A replica that has lost acknowledged entries needs the whole copy.
+    extend beyond everything in the log, and include all that its history needs.
+    A replica that has lost acknowledged entries needs the whole copy.
     """
     log, end = group.log, installer.end.end
     fit = group.failed is None and group.role is Role.FOLLOWER and not log.lost
     damaged = log.needs_install or group.core.needs_install
     behind = max(begin.start.end, log.end.end, group.commit_end)
-    return fit and not damaged and end > behind
+    return fit and not damaged and end > behind and installer.may_finish
 
 
 def _may_match_beyond_copy(log: ReplicaLog, begin: InstallBegin) -> bool:

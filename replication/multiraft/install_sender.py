@@ -137,7 +137,7 @@ class InstallSender:
         else:
             start = snapshot[0]
         # A snapshot covers only committed entries, even if this leader's commit position is lower.
-        end = max(group.commit_end, start.end)
+        end = max(group.commit_end, start.end if history is None else history.end_min)
         end_term = log.term_at(end)
         if end_term is None:
             raise InstallRefused(f"[{start.end}, {end}) is not in the log")

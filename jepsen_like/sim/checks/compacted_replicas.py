@@ -158,8 +158,7 @@ class CompactedReplicas:
             self._counts["history of several files"] += len(manifest.files) > 1
             self._counts["replica behind required"] += not records.has_compacted_required
             self._counts["tombstones expired"] += records.last_order.tombstones_below > 0
-        # A follower that has just installed a history may lack the order that says where it starts.
-        starts = (each.start for each in replicas if each.group.established)
+        starts = (each.start for each in replicas if not each.log.needs_install)
         now_s, start = self._scheduler.now, max(starts, default=0)
         if start > (before := self._starts[number]):
             # Moving the start claims that no record below it is needed, as an empty response does.

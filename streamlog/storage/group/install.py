@@ -70,6 +70,10 @@ class StagedInstall:
     def end(self) -> LogPosition:
         return self.segments.end
 
+    @property
+    def may_finish(self) -> bool:
+        return self.incoming.is_ordered_by(self.segments.state.orders)
+
     async def write_history(self, frames: bytes) -> None:
         await self.incoming.write(frames)
 

@@ -189,7 +189,11 @@ class StoredRecords:
         if not self.last_order.rewrite_below:
             return None
         self.check_whole()
-        copy = OutgoingHistory(self.history, self.segments.position_at(self.cleaned_end))
+        # Without the order that led to the history, the receiver would not know that it has one.
+        start, cleaned = self.segments.position_at(self.cleaned_end), self.history.manifest.end
+        ordered = next(each.position for each in self.orders if each.rewrite_below >= cleaned)
+        end_min = max(start.end, Position(ordered + 1)) if cleaned else start.end
+        copy = OutgoingHistory(self.history, start, end_min)
         try:
             state, end = await self.segments.state_at(copy.start.end)
         except BaseException:

@@ -9,6 +9,7 @@ key would come back: one part has an old value, and the other has lost the tombs
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import ExitStack
 
 from google.protobuf.message import DecodeError
@@ -18,13 +19,14 @@ from replication.types import LogPosition, Offset, Position
 from streamlog.model.batch import iterate_frames
 from streamlog.storage.history.history import History, Manifest
 from streamlog.storage.history.history_file import FileWriter, HistoryFile
+from streamlog.storage.segments.orders import Order
 
 
 class OutgoingHistory:
     """Implements replication.log.HistoryCopy, for the history as it is when this is created."""
 
-    def __init__(self, history: History, start: LogPosition) -> None:
-        self.start = start
+    def __init__(self, history: History, start: LogPosition, end_min: Position) -> None:
+        self.start, self.end_min = start, end_min
         self.log_state = b""
         """The creator sets this, after the files are safe from removal."""
         self.manifest = history.manifest.encode()
@@ -82,6 +84,10 @@ class IncomingHistory:
                 raise self._mismatch(f"a file ends at offset {writer.end}, which {info} does not")
             self._files.append(await writer.finish(info.first_tombstone, info.max_timestamp_ms))
             self._writer = None
+
+    def is_ordered_by(self, orders: Sequence[Order]) -> bool:
+        """Return whether a log with these orders knows that it has this history."""
+        return (orders[-1].rewrite_below if orders else 0) >= self._manifest.end
 
     def check_complete(self) -> None:
         """Raise LogCorrupt unless all files have arrived."""

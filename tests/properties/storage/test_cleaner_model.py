@@ -431,3 +431,28 @@ def test_the_cleaner_survives_a_crash_at_every_step(examples):
         check(steps, shape, crashes=True)
 
     holds()
+
+
+def test_a_copy_is_usable_only_with_the_order_that_led_to_its_history():
+    """A new leader's commit, or an interrupted copy, may end between the history and that order."""
+
+    async def copy_entry_by_entry():
+        program = Program(Shape(), 0, has_crashes=False)
+        await program.run(
+            [put(b"a", b"1"), put(b"a", b"2"), put(b"b", b"1"), ("compact", 0.6, 0.0)]
+        )
+        log, usable = program.replica.log, {}
+        history = await log.copy_history()
+        assert history is not None
+        installer = await log.begin_install(
+            history.start, program.creation.membership, history.log_state, None, history.manifest
+        )
+        while frames := await history.read(200):
+            await installer.write_history(frames)
+        while (end := installer.end.end) < log.end.end:
+            await installer.write(await log.read(end, log.end.end, 1))
+            usable[installer.end.end] = installer.may_finish
+        assert list(usable.values()) == [False, True]
+        assert history.end_min == max(usable)
+
+    run(copy_entry_by_entry())

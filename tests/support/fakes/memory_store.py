@@ -245,6 +245,8 @@ class _Installer:
         meta, _ = entries[-1]
         return LogPosition(meta.term, meta.end)
 
+    may_finish = True
+
     async def write_history(self, frames: bytes) -> None:
         raise NotImplementedError
 

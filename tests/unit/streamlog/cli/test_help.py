@@ -104,7 +104,7 @@ def test_nothing_is_destroyed_unasked(path: tuple[str, ...]) -> None:
     if path in DESTROY:
         assert {"--yes", "--dry-run"} <= options
     elif "--yes" in options:
-        assert path in {("profile", "delete"), ("queue", "alter"), *PLANS}
+        assert path in {("profile", "delete"), ("queue", "alter"), ("topic", "alter"), *PLANS}
 
 
 @pytest.mark.parametrize("path", COMMANDS)

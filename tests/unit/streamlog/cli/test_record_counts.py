@@ -56,7 +56,7 @@ def test_holes_stay_after_compaction_is_turned_off(world):
     )
     world.write(3, key=b"k")
     world.run(90)
-    world.type("streamlog topic alter orders --unset cleanup.policy --unset max.compaction.lag.ms")
+    world.type("streamlog topic alter orders --unset cleanup.policy --yes")
     assert counts(world) == (None, 10)
 
 

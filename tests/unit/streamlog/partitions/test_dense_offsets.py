@@ -9,6 +9,7 @@ from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import OffsetOutOfRange
 from streamlog.model.batch import iterate_frames
+from streamlog.tools.log_inspection.current_files import CurrentFile
 from streamlog.tools.log_inspection.dump import dump_file
 from streamlog.tools.log_inspection.log_files import LogFiles
 from tests.support.simulated.data_directories import export
@@ -192,7 +193,7 @@ def test_the_findings_about_files_and_the_damage_events_name_offsets(make_world,
     directory = export(world.node(1).disk, tmp_path) / log._segments.directory.path
     _, second, third, *_ = sorted(directory.glob("*.segment"))
     assert int(second.stem) == 2 << 12
-    assert str(next(dump_file(second, records=False))).endswith("from offset 2")
+    assert str(next(dump_file(CurrentFile(second), records=False))).endswith("from offset 2")
     second.unlink()
     findings = asyncio.run(LogFiles(directory, ".", None).check())
     assert "the file is gone: offsets 2 to 3 are missing" in str(list(findings))

@@ -31,7 +31,7 @@ class StoreSettings:
     """The approximate maximum delay between a change and the checkpoint that includes it."""
     checkpoint_parallel: int = 4
     """The number of logs that a checkpoint fsyncs concurrently."""
-    journal_purge_interval_ms: float = 30_000
+    journal_purge_interval_ms: float = 300_000
     """The minimum time from the end of one purge of the journal to a purge that was only requested.
     """
     journal_reserve_bytes: int = 64 * _MIB

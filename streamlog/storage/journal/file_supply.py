@@ -25,12 +25,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from replication.background import start_background
-from replication.ports import Disk
+from replication.ports import Disk, File
 from streamlog.storage.disk_space import NO_SPACE, PAUSE_S
 from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.journal_file import OpenJournalFile
+
+PURGE_PAUSE_S: Final = 0.04
+"""The pause after each mebibyte of zeros that a purge writes."""
 
 
 @dataclass(slots=True)
@@ -53,16 +57,18 @@ class FileSupply:
         files_max: int,
         on_failed: Callable[[Exception], None],
         may_grow: Callable[[], bool],
+        is_filling: Callable[[], bool],
     ) -> None:
         """`on_failed` is called if creating a file fails for any reason but lack of space.
         `may_grow` returns whether a new file may be created before a flush waits for it.
+        `is_filling` returns whether much of the current file is used.
         """
         self._disk = disk
         self._journal_id = journal_id
         self._file_bytes = file_bytes
         self._files_max = files_max
         self._on_failed = on_failed
-        self._may_grow = may_grow
+        self._may_grow, self._is_filling = may_grow, is_filling
         self._live: list[_LiveFile] = []
         self._free: list[int] = []
         self._written: dict[int, None] = {}
@@ -259,6 +265,15 @@ class FileSupply:
             return False
         return True
 
+    async def _pace(self, file: File) -> None:
+        """Spread the writes of a purge over time, unless the journal may soon need a file.
+
+        At full speed they keep the disk busy for seconds, and every flush waits behind them.
+        """
+        if self._stale and self._running and not self._awaited and not self._is_filling():
+            await file.sync()
+            await asyncio.sleep(PURGE_PAUSE_S)
+
     async def _remove(self, sequence: int) -> None:
         await self._disk.remove(journal_file.path_of(sequence))
         self._free.remove(sequence)
@@ -266,7 +281,7 @@ class FileSupply:
 
     async def _zero(self, sequence: int) -> None:
         try:
-            await journal_file.zero(self._disk, sequence)
+            await journal_file.zero(self._disk, sequence, self._pace)
         except OSError as error:
             if error.errno not in NO_SPACE:
                 raise
@@ -284,6 +299,8 @@ class FileSupply:
                 if old in marked:
                     marked[sequence] = marked.pop(old)
         else:
-            made = await journal_file.create(disk, journal_id, sequence, self._file_bytes)
+            made = await journal_file.create(
+                disk, journal_id, sequence, self._file_bytes, self._pace
+            )
         self._next_sequence = sequence + 1
         return made

@@ -139,6 +139,7 @@ class Journal:
             files_max=settings.files_max,
             on_failed=self._fail,
             may_grow=may_grow,
+            is_filling=lambda: self._current is None or 4 * self._current.at > settings.file_bytes,
         )
         self._current: _Current | None = None
         self._wake = Wakeup()

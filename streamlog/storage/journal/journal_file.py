@@ -12,7 +12,7 @@ Invariant: only a file that no retained checkpoint needs is passed to `recycle` 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -27,6 +27,9 @@ _UNFINISHED_SUFFIX: Final = ".new"
 _ZEROS: Final = bytes(1 << 20)
 _SYNC_BYTES: Final = 4 << 20
 """Zeros are fsynced in portions of this size, so that a flush never queues behind a whole file."""
+
+Pace = Callable[[File], Awaitable[None]]
+"""It is awaited between two writes of zeros to the file, and may slow them down."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +69,9 @@ async def remove_unfinished(disk: Disk) -> None:
             await disk.remove(f"{DIRECTORY}/{name}")
 
 
-async def create(disk: Disk, journal_id: int, sequence: int, file_bytes: int) -> OpenJournalFile:
+async def create(
+    disk: Disk, journal_id: int, sequence: int, file_bytes: int, pace: Pace
+) -> OpenJournalFile:
     """Create a zero-filled file, which is durable on return. Raises OSError."""
     path = path_of(sequence)
     unfinished = path + _UNFINISHED_SUFFIX
@@ -74,6 +79,8 @@ async def create(disk: Disk, journal_id: int, sequence: int, file_bytes: int) ->
     try:
         await file.truncate(file_bytes)
         for at in range(0, file_bytes, len(_ZEROS)):
+            if at:
+                await pace(file)
             await file.write(at, [_ZEROS[: file_bytes - at]])
         await file.write(0, [encode_file_header(journal_id, sequence, file_bytes)])
         await file.sync()
@@ -109,7 +116,7 @@ async def recycle(
     return OpenJournalFile(sequence, await disk.open(path, journal=True))
 
 
-async def zero(disk: Disk, sequence: int) -> None:
+async def zero(disk: Disk, sequence: int, pace: Pace) -> None:
     """Durably overwrite everything after a file's header with zeros. Raises OSError.
 
     Parts that hold only zeros are not written again, so a file that was hardly used costs little.
@@ -121,6 +128,8 @@ async def zero(disk: Disk, sequence: int) -> None:
             data = await file.read(at, len(_ZEROS))
             zeros = _ZEROS[: len(data)]
             if data != zeros:
+                if unsynced:
+                    await pace(file)
                 await file.write(at, [zeros])
                 unsynced += len(zeros)
             if unsynced >= _SYNC_BYTES:

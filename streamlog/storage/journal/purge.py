@@ -33,7 +33,7 @@ from replication.ports import Disk
 from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.journal import Journal
 
-SLOW_S: Final = 30.0
+SLOW_S: Final = 120.0
 """A purge that takes longer than this logs what it is waiting for."""
 _PAUSE_MIN_S: Final = 0.002
 _PAUSE_MAX_S: Final = 0.25

@@ -5,6 +5,7 @@ import errno
 import logging
 import random
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
@@ -12,6 +13,7 @@ from jepsen_like.sim.ports.disk import SimDisk
 from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import StorageFailed
 from replication.types import GroupId
+from streamlog.storage.journal.file_supply import PURGE_PAUSE_S
 from streamlog.storage.journal.journal import JournalSettings
 from tests.support.simulated.client_world import ClientWorld
 from tests.support.simulated.store_harness import (
@@ -256,7 +258,7 @@ def test_a_purge_says_that_it_waits_for_space(caplog):
         disk.faults.capacity_bytes = disk.volume.used_bytes()
         store.space.hold(1 << 20)
         purge = asyncio.ensure_future(store.purge_journal())
-        await asyncio.sleep(60)
+        await asyncio.sleep(150)
         assert not purge.done()
         disk.faults.capacity_bytes = 1 << 60
         await purge
@@ -312,5 +314,27 @@ def test_a_caller_learns_that_the_purge_did_not_end(cause):
             await purge
         with pytest.raises(StorageFailed):
             await store.purge_journal()
+
+    run(work())
+
+
+def test_a_purge_spreads_its_writes_over_time():
+    """A flush would otherwise queue behind all the zeros of a new file."""
+
+    async def work():
+        disk, loop, times_s = SimDisk(), asyncio.get_running_loop(), []
+        store = await started(disk, replace(QUIET, journal=JournalSettings(file_bytes=4 << 20)))
+        await write(await store.create(creation_of(1)), 1)
+        await asyncio.sleep(1)
+
+        def note(operation):
+            if operation.kind == "write" and operation.path.endswith(".new") and operation.offset:
+                times_s.append(loop.time())
+
+        disk.faults.hook = note
+        await store.purge_journal()
+        assert len(times_s) >= 3
+        assert min(b - a for a, b in pairwise(times_s)) > 0.9 * PURGE_PAUSE_S
+        assert holding(disk) == []
 
     run(work())

@@ -13,7 +13,7 @@ from streamlog.storage.journal.journal import JournalSettings
 from streamlog.storage.store_settings import StoreSettings
 
 _BLOCK_BYTES = 4096
-_CHECKPOINTS_PER_PURGE = 6
+_CHECKPOINTS_PER_PURGE = 60
 
 
 def replication_settings(config: NodeConfig) -> ReplicationSettings:

@@ -172,7 +172,7 @@ def test_a_replica_that_was_away_is_reported_and_erases_by_itself(make, is_long)
         assert {state for number, state in states(report) if number == 3} == {"away"}
         assert {number for number, _ in world.holders()} == {3}
     world.start(3)
-    world.run(15)
+    world.run(75)  # Nobody checks, so the purge waits for its interval of 60 checkpoints.
     assert world.holders() == []
     assert world.check(receipt).complete
 

@@ -7,6 +7,7 @@ import asyncio
 import inspect
 import re
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -36,7 +37,7 @@ RULE = {
     for name, rule in rules.items()
 }
 PAIR = ("orders", 0)
-ADDRESS = object()
+ADDRESS, RECEIPT = object(), object()
 NAMES = {ResourceType.TOPIC: "orders", ResourceType.GROUP: "g", ResourceType.CLUSTER: "*"}
 
 OF_ADMIN: dict[str, tuple[Any, ...]] = {
@@ -45,6 +46,7 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
     "alter_topic": ("AlterTopic", "orders"),
     "begin_maintenance": ("SetNodeCondition", 1),
     "check_access": ("CheckAccess", ResourceType.CLUSTER),
+    "check_erasure": ("DescribeErasure", "orders", RECEIPT),
     "create_api_key": ("AlterAccess", "alice"),
     "create_topic": ("CreateTopic", "orders-2"),
     "create_user": ("AlterAccess", "bob", None),
@@ -59,6 +61,7 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
     "describe_replicas": ("DescribeReplicas", "orders"),
     "describe_topic": ("DescribeTopic", "orders"),
     "drain_node": ("SetNodeCondition", 1),
+    "erase_keys": ("EraseKeys", "orders", ["k"]),
     "force_recover": ("ForceRecoverPartition", ADDRESS, *PAIR),
     "force_recover_cluster": ("ForceRecoverMetadata", ADDRESS),
     "group_offsets": ("FetchOffsets", "g"),
@@ -156,12 +159,15 @@ OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
 CALLS = {name: row[0].split() for name, row in (OF_ADMIN | OTHERS).items()}
 
 
-async def carry_out(name: str, client: Client, address: str) -> Any:
+async def carry_out(name: str, client: Client, address: str, receipt: str) -> Any:
     """No outcome waits for a timeout."""
     async with asyncio.timeout(8), client:
         if name in OTHERS:
             return await OTHERS[name][1](client)
-        arguments = [address if each is ADDRESS else each for each in OF_ADMIN[name][1:]]
+        arguments = [
+            address if each is ADDRESS else receipt if each is RECEIPT else each
+            for each in OF_ADMIN[name][1:]
+        ]
         try:
             return await getattr(client.admin(), name)(*arguments, **OPTIONS.get(name, {}))
         except ClientError as error:
@@ -188,23 +194,25 @@ async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
         )
         await (await world.root.queue("g").receive())[0].reject()
         await asyncio.sleep(1)
+    receipt = await world.admin.erase_keys("orders", ["k"]) if name == "check_erasure" else ""
+    attempt = partial(carry_out, name, address=world.address, receipt=receipt)
     if as_node:
-        assert await carry_out(name, world.client(None, as_node=True), world.address) or not is_list
+        assert await attempt(world.client(None, as_node=True)) or not is_list
         return
     with pytest.raises(AuthenticationFailed, match="AUTHENTICATION_REQUIRED"):
-        await carry_out(name, world.client(None), world.address)
+        await attempt(world.client(None))
     if is_list:
-        assert await carry_out(name, world.client(), world.address) == []
+        assert await attempt(world.client()) == []
     elif rights or rule.callers is Callers.NODES:
         with pytest.raises(PermissionDenied):
-            await carry_out(name, world.client(), world.address)
+            await attempt(world.client())
     for right in rights:
         kind = right.resource_type
         await world.grant(
             Acl("User:alice", right.operation, kind, NAMES[kind], kind is ResourceType.TOPIC)
         )
     if rule.callers is not Callers.NODES:
-        found = await carry_out(name, world.client(), world.address)
+        found = await attempt(world.client())
         assert not is_list or len(found) == 1
     assert world.calls.keys() >= {*CALLS[name]}
 

@@ -65,7 +65,7 @@ def on_terminal(shell, line):
         "consume --from start:end -o json -- -hostile",
         "queue receive hostile --timeout 60 -f %v%h",
         "queue describe hostile",
-        "queue dlq show hostile 0/1",
+        "queue dlq show hostile 0/0",
         "query 'from \"-hostile\"'",
         "query 'from \"-hostile\"' -o csv",
         "query 'from \"-hostile\"' -o json",

@@ -186,7 +186,7 @@ def test_a_topic_has_one_replica(cluster_of):
 def test_the_offsets_of_groups_have_one_replica(cluster_of):
     """As in a cluster that grew from one node."""
     world = cluster_of(3)
-    world.complete(world.admin.reset_group_offsets("billing", {PAIR: 1}, create=True))
+    world.complete(world.admin.reset_group_offsets("billing", {PAIR: 0}, create=True))
     world.complete(world.admin.set_replication_factor("__consumer_offsets", 1))
     (single,) = world.finds("single_replica")
     world.type(single.command)

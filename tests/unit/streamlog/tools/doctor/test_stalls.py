@@ -86,7 +86,7 @@ def test_no_single_record_of_a_batch_is_blamed(cluster_of):
     world.complete(write())
     start(world, take_all)
     (stuck,) = world.finds("group_stuck")
-    assert "has held the records at offsets 1 to 3 of orders/0" in stuck.problem
+    assert "has held the records at offsets 0 to 2 of orders/0" in stuck.problem
     assert world.type(stuck.command) == "a\npoison\nc\n"
 
 

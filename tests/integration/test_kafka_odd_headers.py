@@ -12,8 +12,8 @@ from tests.support.processes.console_process import Visitor, console
 from tests.support.processes.node_processes import WAIT_SECONDS, until
 
 
-def stored_at(address, topic, records):
-    """The offset, or None while the partition has no leader."""
+def is_stored(address, topic, records):
+    """Send the records, and return False while the partition has no leader."""
     data = produce.TopicProduceData(topic, [produce.PartitionProduceData(0, records)])
     frame = request_frame(body := produce.ProduceRequest(None, 1, 0, [data]), 9, 0, b"test")
     host, port = address.split(":")
@@ -22,14 +22,14 @@ def stored_at(address, topic, records):
         answer = response_of(body, 9, stream.read(int.from_bytes(stream.read(4))))
     (told,) = answer.responses[0].partition_responses
     assert told.error_code in (0, 6), told
-    return None if told.error_code else told.base_offset
+    return not told.error_code
 
 
 def test_the_client_the_command_line_and_the_console_read_them(kafka_node, tmp_path):
     topic, sent = "odd-headers", batch([Event(headers=ODD_HEADERS)])
     with Client(kafka_node.bootstrap) as client:
         client.admin().create_topic(topic, partitions=1)
-        until(lambda: stored_at(kafka_node.kafka_bootstrap, topic, sent), "it is stored")
+        until(lambda: is_stored(kafka_node.kafka_bootstrap, topic, sent), "it is stored")
         (record,) = client.read(topic)
         assert tuple(record.headers) == ODD_HEADERS_AS_TEXT
         (row,) = client.read(topic).to_arrow().column("headers").to_pylist()

@@ -127,7 +127,10 @@ class LoopCalls:
         """The exception that a callback raised to end the program."""
         self._waiting: dict[Future[Any], None] = {}
         self._how_to_end: End | None = None
-        self._ending: Future[None] | None = None
+        self._end_begun = threading.Lock()
+        """It is acquired once and never released, by the thread that begins the end."""
+        self._ended: Future[None] = Future()
+        self._ended.set_running_or_notify_cancel()  # No waiter can cancel it for the others.
         self._loop = SHARED.acquire(self)
         self.is_closed = False
 
@@ -144,10 +147,11 @@ class LoopCalls:
             self.end_in_background()
 
     def end_in_background(self) -> Future[None]:
-        """Start to close an object that the application has not closed."""
-        if self._ending is None:
-            self._ending = asyncio.run_coroutine_threadsafe(self._end(), self._loop)
-        return self._ending
+        """Start to close an object that the application has not closed. Any thread may call this."""
+        if self._end_begun.acquire(blocking=False):
+            ending = asyncio.run_coroutine_threadsafe(self._end(), self._loop)
+            ending.add_done_callback(lambda _: self._ended.set_result(None))
+        return self._ended
 
     async def _end(self) -> None:
         try:

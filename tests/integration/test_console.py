@@ -20,7 +20,7 @@ from streamlog.tools.console.application import FORM_BYTES_MAX, PAGES
 from streamlog.tools.console.sessions import KEPT_MAX
 from tests.support.console_markup import MARKUP, OTHERS, SHOWN, plant
 from tests.support.processes.console_process import COMMAND, Visitor, console, text_of
-from tests.support.processes.node_processes import free_addresses
+from tests.support.processes.node_processes import free_addresses, until
 
 ACTIONS = [(path, action) for path, page in PAGES.items() for action in page.actions]
 
@@ -98,10 +98,15 @@ def test_a_topic_is_created_changed_and_deleted(visitor, client):
 
 @pytest.mark.quick
 def test_only_a_cleaned_topic_shows_how_far_its_replicas_are(visitor, client, topic):
-    client.admin().create_topic("latest", partitions=2, config={"cleanup.policy": "compact"})
-    text = " ".join(text_of(visitor.open("/topic/partitions", topic="latest")).split())
-    assert "Compacted below" in text
-    assert text.count("up to date") == len(client.admin().describe_replicas("latest"))
+    admin, name = client.admin(), f"{topic}-latest"
+    created = admin.create_topic(name, partitions=2, config={"cleanup.policy": "compact"})
+    replicas = sum(len(each.replica_node_ids) for each in created.partitions)
+
+    def page():
+        return " ".join(text_of(visitor.open("/topic/partitions", topic=name)).split())
+
+    until(lambda: page().count("up to date") == replicas, "the page shows every new replica")
+    assert "Compacted below" in page()
     assert "Uncleaned" not in text_of(visitor.open("/topic/partitions", topic=topic))
 
 

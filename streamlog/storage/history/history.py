@@ -29,7 +29,13 @@ from typing import Final
 
 from replication.errors import ReplicationError, StorageFailed
 from replication.types import GroupCreation, Offset, Position
-from streamlog.storage.history.history_file import FileDirectory, FileInfo, FileWriter, HistoryFile
+from streamlog.storage.history.history_file import (
+    FileDirectory,
+    FileInfo,
+    FileWriter,
+    HistoryFile,
+    directory_name,
+)
 from streamlog.storage.log_file import read_log_file, write_log_file
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 from streamlog.storage.segments.segment_logs import SegmentLogs, group_directory, history_directory
@@ -251,10 +257,8 @@ class History:
     def _directory(self, serial: int) -> FileDirectory:
         logs, creation = self._logs, self.creation
         settings = partial(logs.settings_of, creation)
-        path = f"{self.path}/{serial:010d}"
-        directory = FileDirectory(logs.resources, path, logs.identity(creation), settings)
-        directory.slot_bits = creation.slot_bits
-        return directory
+        path, identity = f"{self.path}/{directory_name(serial)}", logs.identity(creation)
+        return FileDirectory(logs.resources, path, identity, settings, creation.slot_bits)
 
     async def _store(self, manifest: Manifest) -> None:
         path, identity = f"{self.path}/{MANIFEST}", self._logs.identity(self.creation)

@@ -24,7 +24,7 @@ SYNC_BYTES: Final = 8 << 20
 
 @dataclass(frozen=True, slots=True)
 class FileInfo:
-    """What the manifest says about one file. `HistoryFile` in storage.proto describes the fields."""
+    """The manifest's entry for one file. `HistoryFile` in storage.proto describes the fields."""
 
     serial: int
     base: Offset
@@ -35,11 +35,17 @@ class FileInfo:
     first_tombstone: Offset | None
 
 
-class FileDirectory(SegmentDirectory):
-    """The directory of one history file."""
+def directory_name(serial: int) -> str:
+    """Return the name of the directory that holds the file with this serial number."""
+    return f"{serial:010d}"
 
-    slot_bits = 0
-    """Those of the Raft log, in whose positions damage is reported."""
+
+class FileDirectory(SegmentDirectory):
+    """The directory of one history file.
+
+    Its `slot_bits` are those of the Raft log, because damage is reported in that log's positions.
+    """
+
     is_damaged = False
 
     def damaged(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
@@ -51,9 +57,12 @@ class FileDirectory(SegmentDirectory):
         group_id = self.identity.group_id
         if not self.closed:
             self.is_damaged = True
-            reach = Position(end << self.slot_bits)
+            bits = self.slot_bits
+            start, reach = Position(0), Position(end << bits)
             self.resources.damage.report(
-                DamagedRange(group_id, Position(0), reach, where, detail, of_snapshot=True)
+                DamagedRange(
+                    group_id, start, reach, where, detail, of_snapshot=True, slot_bits=bits
+                )
             )
         return LogCorrupt(group_id, where, detail)
 

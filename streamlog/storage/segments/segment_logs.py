@@ -37,7 +37,8 @@ from streamlog.storage.segments.segment_scan import scan_segment
 
 GROUPS_DIRECTORY: Final = "groups"
 _INSTALLING: Final = ".installing"
-_HISTORY: Final = ".history"
+HISTORY_SUFFIX: Final = ".history"
+"""The name of a history's directory is that of its log's directory with this suffix."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +160,7 @@ def snapshot_path(group_id: GroupId, generation: int) -> str:
 
 def history_directory(group_id: GroupId, generation: int) -> str:
     """Return the directory of the history for one generation of a group's log."""
-    return log_directory(group_id, generation) + _HISTORY
+    return log_directory(group_id, generation) + HISTORY_SUFFIX
 
 
 def group_of(name: str) -> GroupId | None:
@@ -177,7 +178,7 @@ def copies_beside(names: Sequence[str], generation: int) -> list[str]:
     """
     found: list[str] = []
     for name in names:
-        stem = name.removesuffix(".snapshot").removesuffix(_INSTALLING).removesuffix(_HISTORY)
+        stem = name.removesuffix(".snapshot").removesuffix(_INSTALLING).removesuffix(HISTORY_SUFFIX)
         try:
             other = len(stem) == 8 and int(stem, 16) != generation
         except ValueError:

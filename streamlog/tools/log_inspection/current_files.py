@@ -18,11 +18,15 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.storage.history.history import MANIFEST, Manifest
 from streamlog.storage.recovery.recovery import RecoveredGroup
 from streamlog.storage.sealed_file import DamagedFile
-from streamlog.storage.segments.segment_logs import GROUPS_DIRECTORY, group_of, log_directory
+from streamlog.storage.segments.segment_logs import (
+    GROUPS_DIRECTORY,
+    HISTORY_SUFFIX,
+    group_of,
+    log_directory,
+)
 from streamlog.tools.log_inspection.data_directory import known_history, recover_in_memory
 from streamlog.tools.log_inspection.finding import Findings, reason_of
 from streamlog.tools.log_inspection.history_files import (
-    SUFFIX,
     KnownHistory,
     listed_path,
     read_manifest,
@@ -56,7 +60,7 @@ def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[Curren
         inside = path.resolve()
         by_log: dict[Path, list[Path]] = {}
         for file in (inside / each.relative_to(path) for each in files):
-            if (history := file.parent.parent).suffix == SUFFIX:
+            if (history := file.parent.parent).suffix == HISTORY_SUFFIX:
                 by_log.setdefault(history.with_suffix(""), [])
             else:
                 by_log.setdefault(file.parent, []).append(file)
@@ -90,7 +94,7 @@ class _Logs:
         """Return the files of a log's history, followed by `segments`, which are in `directory`."""
         root, group = directory.parent.parent.parent, self._group_in(directory)
         known = known_history(group) if group else None
-        history = directory.parent / f"{directory.name}{SUFFIX}"
+        history = directory.parent / f"{directory.name}{HISTORY_SUFFIX}"
         if not history.is_dir() and not (known and known.order.rewrite_below):
             return list(map(CurrentFile, segments))
         if group and directory != root / log_directory(

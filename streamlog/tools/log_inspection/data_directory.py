@@ -31,6 +31,7 @@ from streamlog.storage.segments.orders import NO_ORDER
 from streamlog.storage.segments.segment_file import SegmentIdentity
 from streamlog.storage.segments.segment_logs import (
     GROUPS_DIRECTORY,
+    HISTORY_SUFFIX,
     SegmentLogs,
     copies_beside,
     group_directory,
@@ -51,7 +52,7 @@ from streamlog.tools.log_inspection.finding import (
     Verdict,
     reason_of,
 )
-from streamlog.tools.log_inspection.history_files import SUFFIX, HistoryFiles, KnownHistory
+from streamlog.tools.log_inspection.history_files import HistoryFiles, KnownHistory
 from streamlog.tools.log_inspection.journal_files import JournalCheck
 from streamlog.tools.log_inspection.log_files import KnownLog, LogFiles
 from streamlog.tools.log_inspection.node_files import (
@@ -238,7 +239,7 @@ class DataDirectory:
                 directory = f"{group_directory(group_id)}/{below}"
                 if not (self._root / directory).is_dir():
                     continue
-                if below.endswith(SUFFIX):
+                if below.endswith(HISTORY_SUFFIX):
                     history = HistoryFiles(self._root, directory, self._on_read)
                     self._findings += await history.check()
                 else:

@@ -12,13 +12,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
 from google.protobuf.message import DecodeError
 
 from replication.types import GroupCreation, Position
 from streamlog.storage.history.history import MANIFEST, MANIFEST_MAGIC, Manifest
-from streamlog.storage.history.history_file import FileInfo
+from streamlog.storage.history.history_file import FileInfo, directory_name
 from streamlog.storage.log_file import read_log_file
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 from streamlog.storage.segments.orders import Order
@@ -38,13 +37,10 @@ from streamlog.tools.log_inspection.finding import (
 from streamlog.tools.log_inspection.log_files import KnownLog, LogFiles
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
-SUFFIX: Final = ".history"
-"""The name of a history's directory is that of its log's directory with this suffix."""
-
 
 @dataclass(frozen=True, slots=True)
 class KnownHistory:
-    """What recovery says about the Raft log above a history."""
+    """This describes the Raft log above a history, as the node's recovery found it."""
 
     creation: GroupCreation
     order: Order
@@ -67,7 +63,7 @@ class KnownHistory:
 
 def listed_path(info: FileInfo) -> str:
     """Return the path of a listed segment file, relative to the history's directory."""
-    return f"{info.serial:010d}/{file_name(info.base, SEGMENT)}"
+    return f"{directory_name(info.serial)}/{file_name(info.base, SEGMENT)}"
 
 
 async def read_manifest(

@@ -12,6 +12,7 @@ from typing import Final
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.text import size_text
+from streamlog.storage.segments.segment_logs import HISTORY_SUFFIX
 from streamlog.tools.log_inspection.data_directory import (
     DIRECTORIES,
     FILES,
@@ -20,7 +21,7 @@ from streamlog.tools.log_inspection.data_directory import (
     is_data_directory,
 )
 from streamlog.tools.log_inspection.finding import WHOLE_NODE_ADVICE, Findings
-from streamlog.tools.log_inspection.history_files import SUFFIX, HistoryFiles
+from streamlog.tools.log_inspection.history_files import HistoryFiles
 from streamlog.tools.log_inspection.log_files import LogFiles
 from streamlog.tools.log_inspection.segment_batches import DamagedSegment, SegmentBatches
 
@@ -74,7 +75,7 @@ class Verification:
             self._at(directory, "segments")
             files = (
                 HistoryFiles(directory, ".", self._read)
-                if directory.resolve().suffix == SUFFIX
+                if directory.resolve().suffix == HISTORY_SUFFIX
                 else LogFiles(directory, ".", None, self._read)
             )
             self._add(directory, asyncio.run(files.check()))
@@ -113,5 +114,5 @@ class Verification:
 def _directory_of(segment: Path, below: Path) -> Path:
     """Return the directory of a segment's log, or that of its whole history if `below` holds it."""
     history = segment.parent.parent
-    is_history = segment.parent != below and history.resolve().suffix == SUFFIX
+    is_history = segment.parent != below and history.resolve().suffix == HISTORY_SUFFIX
     return history if is_history else segment.parent

@@ -161,7 +161,6 @@ def test_a_deleted_key_does_not_come_back_from_a_replica_that_was_away(make_worl
 
 
 @pytest.mark.long
-@pytest.mark.long
 def test_a_copy_whose_history_ends_early_is_not_installed(make_world, monkeypatch):
     monkeypatch.setattr(cleaner, "FOLLOWER_WAIT_MS", 1_000)
     world = make_world(nodes=3)
@@ -257,6 +256,7 @@ def test_a_trim_gives_up_the_damaged_part_of_an_only_replica(make_world, damaged
         world.records()
     (report,) = world.parts(1).store.damage.open.values()
     start = world.trim(world.replica(1).creation.offset_at(report.end))
+    assert report.offsets == {"start": 0, "end": start}
     written += fill(world, keys=1_000_000, first=1_000_000)
     world.run(5)
     assert (world.records(), world.parts(1).store.damage.open) == (written[start:], {})

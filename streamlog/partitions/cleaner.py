@@ -200,7 +200,7 @@ class Cleaner:
     def _settings_of(self, group: ReplicatedGroup) -> CleaningSettings:
         topic = self._view.topic_by_id(group.creation.topic_id)
         config = TopicConfig() if topic is None else topic.config
-        expires = config.deletes and config.retention_ms != UNLIMITED
+        expires = config.effective_retention_ms != UNLIMITED
         return CleaningSettings(
             file_bytes=config.segment_bytes,
             file_age_ms=min(config.segment_ms, config.retention_ms) if expires else None,

@@ -125,10 +125,10 @@ class Retention:
             return  # The topic was deleted just now, or a copy will replace the log.
         config, certain_ms = topic.config, self._clock.deletion_time_ms()
         now_ms = self._clock.wall_ms() if certain_ms is None else certain_ms
-        age_ms = config.retention_ms if config.deletes and certain_ms is not None else UNLIMITED
+        age_ms = UNLIMITED if certain_ms is None else config.effective_retention_ms
         if age_ms != UNLIMITED:  # The next leader reads the ids from the log.
             age_ms = max(age_ms, config.deduplication_window_ms)
-        policy = RetentionPolicy(age_ms, config.retention_bytes if config.deletes else UNLIMITED)
+        policy = RetentionPolicy(age_ms, config.effective_retention_bytes)
         extents = await log.records.extents(policy, now_ms)
         if not extents or not group.established:
             return

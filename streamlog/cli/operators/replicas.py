@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from streamlog.cli.output import counted, echo, size_text
 from streamlog.model.internal_topics import is_internal
+from streamlog.model.text import records_text
 from streamlog.tools.doctor.replicas import by_partition, counts_records, under_replicated
 
 if TYPE_CHECKING:
@@ -56,11 +57,6 @@ def size_of(replicas: Iterable[ReplicaDescription]) -> int | None:
     return sum(sizes) if sizes else None
 
 
-def records_text(count: int, *, is_exact: bool) -> str:
-    """Return a number of records in words, marked as an upper bound unless it is exact."""
-    return ("" if is_exact else "up to ") + counted(count, "record")
-
-
 @dataclass(frozen=True, slots=True)
 class Totals:
     """Sums over all topics."""
@@ -76,7 +72,7 @@ class Totals:
 
     def __str__(self) -> str:
         return (
-            f"{records_text(self.records_at_most, is_exact=self.is_exact)},"
+            f"{records_text(self.records_at_most, is_upper_bound=not self.is_exact)},"
             f" {size_text(self.size_bytes)} on disk, {counted(self.under_replicated, 'partition')} under-replicated"
         )
 

@@ -9,7 +9,7 @@ import typer
 
 from streamlog.cli.completion import TopicName
 from streamlog.cli.operators.cluster import partition_row
-from streamlog.cli.operators.replicas import records_text, replicas_of, size_of
+from streamlog.cli.operators.replicas import replicas_of, size_of
 from streamlog.cli.output import (
     Cell,
     Output,
@@ -28,6 +28,7 @@ from streamlog.cli.topics.change import NO_RETENTION
 from streamlog.model.places import TIMES
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS
+from streamlog.model.text import records_text
 from streamlog.tools.doctor.cleaning import remarks, state_of
 from streamlog.tools.doctor.replicas import by_partition, counts_records, in_sync
 
@@ -111,7 +112,7 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     if stored:
         parts.append(
             f"{table(replica_rows)}\n"
-            + ("" if records is None else f"{records_text(records, is_exact=is_exact)}, ")
+            + ("" if records is None else f"{records_text(records, not is_exact)}, ")
             + f"{size_text(size_bytes or 0)} on disk, all replicas together,"
             f" {counted(under_replicated, 'partition')} under-replicated"
         )

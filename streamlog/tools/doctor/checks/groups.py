@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.settings.topic import DAY_MS, TopicConfig
-from streamlog.model.text import counted, duration_text, records_text, size_text
+from streamlog.model.text import duration_text, records_text, size_text
 from streamlog.tools.doctor.facts import Facts
 from streamlog.tools.doctor.finding import Symptom, command, first_of
 from streamlog.tools.doctor.replicas import counts_records
@@ -55,7 +55,7 @@ def group_missed_records(facts: Facts) -> Iterator[Symptom]:
             numbers = sorted(each.partition for each in missed if each.topic == topic)
             topics = {each.topic for each in missed}
             is_exact = counts_records(each for each in facts.replicas if each.topic in topics)
-            count = ("" if is_exact else "up to ") + counted(sum(missed.values()), "record")
+            count = records_text(sum(missed.values()), not is_exact)
             yield Symptom(
                 f"group {group.name} missed {count}, deleted"
                 f" from {first_of(map(_name, missed))} before it read them",

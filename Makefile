@@ -9,7 +9,7 @@ SUITABLE := import ensurepip, sys; sys.exit(sys.version_info < (3, 11))
 VENV := .venv
 BIN := $(VENV)/bin
 C_SOURCES := $(wildcard streamlog/*/*.[ch])
-DEV := --group dev --editable '.[server,console,sqs]'
+DEV := --group dev --editable '.[server,console,schemas,sqs]'
 JOBS ?= 2
 # How many times a failed test is tried again. The output names each test that needed it.
 RERUNS ?= 0

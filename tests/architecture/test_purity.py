@@ -19,6 +19,7 @@ PURE_PACKAGES = (
     "replication/raft",
     "consumer_groups",
     "streamlog/model",
+    "streamlog/schemas",
     "streamlog/cluster/metadata",
     "streamlog/queues/core",
     "streamlog/tools/doctor/checks",
@@ -96,6 +97,8 @@ def imported(tree: ast.Module) -> Iterator[str]:
         if isinstance(node, ast.Import):
             yield from (alias.name.split(".")[0] for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module and node.level == 0:
+            if ast.unparse(node) == "from uuid import UUID":  # The class draws no random numbers.
+                continue
             yield node.module.split(".")[0]
 
 

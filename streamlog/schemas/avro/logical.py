@@ -1,0 +1,139 @@
+"""Converts Avro's logical types to Python's types and to text, and back.
+
+As the specification demands, a logical type that is unknown or does not fit its underlying type is
+ignored. A stored value that Python's type cannot hold, such as the year 10000, stays as it is.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
+
+from streamlog.schemas.avro.types import Type
+
+_PRECISION_MAX: Final = 1000
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_LOCAL_EPOCH: Final = _EPOCH.replace(tzinfo=None)
+_KINDS: Final = {
+    "date": ("int",),
+    "time-millis": ("int",),
+    "time-micros": ("long",),
+    "timestamp-millis": ("long",),
+    "timestamp-micros": ("long",),
+    "local-timestamp-millis": ("long",),
+    "local-timestamp-micros": ("long",),
+    "decimal": ("bytes", "fixed"),
+    "uuid": ("string", "fixed"),
+}
+
+
+def logical_type(node: Type) -> str | None:
+    """Return the name of a type's logical type, if it has a valid one."""
+    name = node.properties.get("logicalType")
+    if not isinstance(name, str) or node.kind not in _KINDS.get(name, ()):
+        return None
+    if name == "decimal":
+        precision, scale = node.properties.get("precision"), node.properties.get("scale", 0)
+        if type(precision) is not int or type(scale) is not int:
+            return None
+        return name if 0 <= scale <= precision and 1 <= precision <= _PRECISION_MAX else None
+    return None if node.kind == "fixed" and node.size != 16 else name
+
+
+def from_stored(node: Type, name: str, stored: Any, *, native: bool) -> Any:
+    """Return the Python value, or its text, for a value of the underlying type."""
+    try:
+        value = _python_value(node, name, stored)
+    except (ValueError, OverflowError):
+        return stored
+    if native:
+        return value
+    if isinstance(value, datetime | time):
+        digits = "milliseconds" if name.endswith("millis") else "microseconds"
+        return value.isoformat(timespec=digits).replace("+00:00", "Z")
+    return format(value, "f") if isinstance(value, Decimal) else str(value)
+
+
+def _python_value(node: Type, name: str, stored: Any) -> Any:
+    if name == "decimal":
+        if len(stored) > _PRECISION_MAX:
+            raise OverflowError
+        unscaled = int.from_bytes(stored, signed=True)
+        return Decimal(f"{unscaled}E-{node.properties.get('scale', 0)}")
+    if name == "uuid":
+        value = UUID(stored) if node.kind == "string" else UUID(bytes=stored)
+        return value if node.kind == "fixed" or str(value) == stored else stored
+    if name == "date":
+        return _EPOCH.date() + timedelta(days=stored)
+    elapsed = stored * _unit(name)
+    if name.startswith("time-"):
+        if elapsed.days:
+            raise OverflowError
+        return (_LOCAL_EPOCH + elapsed).time()
+    return (_LOCAL_EPOCH if name.startswith("local") else _EPOCH) + elapsed
+
+
+def to_stored(node: Type, name: str, value: Any) -> Any:
+    """Return the value of the underlying type for a Python value or its text.
+
+    Any other value is returned unchanged, so the number of a date or a time is also accepted.
+
+    Raises:
+        ValueError: The value does not fit. The message says what is expected.
+    """
+    if name == "decimal":
+        is_number = isinstance(value, str | int | float | Decimal) and not isinstance(value, bool)
+        return _decimal_bytes(node, value) if is_number else value
+    if name == "uuid":
+        if node.kind == "string":
+            return str(value) if isinstance(value, UUID) else value
+        return _parsed(UUID, value, "a UUID").bytes if isinstance(value, str | UUID) else value
+    if not isinstance(value, str | date | time):
+        return value
+    if name == "date":
+        day = _parsed(date.fromisoformat, value, "a date such as 2030-01-31")
+        return (day - _EPOCH.date()).days
+    if name.startswith("time-"):
+        clock = _parsed(time.fromisoformat, value, "a time such as 23:59:00")
+        moment = datetime.combine(_EPOCH.date(), clock.replace(tzinfo=None))
+        return (moment - _LOCAL_EPOCH) // _unit(name)
+    moment = _parsed(datetime.fromisoformat, value, "a time such as 2030-01-31T23:59:00Z")
+    if name.startswith("local"):
+        return (moment.replace(tzinfo=None) - _LOCAL_EPOCH) // _unit(name)
+    if moment.tzinfo is None:
+        raise ValueError("a time with a time zone, such as 2030-01-31T23:59:00Z")
+    return (moment - _EPOCH) // _unit(name)
+
+
+def _unit(name: str) -> timedelta:
+    return timedelta(microseconds=1000 if name.endswith("millis") else 1)
+
+
+def _parsed(parse: Any, value: Any, expected: str) -> Any:
+    try:
+        return parse(str(value))
+    except ValueError:
+        raise ValueError(expected) from None
+
+
+def _decimal_bytes(node: Type, value: str | int | float | Decimal) -> bytes:
+    precision, scale = node.properties["precision"], node.properties.get("scale", 0)
+    refusal = ValueError(
+        f"a decimal with at most {precision - scale} digits before the point and {scale} after it"
+    )
+    try:
+        number = Decimal(str(value))
+        # Comparing the exponent first avoids the huge integers of values such as 1e999999999.
+        if number and not -scale <= number.adjusted() < precision - scale:
+            raise refusal
+        numerator, denominator = number.as_integer_ratio()
+        unscaled, remainder = divmod(numerator * 10**scale, denominator)
+        if remainder:
+            raise refusal
+        shortest = (~unscaled if unscaled < 0 else unscaled).bit_length() // 8 + 1
+        size = min(node.size, _PRECISION_MAX) if node.kind == "fixed" else shortest
+        return int(unscaled).to_bytes(size, signed=True)
+    except (ArithmeticError, ValueError):
+        raise refusal from None

@@ -1,0 +1,90 @@
+"""Writes a graph of Avro types as JSON, with attributes in the order of Avro's Java library.
+
+Confluent's registry returns schemas in that form. Unlike the specification's Parsing Canonical
+Form, it keeps documentation, defaults and properties.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from streamlog.schemas.avro.types import Field, Type
+from streamlog.schemas.json_text import dumps
+
+
+def to_text(root: Type, referenced: Iterable[str], *, normalize: bool) -> str:
+    """Write a type. The types that are `referenced` appear only by name.
+
+    With `normalize`, properties, aliases and the keys of defaults are sorted.
+    """
+    return dumps(_Printer(set(referenced), normalize).type(root, ""))
+
+
+class _Printer:
+    def __init__(self, defined: set[str], normalize: bool) -> None:
+        self._defined = defined
+        self._normalize = normalize
+
+    def type(self, node: Type, namespace: str) -> Any:
+        if node.kind == "union":
+            return [self.type(branch, namespace) for branch in node.children]
+        if node.name in self._defined:
+            return _relative(node.name, namespace)
+        if node.name:
+            return self._definition(node, namespace)
+        result: dict[str, Any] = {"type": node.kind}
+        if node.children:
+            key = "items" if node.kind == "array" else "values"
+            result[key] = self.type(node.children[0], namespace)
+        result |= self._value(node.properties)
+        return result if len(result) > 1 else node.kind
+
+    def _definition(self, node: Type, outer_namespace: str) -> dict[str, Any]:
+        self._defined.add(node.name)
+        namespace, _, name = node.name.rpartition(".")
+        result: dict[str, Any] = {"type": "error" if node.is_error else node.kind, "name": name}
+        if namespace != outer_namespace:
+            result["namespace"] = namespace
+        if node.doc is not None:
+            result["doc"] = node.doc
+        if node.kind == "record":
+            result["fields"] = [self._field(field, namespace) for field in node.fields.values()]
+        elif node.kind == "enum":
+            result["symbols"] = node.symbols
+            if node.default_symbol is not None:
+                result["default"] = node.default_symbol
+        else:
+            result["size"] = node.size
+        result |= self._value(node.properties)
+        if node.aliases:
+            result["aliases"] = self._list(_relative(alias, namespace) for alias in node.aliases)
+        return result
+
+    def _field(self, field: Field, namespace: str) -> dict[str, Any]:
+        result = {"name": field.name, "type": self.type(field.type, namespace)}
+        if field.doc is not None:
+            result["doc"] = field.doc
+        if field.has_default:
+            result["default"] = self._value(field.default)
+        if field.order != "ascending":
+            result["order"] = field.order
+        if field.aliases:
+            result["aliases"] = self._list(field.aliases)
+        result |= self._value(field.properties)
+        return result
+
+    def _list(self, names: Iterable[str]) -> list[str]:
+        return sorted(names) if self._normalize else list(names)
+
+    def _value(self, value: Any) -> Any:
+        if self._normalize and isinstance(value, dict):
+            return {key: self._value(value[key]) for key in sorted(value)}
+        if self._normalize and isinstance(value, list):
+            return [self._value(item) for item in value]
+        return value
+
+
+def _relative(full_name: str, namespace: str) -> str:
+    own_namespace, _, name = full_name.rpartition(".")
+    return name if own_namespace == namespace else f"{own_namespace}.{name}"

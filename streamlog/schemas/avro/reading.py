@@ -1,0 +1,143 @@
+"""Decodes Avro's binary encoding within a budget.
+
+fastavro's reader is not used, because it trusts its input. A payload of a few bytes can announce
+billions of nulls, or nest a recursive record until the stack overflows. It also does not say which
+field is damaged.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Any, Final
+
+from streamlog.schemas.avro.logical import from_stored, logical_type
+from streamlog.schemas.avro.types import Type
+from streamlog.schemas.errors import InvalidPayload
+from streamlog.schemas.json_text import json_scalar
+from streamlog.schemas.limits import LimitExceeded, payload_budget
+
+_FLOATS: Final = {"float": struct.Struct("<f"), "double": struct.Struct("<d")}
+_CUT_OFF: Final = "is cut off by the end of the payload"
+
+
+def read(root: Type, payload: bytes, *, native: bool) -> Any:
+    """Return the value of a payload, or raise `InvalidPayload`."""
+    reader = _Reader(payload, native)
+    value = reader.value(root, 0)
+    if extra := len(payload) - reader.position:
+        raise InvalidPayload(f"ends before the payload does, with {extra:,} of its bytes unread")
+    return value
+
+
+class _Reader:
+    __slots__ = ("_budget", "_native", "_payload", "position")
+
+    def __init__(self, payload: bytes, native: bool) -> None:
+        self._payload = payload
+        self._native = native
+        self._budget = payload_budget(len(payload))
+        self.position = 0
+
+    def value(self, node: Type, depth: int) -> Any:
+        if node.kind == "union":
+            node = node.children[self._index(len(node.children), "union branch")]
+        kind = node.kind
+        value: Any
+        if kind == "string":
+            value = self._string()
+        elif kind == "long":
+            value = self._integer(64)
+        elif kind == "int":
+            value = self._integer(32)
+        elif kind == "null":
+            return None
+        elif kind == "record":
+            return self._record(node, depth + 1)
+        elif kind in _FLOATS:
+            (value,) = _FLOATS[kind].unpack(self._take(_FLOATS[kind].size))
+        elif kind == "boolean":
+            (byte,) = self._take(1)
+            if byte > 1:
+                raise InvalidPayload(f"is a boolean, but its byte is {byte}")
+            return byte == 1
+        elif kind == "enum":
+            return node.symbols[self._index(len(node.symbols), "enum symbol")]
+        elif node.children:
+            return self._collection(node, depth + 1)
+        else:
+            value = self._take(node.size if kind == "fixed" else self._integer(64))
+        if node.properties and (logical := logical_type(node)):
+            value = from_stored(node, logical, value, native=self._native)
+        return value if self._native else json_scalar(value)
+
+    def _record(self, node: Type, depth: int) -> dict[str, Any]:
+        self._spend(len(node.fields), depth)
+        record = {}
+        for name, field in node.fields.items():
+            try:
+                record[name] = self.value(field.type, depth)
+            except InvalidPayload as error:
+                error.path.insert(0, name)
+                raise
+        return record
+
+    def _collection(self, node: Type, depth: int) -> list[Any] | dict[str, Any]:
+        is_map = node.kind == "map"
+        items: dict[Any, Any] = {}
+        while count := self._integer(64):
+            # A negative count is followed by the size of the block, so that readers can skip it.
+            size = self._integer(64) if count < 0 else None
+            start = self.position
+            self._spend(abs(count), depth)
+            for _ in range(abs(count)):
+                key = self._string() if is_map else len(items)
+                try:
+                    items[key] = self.value(node.children[0], depth)
+                except InvalidPayload as error:
+                    error.path.insert(0, key)
+                    raise
+            if size is not None and size != self.position - start:
+                raise InvalidPayload(f"has a block whose size is not the stated {size:,} bytes")
+        return items if is_map else list(items.values())
+
+    def _spend(self, steps: int, depth: int) -> None:
+        try:
+            self._budget.spend(steps, depth)
+        except LimitExceeded as error:
+            raise InvalidPayload(str(error)) from None
+
+    def _integer(self, bits: int) -> int:
+        payload, position = self._payload, self.position
+        number = shift = 0
+        try:
+            while (byte := payload[position]) > 127 and shift < bits:
+                number |= (byte & 127) << shift
+                shift += 7
+                position += 1
+        except IndexError:
+            raise InvalidPayload(_CUT_OFF) from None
+        number |= byte << shift
+        if shift >= bits or number >> bits:
+            raise InvalidPayload(f"has a number that does not fit into {bits} bits")
+        self.position = position + 1
+        return (number >> 1) ^ -(number & 1)
+
+    def _index(self, count: int, noun: str) -> int:
+        index = self._integer(32)
+        if not 0 <= index < count:
+            raise InvalidPayload(f"selects {noun} {index}, but the schema has only {count}")
+        return index
+
+    def _take(self, size: int) -> bytes:
+        if size < 0:
+            raise InvalidPayload(f"has the negative length {size}")
+        start, self.position = self.position, self.position + size
+        if self.position > len(self._payload):
+            raise InvalidPayload(_CUT_OFF)
+        return self._payload[start : self.position]
+
+    def _string(self) -> str:
+        try:
+            return self._take(self._integer(64)).decode()
+        except UnicodeDecodeError:
+            raise InvalidPayload("is not valid UTF-8") from None

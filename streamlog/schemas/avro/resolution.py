@@ -1,0 +1,123 @@
+"""Decides whether one Avro type can read everything that another one writes.
+
+The rules are those of the section "Schema Resolution" in Avro's specification.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamlog.schemas.avro.types import Field, Type
+from streamlog.schemas.errors import shortened
+from streamlog.schemas.limits import PROBLEMS_MAX
+from streamlog.schemas.schema import Comparison
+
+_PROMOTIONS: Final = {
+    "int": ("long", "float", "double"),
+    "long": ("float", "double"),
+    "float": ("double",),
+    "string": ("bytes",),
+    "bytes": ("string",),
+}
+"""The other kinds that can read each kind."""
+
+
+class Resolver:
+    """Compares the types of one reader with those of one writer."""
+
+    def __init__(self, comparison: Comparison) -> None:
+        self._comparison = comparison
+        self._records: dict[tuple[Type, Type], list[str]] = {}
+        """The problems of each pair of records. A pair that is still being compared has none,
+        which ends the comparison of recursive types."""
+
+    def problems(self, reader: Type, writer: Type, where: str, depth: int = 0) -> list[str]:
+        """Return the reasons why `reader` cannot read `writer`. `where` starts each sentence."""
+        self._comparison.budget.spend(1, depth)
+        readers, writers = reader.branches, writer.branches
+        problems: list[str] = []
+        for written in writers:
+            self._comparison.budget.spend(len(readers))
+            candidates = [branch for branch in readers if _matches(branch, written)]
+            results = []
+            for candidate in candidates:
+                results.append(self._contents(candidate, written, where, depth))
+                if not results[-1]:
+                    break
+            if not results:
+                problems.append(self._mismatch(reader, writer, written, where))
+            elif results[-1]:
+                problems += results[0]
+        return list(dict.fromkeys(problems))[:PROBLEMS_MAX]
+
+    def _contents(self, reader: Type, writer: Type, where: str, depth: int) -> list[str]:
+        if reader.kind == "record":
+            return self._record(reader, writer, depth)
+        if reader.kind == "enum":
+            return self._enum(reader, writer, where)
+        if reader.children:
+            return self.problems(reader.children[0], writer.children[0], where, depth + 1)
+        if reader.size != writer.size:
+            old, new = self._comparison.old_and_new(reader, writer)
+            change = f"has {old.size} bytes in {self._comparison.earlier}, but now {new.size}"
+            return [f"{where} {change}. Keep the size, or add a field with another name."]
+        return []
+
+    def _record(self, reader: Type, writer: Type, depth: int) -> list[str]:
+        if (reader, writer) not in self._records:
+            self._records[reader, writer] = []
+            problems = []
+            for field in reader.fields.values():
+                self._comparison.budget.spend(1 + len(field.aliases))
+                where = f"The field '{shortened(f'{reader.name}.{field.name}')}'"
+                if written := _written_field(field, writer):
+                    problems += self.problems(field.type, written.type, where, depth + 1)
+                elif not field.has_default:
+                    problems.append(self._no_default(where))
+            self._records[reader, writer] = list(dict.fromkeys(problems))[:PROBLEMS_MAX]
+        return self._records[reader, writer]
+
+    def _no_default(self, where: str) -> str:
+        earlier = self._comparison.earlier
+        if self._comparison.backward:
+            return f"{where} is not in {earlier}, and it has no default. Give it a default."
+        return (
+            f"{where} was removed, but {earlier} has no default for it. "
+            "Keep the field, or first register a version that gives it a default."
+        )
+
+    def _enum(self, reader: Type, writer: Type, where: str) -> list[str]:
+        self._comparison.budget.spend(len(writer.symbols) // 16)
+        missing = [symbol for symbol in writer.symbols if symbol not in reader.symbol_set]
+        if not missing or reader.default_symbol is not None:
+            return []
+        symbols, earlier = shortened(", ".join(missing[:50])), self._comparison.earlier
+        if self._comparison.backward:
+            change = f"has lost symbols that {earlier} has: {symbols}"
+            return [f"{where} {change}. Keep them, or give the {reader} a default."]
+        change = f"has new symbols that {earlier} cannot read: {symbols}"
+        return [f"{where} {change}. First register a version that gives the {reader} a default."]
+
+    def _mismatch(self, reader: Type, writer: Type, written: Type, where: str) -> str:
+        old, new = self._comparison.old_and_new(reader, writer)
+        earlier = self._comparison.earlier
+        change = f"{where} has the type {old} in {earlier}, but now {new}"
+        if not self._comparison.backward:
+            advice = "Keep the type, or add a field with another name."
+            return f"{change}, and {earlier} cannot read {written}. {advice}"
+        if written.name and any(branch.kind == written.kind for branch in reader.branches):
+            return f"{change}. Keep the name, or add '{shortened(written.name)}' to the aliases."
+        return f"{change}, which cannot read {written}. Keep the type, or use a union with it."
+
+
+def _matches(reader: Type, writer: Type) -> bool:
+    """Tell whether the kinds and the names agree. Namespaces do not have to."""
+    if reader.kind != writer.kind:
+        return reader.kind in _PROMOTIONS.get(writer.kind, ())
+    same_name = reader.name.rpartition(".")[2] == writer.name.rpartition(".")[2]
+    return same_name or writer.name in reader.aliases
+
+
+def _written_field(field: Field, writer: Type) -> Field | None:
+    names = (field.name, *field.aliases)
+    return next((writer.fields[name] for name in names if name in writer.fields), None)

@@ -1,0 +1,116 @@
+"""Implements the interface of a schema for Avro."""
+
+from __future__ import annotations
+
+import io
+import json
+from collections.abc import Mapping
+from typing import Any, Final, Self
+
+import fastavro
+from fastavro.schema import SchemaParseException, UnknownType
+
+from streamlog.schemas.avro.logical import from_stored, logical_type
+from streamlog.schemas.avro.printing import to_text
+from streamlog.schemas.avro.reading import read
+from streamlog.schemas.avro.resolution import Resolver
+from streamlog.schemas.avro.types import Type, invalid, link
+from streamlog.schemas.avro.writing import Converter
+from streamlog.schemas.errors import InvalidPayload, InvalidSchema, shortened, shown
+from streamlog.schemas.json_text import json_scalar, load_schema
+from streamlog.schemas.limits import CHECK_STEPS_MAX, ENCODING_STEPS_MAX, Budget, LimitExceeded
+from streamlog.schemas.schema import Comparison, Schema, SchemaType
+
+_WRAPPER: Final = "__streamlog_payload"
+
+
+class AvroSchema(Schema):
+    """An Avro schema.
+
+    If the whole schema is `bytes`, the payload is those bytes without a length in front. Confluent's
+    serializers make that exception.
+    """
+
+    schema_type = SchemaType.AVRO
+
+    def __init__(self, text: str, references: Mapping[str, Self]) -> None:
+        super().__init__(references)
+        self._definers: dict[str, AvroSchema] = {}
+        """The schema that defines each named type, which is this one or a reference."""
+        for name, other in references.items():
+            self._import_names(name, other)
+        known = {name: other._named[name] for name, other in self._definers.items()}  # noqa: SLF001
+        self._root, named = link(load_schema(text), known)
+        self._named: dict[str, Type] = {name: named[name] for name in named if name not in known}
+        self._check_defaults()
+        self.canonical = to_text(self._root, known, normalize=False)
+        self.normalized = to_text(self._root, known, normalize=True)
+        self._parsed_names: dict[str, Any] = {
+            name: other._parsed_names[name]  # noqa: SLF001
+            for name, other in self._definers.items()
+        }
+        self._parsed = self._parse_with_fastavro()
+
+    def _import_names(self, reference: str, other: AvroSchema) -> None:
+        for name, definer in (other._definers | dict.fromkeys(other._named, other)).items():
+            if self._definers.setdefault(name, definer).fingerprint != definer.fingerprint:
+                raise InvalidSchema(
+                    f"The reference {shown(reference)} and another one define the type "
+                    f"{shown(name)} in different schemas. Refer to one version of it."
+                )
+
+    def _check_defaults(self) -> None:
+        converter = Converter(Budget(CHECK_STEPS_MAX), defaults=True)
+        for record in self._named.values():
+            for field in record.fields.values():
+                try:
+                    if field.has_default:
+                        converter.convert(field.type, field.default)
+                except (InvalidPayload, LimitExceeded) as error:
+                    problem = f"its default {error}"
+                    if isinstance(error, InvalidPayload):
+                        part = f"'{error.field}' in " if error.path else ""
+                        problem = f"{part}its default {error.problem}"
+                    raise invalid(f"the field '{record.name}.{field.name}'", problem) from None
+
+    def _parse_with_fastavro(self) -> Any:
+        # fastavro refuses invalid logical types, which the specification says to ignore.
+        source = json.loads(self.canonical, object_hook=_without_logical_type)
+        # It also remembers the types of references only for a record, which adds no bytes.
+        record = {"type": "record", "name": _WRAPPER, "fields": [{"name": "value", "type": source}]}
+        try:
+            return fastavro.parse_schema(record, self._parsed_names)
+        except (SchemaParseException, UnknownType) as error:
+            raise InvalidSchema(f"The Avro schema is invalid: {shortened(str(error))}.") from None
+
+    def decode(self, payload: bytes, *, native: bool = False) -> Any:
+        if self._is_raw:
+            logical = logical_type(self._root)
+            value = from_stored(self._root, logical, payload, native=native) if logical else payload
+            return value if native else json_scalar(value)
+        return read(self._root, payload, native=native)
+
+    def validate(self, payload: bytes) -> None:
+        self.decode(payload, native=True)
+
+    def encode(self, value: Any, message: str | None = None) -> bytes:
+        try:
+            datum = Converter(Budget(ENCODING_STEPS_MAX)).convert(self._root, value)
+        except LimitExceeded as error:
+            raise InvalidPayload(str(error)) from None
+        if self._is_raw:
+            return bytes(datum)
+        output = io.BytesIO()
+        fastavro.schemaless_writer(output, self._parsed, {"value": datum})
+        return output.getvalue()
+
+    @property
+    def _is_raw(self) -> bool:
+        return self._root.kind == "bytes"
+
+    def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
+        return Resolver(comparison).problems(self._root, writer._root, "The value")
+
+
+def _without_logical_type(source: dict[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in source.items() if key != "logicalType"}

@@ -1,0 +1,166 @@
+"""Checks a value against an Avro type, and converts it to the form that fastavro writes.
+
+The result has every default filled in and every union's branch chosen, so fastavro has nothing left
+to search or to refuse.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from streamlog.schemas.avro.logical import logical_type, to_stored
+from streamlog.schemas.avro.types import Type
+from streamlog.schemas.errors import InvalidPayload, shortened, shown
+from streamlog.schemas.json_text import NOT_FINITE, from_base64
+from streamlog.schemas.limits import Budget
+
+_INTEGER_BITS: Final = {"int": 32, "long": 64}
+_EXPECTED: Final = {
+    "null": "null",
+    "boolean": "true or false",
+    "int": "an integer of 32 bits",
+    "long": "an integer of 64 bits",
+    "float": "a number in the range of a float",
+    "double": "a number",
+    "string": "a string of valid Unicode",
+    "bytes": "bytes, or their base64 text",
+    "array": "a list",
+    "map": "an object",
+    "record": "an object",
+}
+_BYTES_PER_STEP: Final = 64
+
+
+class Converter:
+    """Converts values until its budget is spent. Its methods then raise `LimitExceeded`."""
+
+    def __init__(self, budget: Budget, *, defaults: bool = False) -> None:
+        """Create a converter for values, or for the `defaults` of fields.
+
+        A default has the underlying type of its logical type, and one character for each byte.
+        """
+        self._budget = budget
+        self._defaults = defaults
+
+    def convert(self, node: Type, value: Any, depth: int = 0) -> Any:
+        """Return fastavro's form of a value, or raise `InvalidPayload`."""
+        size = len(value) if isinstance(value, str | bytes) else node.size
+        self._budget.spend(1 + size // _BYTES_PER_STEP, depth)
+        if node.kind == "union":
+            return self._union(node, value, depth)
+        if node.kind == "record" and isinstance(value, Mapping):
+            return self._record(node, value, depth)
+        if node.kind == "array" and isinstance(value, list | tuple):
+            (items,) = node.children
+            return [self._child(index, items, item, depth) for index, item in enumerate(value)]
+        if node.kind == "map" and isinstance(value, Mapping):
+            (items,) = node.children
+            return {_key(key): self._child(key, items, item, depth) for key, item in value.items()}
+        stored = value
+        if node.properties and not self._defaults and (logical := logical_type(node)):
+            try:
+                stored = to_stored(node, logical, value)
+            except ValueError as error:
+                raise InvalidPayload(f"must be {error}, but it is {shown(value)}") from None
+        try:
+            return self._scalar(node, stored)
+        except (ValueError, OverflowError):
+            raise InvalidPayload(f"must be {_expected(node)}, but it is {shown(value)}") from None
+
+    def _child(self, step: str | int, node: Type, value: Any, depth: int) -> Any:
+        try:
+            return self.convert(node, value, depth + 1)
+        except InvalidPayload as error:
+            error.path.insert(0, step)
+            raise
+
+    def _record(self, node: Type, value: Mapping[Any, Any], depth: int) -> dict[str, Any]:
+        self._budget.spend(len(value) // 16)
+        for name in value:
+            if name not in node.fields and not self._defaults:
+                raise InvalidPayload(f"is not in the {node}", [str(name)])
+        record = {}
+        for name, field in node.fields.items():
+            if name in value:
+                record[name] = self._child(name, field.type, value[name], depth)
+            elif field.has_default:
+                defaults = Converter(self._budget, defaults=True)
+                record[name] = defaults.convert(field.type, field.default, depth + 1)
+            elif any(branch.kind == "null" for branch in field.type.branches):
+                record[name] = self._child(name, field.type, None, depth)
+            else:
+                raise InvalidPayload("is missing, and it has no default", [name])
+        return record
+
+    def _union(self, node: Type, value: Any, depth: int) -> tuple[str, Any]:
+        self._budget.spend(len(node.children) // 4)
+        attempts = [(branch, value) for branch in node.children]
+        if not self._defaults:
+            attempts.sort(key=lambda attempt: _is_last_resort(attempt[0], value))
+            if isinstance(value, Mapping) and len(value) == 1:
+                # Avro's JSON encoding names the branch, as in {"string": "text"}.
+                named = (branch for branch in node.children if branch.label in value)
+                attempts += [(branch, value[branch.label]) for branch in named]
+        errors = []
+        for branch, candidate in attempts:
+            try:
+                return branch.label, self.convert(branch, candidate, depth)
+            except InvalidPayload as error:
+                if branch.kind != "null":
+                    errors.append(error)
+        deepest = max(reversed(errors), key=lambda error: len(error.path), default=None)
+        if deepest and (deepest.path or len(errors) == 1):
+            raise deepest
+        raise InvalidPayload(f"must have one of the types {node}, but it is {shown(value)}")
+
+    def _scalar(self, node: Type, value: Any) -> Any:
+        """Return the value to store, or raise ValueError or OverflowError."""
+        kind = node.kind
+        if value is None or isinstance(value, bool):
+            if kind == ("null" if value is None else "boolean"):
+                return value
+        elif kind in _INTEGER_BITS:
+            bound = 1 << (_INTEGER_BITS[kind] - 1)
+            if isinstance(value, int) and -bound <= value < bound:
+                return value
+        elif kind in ("float", "double"):
+            if isinstance(value, int | float) or (isinstance(value, str) and value in NOT_FINITE):
+                struct.pack("<f" if kind == "float" else "<d", float(value))
+                return float(value)
+        elif kind in ("bytes", "fixed"):
+            if isinstance(value, str):
+                value = value.encode("latin-1") if self._defaults else from_base64(value)
+            if isinstance(value, bytes | bytearray) and (
+                kind == "bytes" or len(value) == node.size
+            ):
+                return bytes(value)
+        elif isinstance(value, str) and (kind == "string" or value in node.symbol_set):
+            value.encode()
+            return value
+        raise ValueError
+
+
+def _is_last_resort(branch: Type, value: Any) -> bool:
+    """Tell whether a branch would change the value, so that the other branches are tried first."""
+    if branch.kind in ("bytes", "fixed"):
+        return not isinstance(value, bytes | bytearray) and not logical_type(branch)
+    return branch.kind == "float" or (branch.kind == "double" and not isinstance(value, float))
+
+
+def _key(key: Any) -> str:
+    if isinstance(key, str):
+        with suppress(UnicodeEncodeError):
+            key.encode()
+            return key
+    raise InvalidPayload(f"has the key {shown(key)}, which is not a string of valid Unicode")
+
+
+def _expected(node: Type) -> str:
+    if node.kind == "enum":
+        return f"one of the symbols {shortened(', '.join(node.symbols[:50]))}"
+    if node.kind == "fixed":
+        return f"{node.size} bytes, or their base64 text"
+    return _EXPECTED[node.kind]

@@ -1,0 +1,62 @@
+"""Defines the errors for schemas and payloads, and keeps untrusted text in their messages short."""
+
+from __future__ import annotations
+
+import reprlib
+from collections.abc import Iterable
+from typing import Final
+
+_SHOWN_CHARACTERS: Final = 200
+_REPR: Final = reprlib.Repr()
+_REPR.maxlevel = 2
+_REPR.maxstring = 80
+
+
+class InvalidSchema(ValueError):
+    """A schema breaks a rule of its format, or a limit. The message says which one, and where."""
+
+
+class InvalidPayload(ValueError):
+    """A payload or a value does not match its schema.
+
+    Attributes:
+        problem: The end of a sentence about the field, such as "is missing".
+        path: The names and indexes that lead to the field. It is empty for the whole value.
+    """
+
+    def __init__(self, problem: str, path: Iterable[str | int] = ()) -> None:
+        super().__init__(problem)
+        self.problem = problem
+        self.path = list(path)
+
+    @property
+    def field(self) -> str:
+        """The path as text, such as `items[2].price`."""
+        return path_text(self.path)
+
+    def __str__(self) -> str:
+        subject = f"The field '{self.field}'" if self.path else "The value"
+        return f"{subject} {self.problem}."
+
+
+def path_text(path: Iterable[str | int]) -> str:
+    """Join names with dots, and put indexes in brackets."""
+    parts = (f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)
+    return shortened("".join(parts).removeprefix("."))
+
+
+def shortened(text: str) -> str:
+    """Return the start and the end of a long text. The result can always be encoded as UTF-8."""
+    if len(text) > _SHOWN_CHARACTERS:
+        half = _SHOWN_CHARACTERS // 2
+        text = f"{text[:half]}…{text[-half:]}"
+    return text.encode(errors="backslashreplace").decode()
+
+
+def shown(value: object) -> str:
+    """Return a short form of any value, with JSON's words for null and the booleans."""
+    if value is None or isinstance(value, bool):
+        return {None: "null", True: "true", False: "false"}[value]
+    if isinstance(value, int) and value.bit_length() > 256:
+        return "a very large number"
+    return shortened(_REPR.repr(value))

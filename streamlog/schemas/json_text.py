@@ -1,0 +1,97 @@
+"""Reads and writes strict JSON whose nesting is within the limit."""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+from typing import Any, Final
+
+from streamlog.schemas.errors import InvalidSchema, shortened
+from streamlog.schemas.limits import DEPTH_MAX
+
+NOT_FINITE: Final = ("NaN", "Infinity", "-Infinity")
+"""The strings that stand for the floats that JSON lacks."""
+_TOO_DEEP: Final = f"is nested deeper than the limit of {DEPTH_MAX} levels"
+_DIGITS_MAX: Final = 400
+
+
+class InvalidJson(Exception):
+    """A text is not acceptable JSON. The message is the end of a sentence about the text."""
+
+
+def loads(text: str) -> Any:
+    """Parse JSON, or raise `InvalidJson`."""
+    try:
+        value = _DECODER.decode(text)
+    except json.JSONDecodeError as error:
+        where = f"line {error.lineno}, column {error.colno}"
+        raise InvalidJson(f"is not JSON ({where}: {error.msg})") from None
+    except RecursionError:
+        raise InvalidJson(_TOO_DEEP) from None
+    if text.count("[") + text.count("{") > DEPTH_MAX:
+        _check_depth(value)
+    return value
+
+
+def load_schema(text: str) -> Any:
+    """Parse the JSON of a schema, or raise `InvalidSchema`."""
+    try:
+        value = loads(text)
+        dumps(value).encode()
+    except InvalidJson as error:
+        raise InvalidSchema(f"The schema {error}.") from None
+    except UnicodeEncodeError:
+        raise InvalidSchema("The schema has a \\u escape for half of a surrogate pair.") from None
+    return value
+
+
+def dumps(value: Any, *, sort_keys: bool = False) -> str:
+    """Write JSON without spaces."""
+    return json.dumps(
+        value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, sort_keys=sort_keys
+    )
+
+
+def json_scalar(value: Any) -> Any:
+    """Return a string for bytes and for a float that is not finite, and any other value as it is."""
+    if type(value) is bytes:
+        return base64.b64encode(value).decode()
+    if type(value) is float and not math.isfinite(value):
+        return json.dumps(value)
+    return value
+
+
+def from_base64(text: str) -> bytes:
+    """Decode base64, or raise ValueError."""
+    return base64.b64decode(text, validate=True)
+
+
+def _check_depth(value: Any) -> None:
+    level = [value] if isinstance(value, dict | list) else []
+    for _ in range(DEPTH_MAX):
+        level = [
+            child
+            for parent in level
+            for child in (parent.values() if isinstance(parent, dict) else parent)
+            if isinstance(child, dict | list)
+        ]
+        if not level:
+            return
+    raise InvalidJson(_TOO_DEEP)
+
+
+def _float(text: str) -> float:
+    number = float(text)
+    if not math.isfinite(number):
+        raise InvalidJson(f"contains {shortened(text)}, which is not a finite number")
+    return number
+
+
+def _integer(text: str) -> int:
+    if len(text) > _DIGITS_MAX:
+        raise InvalidJson(f"contains a number with more than the limit of {_DIGITS_MAX} digits")
+    return int(text)
+
+
+_DECODER: Final = json.JSONDecoder(parse_float=_float, parse_int=_integer, parse_constant=_float)

@@ -1,0 +1,56 @@
+"""Bounds the work that a schema or a payload can cause.
+
+Work is counted in steps and not in time, so every node gives the same verdict for the same input.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+SCHEMA_BYTES_MAX: Final = 1024 * 1024
+DEPTH_MAX: Final = 100
+"""The levels of nesting in a schema, in a comparison of two schemas, and in a payload."""
+REFERENCES_MAX: Final = 100
+"""The schemas that one schema refers to, directly or through others."""
+REFERENCED_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The total size of those schemas."""
+CHECK_STEPS_MAX: Final = 500_000
+"""The steps of one compatibility check, over all the versions that it compares."""
+PROBLEMS_MAX: Final = 20
+"""The incompatibilities that one check reports."""
+ENCODING_STEPS_MAX: Final = 2_000_000
+PAYLOAD_STEPS_BASE: Final = 256
+PAYLOAD_STEPS_PER_BYTE: Final = 16
+
+
+class LimitExceeded(Exception):
+    """Work was stopped at a limit. The message is the end of a sentence that names the limit.
+
+    It is not an `InvalidPayload`, so that code which tries one alternative after another does not
+    mistake it for a mismatch and continue.
+    """
+
+
+class Budget:
+    """Counts down the steps that a piece of work may still take."""
+
+    __slots__ = ("_left", "_steps")
+
+    def __init__(self, steps: int) -> None:
+        self._steps = self._left = steps
+
+    def spend(self, steps: int = 1, depth: int = 0) -> None:
+        """Take steps at a level of nesting, or raise `LimitExceeded`."""
+        self._left -= steps
+        if self._left < 0:
+            raise LimitExceeded(f"takes more than the limit of {self._steps:,} steps")
+        if depth > DEPTH_MAX:
+            raise LimitExceeded(f"is nested deeper than the limit of {DEPTH_MAX} levels")
+
+
+def payload_budget(size_bytes: int) -> Budget:
+    """Return the budget for reading a payload.
+
+    It grows with the size, so a batch of many tiny payloads cannot cost much more than its bytes.
+    """
+    return Budget(PAYLOAD_STEPS_BASE + PAYLOAD_STEPS_PER_BYTE * size_bytes)

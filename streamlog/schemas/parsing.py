@@ -1,0 +1,89 @@
+"""Checks the limits that all formats share, and hands a schema's text to its format."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+from typing import Any
+
+from streamlog.schemas.errors import InvalidSchema, shown
+from streamlog.schemas.limits import REFERENCED_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX
+from streamlog.schemas.schema import Schema, SchemaType
+
+
+def parse(
+    schema_type: SchemaType | str,
+    text: str,
+    references: Mapping[str, Schema] = MappingProxyType({}),
+) -> Schema:
+    """Parse a schema.
+
+    Args:
+        schema_type: The format of the text.
+        text: The schema. For Protobuf, it is a .proto file or a FileDescriptorProto in base64.
+        references: The schemas that the text refers to, by the names that it uses for them.
+
+    Raises:
+        InvalidSchema: The schema breaks a rule of its format, or a limit.
+        ModuleNotFoundError: The `schemas` extra is not installed.
+    """
+    create = _format(schema_type)
+    _check_size(text, "The schema")
+    _check_references(schema_type, references)
+    schema = create(text, references)
+    # Stored texts are parsed again later, so they must be within the limit too.
+    _check_size(schema.canonical, "The schema's canonical form")
+    _check_size(schema.normalized, "The schema's normalized form")
+    return schema
+
+
+def _format(schema_type: str) -> Callable[[str, Mapping[str, Any]], Schema]:
+    try:
+        if schema_type == SchemaType.AVRO:
+            from streamlog.schemas.avro.schema import AvroSchema
+
+            return AvroSchema
+    except ModuleNotFoundError as error:
+        raise ModuleNotFoundError(
+            f"{error.name} is not installed. In a clone of streamlog, run: pip install '.[schemas]'",
+            name=error.name,
+        ) from error
+    raise InvalidSchema(f"The schema type {shown(str(schema_type))} is not supported. Use AVRO.")
+
+
+def _check_size(text: str, subject: str) -> None:
+    try:
+        size = len(text.encode())
+    except UnicodeEncodeError as error:
+        raise InvalidSchema(f"{subject} is not valid Unicode at character {error.start}.") from None
+    if size > SCHEMA_BYTES_MAX:
+        raise InvalidSchema(
+            f"{subject} has {size:,} bytes, and the limit is {SCHEMA_BYTES_MAX:,}. "
+            "Split it into schemas that refer to each other."
+        )
+
+
+def _check_references(schema_type: str, references: Mapping[str, Schema]) -> None:
+    for name, other in references.items():
+        if other.schema_type != schema_type:
+            raise InvalidSchema(
+                f"The reference {shown(name)} has the type {other.schema_type}. "
+                f"It must have the type {schema_type}, like the schema that refers to it."
+            )
+    sizes: dict[tuple[str, bytes], int] = {}
+    pending = list(references.items())
+    while pending:
+        name, other = pending.pop()
+        if (name, other.fingerprint) not in sizes:
+            sizes[name, other.fingerprint] = len(other.canonical.encode())
+            pending += other.references.items()
+        if len(sizes) > REFERENCES_MAX:
+            raise InvalidSchema(
+                f"The schema refers to more than the limit of {REFERENCES_MAX} schemas, "
+                "directly or through others. Merge some of them."
+            )
+    if sum(sizes.values()) > REFERENCED_BYTES_MAX:
+        raise InvalidSchema(
+            f"The schemas that this one refers to have {sum(sizes.values()):,} bytes in all, "
+            f"and the limit is {REFERENCED_BYTES_MAX:,}. Refer to fewer or smaller schemas."
+        )

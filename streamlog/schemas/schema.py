@@ -1,0 +1,100 @@
+"""Defines the interface that each schema format implements."""
+
+from __future__ import annotations
+
+import hashlib
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import cached_property
+from typing import Any, ClassVar, Self, TypeVar
+
+from streamlog.schemas.limits import Budget
+
+T = TypeVar("T")
+
+
+class SchemaType(StrEnum):
+    """The formats, with the names that Confluent's API uses."""
+
+    AVRO = "AVRO"
+    PROTOBUF = "PROTOBUF"
+    JSON = "JSON"
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """One direction of a compatibility check, in which a reader must read a writer's data."""
+
+    backward: bool
+    """True if the reader is the new schema, and False if the writer is."""
+    earlier: str
+    """The name of the earlier schema in messages, such as "version 3"."""
+    budget: Budget
+
+    def old_and_new(self, reader: T, writer: T) -> tuple[T, T]:
+        """Order a part of the reader and a part of the writer by age."""
+        return (writer, reader) if self.backward else (reader, writer)
+
+
+class Schema(ABC):
+    """A parsed schema. `parse` creates it."""
+
+    schema_type: ClassVar[SchemaType]
+    canonical: str
+    """The text that the registry stores and returns. Layout does not affect it."""
+    normalized: str
+    """The text for `normalize=true`. Order that has no meaning does not affect it either."""
+
+    def __init__(self, references: Mapping[str, Self]) -> None:
+        self.references = dict(references)
+
+    @property
+    def serialized(self) -> str:
+        """The text for `format=serialized`. Only for Protobuf does it differ from `canonical`."""
+        return self.canonical
+
+    @cached_property
+    def fingerprint(self) -> bytes:
+        """A hash of the canonical text, and of the names and contents of all references."""
+        parts = sorted((name, other.fingerprint) for name, other in self.references.items())
+        return hashlib.sha256(ascii((self.schema_type, self.canonical, parts)).encode()).digest()
+
+    @abstractmethod
+    def decode(self, payload: bytes, *, native: bool = False) -> Any:
+        """Return the value of a payload, which is the part of a record after the header.
+
+        Args:
+            payload: The bytes to read.
+            native: By default, the result can be written as JSON, so it has strings for bytes,
+                times, decimals and floats that are not finite. With True, it has Python's types.
+
+        Raises:
+            InvalidPayload: The payload does not match the schema, or it exceeds a limit.
+        """
+
+    @abstractmethod
+    def encode(self, value: Any, message: str | None = None) -> bytes:
+        """Return the payload for a value in either of the forms that `decode` returns.
+
+        Args:
+            value: The value to write.
+            message: The name of a Protobuf message. The default is the schema's first message.
+                The other formats ignore it.
+
+        Raises:
+            InvalidPayload: The value does not match the schema, or it exceeds a limit.
+        """
+
+    def validate(self, payload: bytes) -> None:
+        """Raise `InvalidPayload` unless the payload matches the schema."""
+        self.decode(payload)
+
+    @abstractmethod
+    def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
+        """Return the reasons why this schema cannot read the data of another one.
+
+        Raises:
+            LimitExceeded: The comparison has used up its budget.
+        """

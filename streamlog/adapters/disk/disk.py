@@ -18,6 +18,7 @@ from typing import TypeVar
 from streamlog.adapters.disk.directory_lock import DirectoryLock
 from streamlog.adapters.disk.file import RealFile
 from streamlog.adapters.disk.io_threads import DiskThreads, Job
+from streamlog.adapters.disk.reclaimer import Reclaimer
 from streamlog.adapters.disk.syscalls import FileCalls, platform_calls
 from streamlog.adapters.process import OUT_OF_DESCRIPTORS
 
@@ -48,6 +49,7 @@ class RealDisk:
         self._calls = platform_calls() if calls is None else calls
         self._threads: DiskThreads | None = None
         self._lock: DirectoryLock | None = None
+        self._reclaimer = Reclaimer()
         self.descriptor_waits = 0
         """How many times an operation has found no free descriptor."""
 
@@ -91,12 +93,13 @@ class RealDisk:
 
     async def remove(self, path: str) -> None:
         target = self._resolve(path)
-        await self._run(target.unlink)
+        await self._run(lambda: self._reclaimer.remove(target))
 
     async def remove_tree(self, path: str) -> None:
         target = self._resolve(path)
 
         def work() -> None:
+            self._reclaimer.remove_large_files(target)
             try:
                 shutil.rmtree(target)
             except FileNotFoundError:
@@ -148,6 +151,7 @@ class RealDisk:
             def join() -> None:
                 for group in threads.all():
                     group.join(JOIN_TIMEOUT_SECONDS)
+                self._reclaimer.close(JOIN_TIMEOUT_SECONDS)
 
             await asyncio.to_thread(join)
         lock, self._lock = self._lock, None

@@ -1,0 +1,134 @@
+"""Frees the space of large deleted files a little at a time.
+
+A file system that frees a large file at once holds up every fsync meanwhile. On ext4 with the
+`discard` option, deleting one segment delays the journal, and so every producer, by over 100 ms.
+The reclaimer therefore keeps a deleted file open, and shortens it step by step on its own thread.
+
+The file's name is gone before `remove` returns, so callers see an ordinary deletion. If the process
+ends first, the operating system frees the rest.
+
+Invariant: a file is shortened only if nobody else can still read it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import signal
+import stat
+import sys
+import threading
+from collections import deque
+from pathlib import Path
+from typing import Final
+
+STEP_BYTES: Final = 1 << 20
+PAUSE_SECONDS: Final = 0.005
+WAITING_FILES_MAX: Final = 16
+WAITING_BYTES_MAX: Final = 2 << 30
+FREE_SPACE_FACTOR: Final = 10
+"""Files wait only while the disk's free space is this many times their size."""
+
+
+class Reclaimer:
+    """Deletes files. A file that would exceed one of the limits above is freed at once.
+
+    Any thread may call the methods. They block, so the event loop must not.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._waiting: deque[tuple[int, int]] = deque()
+        """The descriptor and the size of each deleted file. The thread works on the first."""
+        self._thread: threading.Thread | None = None
+        self._closing = threading.Event()
+
+    def remove(self, path: Path) -> None:
+        """Delete a file. Raises OSError as `unlink` does."""
+        descriptor = _open_if_large(path)
+        is_kept = False
+        try:
+            path.unlink()
+            is_kept = descriptor is not None and self._keep(descriptor)
+        finally:
+            if descriptor is not None and not is_kept:
+                os.close(descriptor)
+
+    def remove_large_files(self, directory: Path) -> None:
+        """Delete the large files below a directory, before the caller deletes the whole tree."""
+        if directory.is_symlink():
+            return
+        for parent, _, names in os.walk(directory):
+            for path in (Path(parent, name) for name in names):
+                with contextlib.suppress(FileNotFoundError):
+                    if path.lstat().st_size > STEP_BYTES:
+                        self.remove(path)
+
+    def close(self, timeout_seconds: float) -> None:
+        """Free all waiting files at once."""
+        self._closing.set()
+        if (thread := self._thread) is not None:
+            thread.join(timeout_seconds)
+
+    def _keep(self, descriptor: int) -> bool:
+        """Put the deleted file in line if that is allowed, and return whether it was."""
+        try:
+            status, disk = os.fstat(descriptor), os.fstatvfs(descriptor)
+        except OSError:
+            return False
+        if status.st_nlink or not _is_only_descriptor(descriptor):
+            return False
+        room_bytes = min(WAITING_BYTES_MAX, disk.f_bavail * disk.f_frsize // FREE_SPACE_FACTOR)
+        with self._lock:
+            waiting_bytes = sum(size for _, size in self._waiting) + status.st_size
+            if len(self._waiting) >= WAITING_FILES_MAX or waiting_bytes > room_bytes:
+                return False
+            self._waiting.append((descriptor, status.st_size))
+            if len(self._waiting) == 1:
+                self._thread = threading.Thread(target=self._run, name="reclaimer", daemon=True)
+                self._thread.start()
+        return True
+
+    def _run(self) -> None:
+        """Free the waiting files in their order, and end when there are none."""
+        while True:
+            descriptor, size = self._waiting[0]
+            # The name is gone, so an error here loses nothing. Closing frees whatever is left.
+            with contextlib.suppress(OSError):
+                while (size := size - STEP_BYTES) > 0 and not self._closing.wait(PAUSE_SECONDS):
+                    os.ftruncate(descriptor, size)
+            with contextlib.suppress(OSError):
+                os.close(descriptor)
+            with self._lock:
+                self._waiting.popleft()
+                if not self._waiting:
+                    return
+
+
+def _open_if_large(path: Path) -> int | None:
+    """Open a regular file that is larger than one step. Return None for any other, or on an error."""
+    try:
+        status = path.lstat()
+        if stat.S_ISREG(status.st_mode) and status.st_size > STEP_BYTES:
+            return os.open(path, os.O_WRONLY | os.O_NOFOLLOW)
+    except OSError:
+        pass
+    return None
+
+
+def _is_only_descriptor(descriptor: int) -> bool:
+    """Return whether it is certain that no process, such as a backup, has the file open otherwise.
+
+    Linux grants a write lease only then. Other systems and some file systems have no leases.
+    """
+    if sys.platform != "linux":
+        return False
+    try:
+        # An open during the lease sends a signal. The default, SIGIO, would end the process.
+        fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
+        fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+        fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+    except OSError:
+        return False
+    return True

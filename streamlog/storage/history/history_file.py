@@ -18,8 +18,8 @@ from streamlog.storage.segments.segment import Segment
 from streamlog.storage.segments.segment_directory import SegmentDirectory
 from streamlog.storage.segments.segment_log import SegmentLog
 
-SYNC_BYTES: Final = 8 << 20
-"""A file is fsynced after this many bytes. One huge fsync would delay those of the journal."""
+SYNC_BYTES: Final = 256 << 10
+"""A file is fsynced after this many bytes. A larger fsync would delay those of the journal."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -96,6 +96,17 @@ static PyObject *key_table_digest(PyObject *self, PyObject *args) {
     return PyBytes_FromStringAndSize((const char *)&digest, sizeof digest);
 }
 
+static PyObject *key_table_touch(PyObject *self, PyObject *args) {
+    Number begin, size;
+    if (!PyArg_ParseTuple(args, "KK", &begin, &size)) return NULL;
+    Table *table = table_of(self);
+    if (table->key_count) Py_RETURN_NONE;
+    PyThreadState *thread = PyEval_SaveThread();
+    table_touch(table, begin, size);
+    PyEval_RestoreThread(thread);
+    Py_RETURN_NONE;
+}
+
 static PyTypeObject KEY_TABLE = {
     PyVarObject_HEAD_INIT(NULL, 0).tp_name = "streamlog.extensions._sieve.KeyTable",
     .tp_basicsize = sizeof(KeyTable),
@@ -105,6 +116,7 @@ static PyTypeObject KEY_TABLE = {
     .tp_as_sequence = &(PySequenceMethods){.sq_length = key_table_length},
     .tp_methods = (PyMethodDef[]){{"put", key_table_put, METH_VARARGS, NULL},
                                   {"end_of", key_table_end_of, METH_VARARGS, NULL},
+                                  {"touch", key_table_touch, METH_VARARGS, NULL},
                                   {"digest", key_table_digest, METH_VARARGS, NULL},
                                   {0}},
 };

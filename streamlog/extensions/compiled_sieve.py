@@ -39,6 +39,9 @@ class KeyTable(Protocol):
     def end_of(self, key: bytes, /) -> int:
         """Return the offset after the key's latest record, or 0 if the key is unknown."""
 
+    def touch(self, begin: int, size: int, /) -> None:
+        """Make the system provide these bytes of an empty table's memory now."""
+
 
 CompiledRules = tuple[int, KeyTable | None, int, tuple[tuple[int, bytes, bytes], ...]]
 """The fields of `Rules`. An erasure is its offset, its salt, and its sorted and joined digests."""

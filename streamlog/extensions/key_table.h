@@ -22,16 +22,26 @@ typedef struct {
     uint8_t secret[SIP_SECRET_BYTES];
 } Table;
 
+enum { HUGE_PAGE_BYTES = 2 << 20, SMALL_PAGE_BYTES = 4096 };
+
 /* Keys are spread over all pages. With small pages, faults would take most of the time. */
 static void table_prefer_huge_pages(const Table *table) {
 #ifdef MADV_HUGEPAGE
-    const uintptr_t mask = (2 << 20) - 1;
+    const uintptr_t mask = HUGE_PAGE_BYTES - 1;
     uintptr_t begin = ((uintptr_t)table->slots + mask) & ~mask;
     uintptr_t end = (uintptr_t)(table->slots + table->slot_count) & ~mask;
     if (begin < end) madvise((void *)begin, end - begin, MADV_HUGEPAGE); /* It is only a hint. */
 #else
     (void)table;
 #endif
+}
+
+/* Makes the system provide the memory of a range of the table, which must still be empty. */
+static inline void table_touch(const Table *table, size_t begin, size_t size) {
+    volatile char *bytes = (char *)table->slots;
+    size_t end = table->slot_count * sizeof(Slot);
+    for (size_t at = begin; at < end && at - begin < size; at += SMALL_PAGE_BYTES)
+        bytes[at] = 0;
 }
 
 static inline size_t table_home(const Table *table, SipDigest digest) {

@@ -188,9 +188,10 @@ class Cleaner:
         erases = any(each.erasure and log.start.end < each.position <= end for each in log.orders)
         return now_ms - backlog.held_since_ms >= (ERASURE_WAIT_MS if erases else FOLLOWER_WAIT_MS)
 
-    async def _pace(self, size_bytes: int) -> None:
-        """Count a read, and sleep long enough to keep to the rate."""
-        self.read_bytes += size_bytes
+    async def _pace(self, size_bytes: int, *, is_read: bool = True) -> None:
+        """Count a piece of work, and sleep long enough to keep to the rate."""
+        if is_read:
+            self.read_bytes += size_bytes
         now_ms = self._clock.monotonic_ms()
         pause_ms = max(0.0, self._paced_until_ms - now_ms)
         due_ms = 1_000 * size_bytes / self._settings.now.cleaner_bytes_per_second

@@ -15,10 +15,10 @@ Invariant: the history's end passes an erasure's position only when that erasure
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from replication.errors import invariant
 from replication.types import Offset, Position
@@ -31,6 +31,7 @@ from streamlog.storage.segments.orders import Order
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 
 READ_BYTES: Final = 256 << 10
+TOUCH_BYTES: Final = 2 << 20
 FILES_MAX: Final = 1_000
 """A history has about this many files at most. If necessary, they are larger than segments."""
 FILE_BYTES_MAX: Final = 1 << 30
@@ -48,6 +49,13 @@ class CleaningSettings:
     map_bytes: int
     secret: bytes
     """Sixteen random bytes, so that nobody can choose keys whose digests collide."""
+
+
+class Pace(Protocol):
+    """Limits the rate of a pass."""
+
+    async def __call__(self, size_bytes: int, /, *, is_read: bool = True) -> None:
+        """Count a piece of work, which is the `cost_bytes` of a read or new memory. It may pause."""
 
 
 class _Source(NamedTuple):
@@ -97,12 +105,9 @@ class CleaningPass:
         order: Order,
         settings: CleaningSettings,
         host: LogHost,
-        pace: Callable[[int], Awaitable[None]],
+        pace: Pace,
     ) -> None:
-        """`order` is committed, and a checkpoint covers the log up to its `rewrite_below`.
-
-        `pace` is awaited with the `cost_bytes` of each read, and may pause the pass.
-        """
+        """`order` is committed, and a checkpoint covers the log up to its `rewrite_below`."""
         self._records, self._history, self._order = records, records.history, order
         self._settings, self._host, self._pace = settings, host, pace
         self._worker = host.segment_logs.resources.worker
@@ -141,6 +146,10 @@ class CleaningPass:
         if offset >= end:
             return None, max(self._history.manifest.compacted, end)
         keys = KeyMap(self._settings.map_bytes, offset, end, self._settings.secret)
+        # The first keys would make the system provide the whole table at once, and delay producers.
+        for begin in range(0, keys.table_bytes - TOUCH_BYTES, TOUCH_BYTES):
+            await self._worker.run(partial(keys.table.touch, begin, TOUCH_BYTES))
+            await self._pace(TOUCH_BYTES, is_read=False)
         while offset < end and not keys.is_full:
             offset = await self._worker.run(
                 partial(keys.add, await self._read(offset, end), offset)

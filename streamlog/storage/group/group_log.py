@@ -22,7 +22,7 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import takewhile
 
@@ -41,7 +41,7 @@ from replication.types import (
 from replication.v1.membership_mapping import group_creation_to_proto
 from streamlog.storage import storage_codec
 from streamlog.storage.damage import DamageReports
-from streamlog.storage.group.cleaning import CleaningPass, CleaningSettings
+from streamlog.storage.group.cleaning import CleaningPass, CleaningSettings, Pace
 from streamlog.storage.group.group_capture import CapturedGroup, GroupCapture
 from streamlog.storage.group.group_files import GroupFiles, LogHost
 from streamlog.storage.group.group_snapshot import GroupSnapshot
@@ -434,7 +434,7 @@ class GroupLog:
     # For the cleaner.
 
     async def begin_cleaning(
-        self, order: Order, settings: CleaningSettings, pace: Callable[[int], Awaitable[None]]
+        self, order: Order, settings: CleaningSettings, pace: Pace
     ) -> CleaningPass:
         """Prepare a pass for a committed order. Raises StorageFailed.
 

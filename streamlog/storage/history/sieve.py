@@ -108,6 +108,9 @@ class _DigestTable(dict[bytes, int]):
     def end_of(self, key: bytes) -> int:
         return self.get(self._digest(key), 0)
 
+    def touch(self, begin: int, size: int) -> None:
+        """Do nothing, because a dictionary grows with its keys."""
+
     def _digest(self, key: bytes) -> bytes:
         return hashlib.blake2b(key, digest_size=16, key=self._secret).digest()
 
@@ -123,6 +126,8 @@ class KeyMap:
         self._capacity = memory_bytes // KEY_BYTES
         if self._codec:
             self._capacity = int(memory_bytes // self._codec.SLOT_BYTES * LOAD_MAX)
+        self.table_bytes = 0
+        """The memory that the table has reserved."""
         self.table = self._new_table(self._capacity)
         self.is_full = False
         """Whether the last call took no batch for lack of room. An empty map takes any batch."""
@@ -167,6 +172,7 @@ class KeyMap:
             return _DigestTable(self._secret)
         # The range has at most one key per offset. A half-empty table is the fastest.
         slots = min(int(keys / LOAD_MAX), 2 * (self._end - self._start))
+        self.table_bytes = slots * self._codec.SLOT_BYTES
         return self._codec.KeyTable(slots + 1, self._secret)
 
 

@@ -340,6 +340,17 @@ def test_a_table_keeps_one_slot_empty():
     assert [table.end_of(key) for key in (b"a", b"b", b"c")] == [3, 2, 0]
 
 
+def test_touching_a_table_keeps_its_keys_and_stays_within_it():
+    table = CODEC.KeyTable(1_000, SECRET)
+    for begin in (0, 1, 23_999, 24_000, 2**64 - 1):
+        table.touch(begin, 2**64 - 1)
+    keys = [b"%d" % number for number in range(900)]
+    for offset, key in enumerate(keys):
+        table.put(key, offset)
+    table.touch(0, 24_000)
+    assert [table.end_of(key) for key in keys] == list(range(1, 901))
+
+
 SIPHASH = {
     0: "a3817f04ba25a8e66df67214c7550293",
     1: "da87c1d86b99af44347659119b22fc45",

@@ -7,8 +7,10 @@ import pytest
 from jepsen_like.sim.ports.network import SimNetwork
 from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import LogCorrupt, OffsetOutOfRange
+from streamlog.extensions import compiled_sieve
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions import cleaner
+from streamlog.storage.group import cleaning
 from streamlog.storage.history.history_copy import OutgoingHistory
 from tests.support.simulated.compacted_world import CompactedWorld
 from tests.support.tiers import tiered
@@ -395,6 +397,20 @@ def test_the_cleaner_keeps_to_its_rate(make_world):
     world.configure(cleanup_policy="compact")
     world.run(15)
     assert 0.8 < world.parts(1).data.cleaner.read_bytes / (15 * 65_536) < 1.2
+
+
+@pytest.mark.skipif(compiled_sieve.codec is None, reason="Only the compiled table reserves memory.")
+def test_the_key_map_gets_its_memory_at_the_same_rate(make_world, monkeypatch):
+    monkeypatch.setattr(cleaning, "TOUCH_BYTES", 16_384)
+    world = make_world(NOT_COMPACTED, cleaner_bytes_per_second=65_536)
+    for _ in range(10):  # The table takes 48 bytes for each record, and so 7 seconds.
+        world.put(*((b"%d" % number, b"") for number in range(1_000)))
+    world.configure(cleanup_policy="compact")
+    cleaner = world.parts(1).data.cleaner
+    world.wait(lambda: bool(cleaner.backlog))
+    world.run(5)
+    assert cleaner.read_bytes == 0
+    world.wait(lambda: cleaner.passes > 0)
 
 
 def test_compressed_records_count_against_the_rate_at_their_full_size(make_world):

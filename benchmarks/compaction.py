@@ -35,6 +35,8 @@ SINGLE_RECORDS = {**UNBATCHED, "batch.num.messages": 1, "queue.buffering.max.mes
 MANY_KEYS = 10_000_000
 SEGMENT_BYTES = 256 << 20
 """This is streamlog's default. Kafka's is 1 GiB."""
+FREEING_S = 3.0
+"""The old segments are deleted within this time after the last pass."""
 
 
 @dataclass(slots=True)
@@ -130,6 +132,7 @@ async def latency(system: Cleaning, amounts: Amounts) -> Figures:
             quiet_from_s = time.time()
             await asyncio.sleep(amounts.cleaner_quiet_s)
             passes = await log.compact()
+            await asyncio.sleep(FREEING_S)
         finally:
             stop.set()
             sent = await sending
@@ -139,6 +142,7 @@ async def latency(system: Cleaning, amounts: Amounts) -> Figures:
     cleaning = percentiles_ms(took for at, took in sent if begin_s <= at < end_s)["p99_ms"]
     return {
         "alone": alone,
+        "freeing": percentiles_ms(took for at, took in sent if begin_s <= at)["p99_ms"],
         "cleaning": cleaning,
         "factor": cleaning / alone,
         "mb_per_s": log.bytes / _working_seconds(passes) / 1e6,

@@ -249,6 +249,7 @@ CLEANER = {
         [
             Line("a producer's p99 before compaction [ms]", "alone"),
             Line("  during compaction [ms]", "cleaning"),
+            Line("  during compaction and the deletion of old segments [ms]", "freeing"),
             Line("  the cleaner meanwhile [MB/s]", "mb_per_s"),
             Line("a producer's p99 during compaction ÷ before", "factor", _at_most(2)),
         ],

@@ -163,7 +163,7 @@ class Replica:
         await self.append(order_draft(self.creation, replace(order, **changes), BASE_MS))
 
     async def clean(self):
-        async def pace(_):
+        async def pace(_, *, is_read=True):
             pass
 
         records, shape = self.log.records, self.shape

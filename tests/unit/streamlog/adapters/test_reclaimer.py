@@ -3,10 +3,10 @@
 import asyncio
 import errno
 import os
-import subprocess
 import sys
 import threading
 from pathlib import Path
+from subprocess import PIPE
 from types import SimpleNamespace
 
 import pytest
@@ -81,8 +81,9 @@ async def test_a_program_that_has_the_file_open_still_reads_all_of_it(tmp_path, 
     with (tmp_path / "large").open("rb") as file:
         # The child prints the file's size once its standard input has ended.
         script = f"cat; wc -c < /dev/fd/{file.fileno()}"
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        child = await asyncio.create_subprocess_shell(script, pass_fds=[file.fileno()], **pipes)
+        child = await asyncio.create_subprocess_shell(
+            script, pass_fds=[file.fileno()], stdin=PIPE, stdout=PIPE
+        )
     await disk.remove("large")
     wait_until_freed()
     assert int((await child.communicate(b""))[0]) == len(DATA)

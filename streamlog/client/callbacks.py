@@ -9,15 +9,13 @@ survive a request to exit.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from contextvars import ContextVar
 from inspect import iscoroutine
 from typing import Final, ParamSpec, TypeVar
 
 from streamlog.client.errors import ClientError
-
-_LOG = logging.getLogger("streamlog.client")
+from streamlog.client.log import LOG
 
 ParamsT = ParamSpec("ParamsT")
 ResultT = TypeVar("ResultT")
@@ -55,7 +53,7 @@ def notify(
 
 def log_failure(callback: Callable[..., object], **fields: object) -> None:
     """Log the current exception as a failure of this callback. Call it in an `except` block."""
-    _LOG.exception("callback_failed", extra={"callback": name_of(callback), **fields})
+    LOG.exception("callback_failed", extra={"callback": name_of(callback), **fields})
 
 
 def own_error(error: BaseException) -> Exception | None:

@@ -7,7 +7,6 @@ fetcher. If its position turns out to be outside the log, it comes back and a po
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from numbers import Real
@@ -28,11 +27,10 @@ from streamlog.client.consume.starting import (
     check_time,
 )
 from streamlog.client.errors import OffsetOutOfRange, PermissionDenied, PositionUnknown
+from streamlog.client.log import LOG
 from streamlog.client.records import TopicPartition
 from streamlog.client.transport import Clock
 from streamlog.model.errors import FAILED_PRECONDITION
-
-_LOG = logging.getLogger("streamlog.client")
 
 
 class Placement:
@@ -359,7 +357,7 @@ class Placement:
         self, pair: TopicPartition, before: int, to: int, why: Literal["below_start", "above_end"]
     ) -> None:
         reset = PositionReset(pair.topic, pair.partition, before, to, why)
-        _LOG.warning(
+        LOG.warning(
             "position_reset",
             extra={
                 "topic": pair.topic,

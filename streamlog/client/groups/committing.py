@@ -10,7 +10,6 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Mapping, Sequence
 from functools import partial
 
@@ -26,12 +25,11 @@ from streamlog.client.groups.coordinator_calls import may_help
 from streamlog.client.groups.member import Member, PartitionId
 from streamlog.client.groups.options import OffsetAndMetadata, OnCommit
 from streamlog.client.groups.progress import Progress, Sent
+from streamlog.client.log import LOG
 from streamlog.client.records import TopicPartition
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import Clock
 from streamlog.model.errors import DEADLINE_EXCEEDED, Reason
-
-_LOG = logging.getLogger("streamlog.client")
 
 Offsets = Mapping[TopicPartition, OffsetAndMetadata]
 
@@ -314,7 +312,7 @@ class Committing:
             elif error is not None:
                 if isinstance(error, CommitRefused):
                     self._refused.update(dict.fromkeys(error.partitions))
-                _LOG.warning(
+                LOG.warning(
                     "group_commit_failed",
                     extra={"group": self._group, "reason": error.reason, "error": error.message},
                 )

@@ -10,7 +10,6 @@ Invariant: while the member is fenced, no record is returned and no commit is se
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import Final
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
@@ -28,11 +27,10 @@ from streamlog.client.groups.options import GroupOptions, MembershipView, Subscr
 from streamlog.client.groups.placer import Placer
 from streamlog.client.groups.progress import Progress
 from streamlog.client.groups.rebalance import Listener, Rebalancer
+from streamlog.client.log import LOG
 from streamlog.client.records import ConsumerRecord, TopicPartition
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import Random
-
-_LOG = logging.getLogger("streamlog.client")
 
 CLOSE_TIMEOUT_MS: Final = 10_000.0
 """The timeout for the last commits, and again for leaving the consumer group."""
@@ -159,7 +157,7 @@ class ConsumerGroup:
             self.committing.timeouts.close()
             # No read is left that could raise the errors of the last callbacks.
             for raised in self._rebalancer.raised:
-                _LOG.error("callback_failed", exc_info=raised)
+                LOG.error("callback_failed", exc_info=raised)
 
     async def _part(self, *, leave: bool) -> None:
         if self.is_member:

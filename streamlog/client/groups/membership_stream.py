@@ -14,7 +14,6 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-import logging
 from functools import partial
 from typing import Final
 
@@ -37,6 +36,7 @@ from streamlog.client.groups.member import Member
 from streamlog.client.groups.options import GroupOptions, Subscription
 from streamlog.client.groups.progress import Progress
 from streamlog.client.groups.rebalance import Rebalancer
+from streamlog.client.log import LOG
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import ClientStream, TransportError
 from streamlog.model.errors import Reason
@@ -53,8 +53,6 @@ NO_MEMBER: Final = frozenset(
     }
 )
 """The reasons that mean the member is unknown or replaced. It then rejoins with a new id."""
-
-_LOG = logging.getLogger("streamlog.client")
 
 
 class _Call:
@@ -303,7 +301,7 @@ class MembershipStream:
             or not (by_request or (wanted is None and self._was_member))
         ):
             return False
-        _LOG.warning("topic_awaited", extra={"group": self._options.group, "topic": missing})
+        LOG.warning("topic_awaited", extra={"group": self._options.group, "topic": missing})
         if self._wanted is None:
             self._subscription = subscription.awaiting(missing)
         else:
@@ -333,7 +331,7 @@ class MembershipStream:
         return max(self._backoff.next_ms(), error.retry_after_ms)
 
     def _begin_anew(self, error: ClientError) -> None:
-        _LOG.warning(
+        LOG.warning(
             "group_membership_lost",
             extra={
                 "group": self._options.group,
@@ -354,7 +352,7 @@ class MembershipStream:
         first = self._refused_since_ms is None
         refused_ms = self._refused_for_ms()
         if first:
-            _LOG.warning(
+            LOG.warning(
                 "group_instance_in_use",
                 extra={"group": self._options.group, "instance_id": self._options.instance_id},
             )

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import logging
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -40,6 +39,7 @@ from streamlog.client.groups.rebalance import Listener
 from streamlog.client.groups.worker_dead_letters import DeadLetters
 from streamlog.client.groups.worker_lanes import KeyLanes
 from streamlog.client.groups.worker_progress import PartitionProgress, Taken
+from streamlog.client.log import LOG
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerRecord, TopicPartition
 from streamlog.client.signals import stop_on_signals
@@ -71,8 +71,6 @@ Verdict = Literal["retry", "skip", "dead_letter", "stop"]
 VERDICTS: Final = get_args(Verdict)
 OnError = Callable[[ConsumerRecord, Exception], Verdict | Awaitable[Verdict]]
 Key = Callable[[ConsumerRecord], Hashable | None]
-
-_LOG = logging.getLogger("streamlog.client")
 
 
 @runtime_checkable
@@ -610,7 +608,7 @@ def _uncommitted(shares: Iterable[_Share]) -> dict[tuple[str, int], int]:
 
 def _log_commit_failure(error: ClientError) -> None:
     """Log a failed commit. Its records are committed later or handled again."""
-    _LOG.warning(
+    LOG.warning(
         "group_worker_commit_failed", extra={"reason": error.reason, "error": error.message}
     )
 

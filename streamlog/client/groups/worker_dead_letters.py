@@ -6,12 +6,12 @@ Invariant: `store` returns True only after the dead letter is acknowledged.
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from collections.abc import Awaitable, Callable
 from typing import Final, Self
 
 from streamlog.client.errors import ClientError, NotReady, RecordRejected, is_denial
+from streamlog.client.log import LOG
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerRecord
@@ -22,8 +22,6 @@ DELIVERY_TIMEOUT_MS: Final = 10_000
 """The timeout of one attempt, which is also the longest that a stopping worker waits."""
 RETRY_MS_FIRST: Final = 50
 RETRY_MS_MAX: Final = 5_000
-
-_LOG = logging.getLogger("streamlog.client")
 
 
 class DeadLetters:
@@ -89,9 +87,9 @@ class DeadLetters:
                     raise  # For example, a header exceeds its limit.
                 if isinstance(failure, RecordRejected) or is_denial(failure):
                     raise
-                _LOG.warning("dead_letter_failed", extra={**values, "error": str(failure)})
+                LOG.warning("dead_letter_failed", extra={**values, "error": str(failure)})
             else:
-                _LOG.warning("dead_letter", extra={**values, "error": _text_of(error)})
+                LOG.warning("dead_letter", extra={**values, "error": _text_of(error)})
                 return True
             if await pause(wait_ms):
                 return False

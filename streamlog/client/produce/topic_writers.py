@@ -5,21 +5,19 @@ Invariant: a topic is never in both, so held records are sent before later ones.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from typing import Final
 
 from streamlog.client.arguments import topic_name
 from streamlog.client.connections.cluster_metadata import ClusterMetadata, TopicView
 from streamlog.client.errors import ClientError
+from streamlog.client.log import LOG
 from streamlog.client.produce.accumulator import Accumulator
 from streamlog.client.produce.partition_queue import PartitionQueue
 from streamlog.client.produce.topic_writer import TopicWriter
 from streamlog.client.produce.unloaded_topic import UnloadedTopic
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import Clock
-
-_LOG = logging.getLogger("streamlog.client")
 
 SECONDS_BELOW: Final = 1_000_000_000_000
 """A timestamp below this (the year 2001) is probably in seconds, or 0. A topic with retention would
@@ -134,13 +132,13 @@ class TopicWriters:
         stamp_ms = batch.max_timestamp_ms
         if 0 <= stamp_ms < SECONDS_BELOW:
             self._warned[queue.topic] = None
-            _LOG.warning(
+            LOG.warning(
                 "timestamps_look_like_seconds",
                 extra={"topic": queue.topic, "timestamp_ms": stamp_ms},
             )
         elif 0 < writer.retention_ms < self._clock.wall_ms() - stamp_ms:
             self._warned[queue.topic] = None
-            _LOG.warning(
+            LOG.warning(
                 "records_expired_already",
                 extra={
                     "topic": queue.topic,

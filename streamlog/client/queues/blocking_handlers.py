@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from functools import wraps
 from typing import Any, Final
@@ -11,13 +10,12 @@ from typing import Any, Final
 from streamlog.client.callbacks import notify
 from streamlog.client.errors import ClientError, TimeLimitExceeded
 from streamlog.client.handler_threads import Call, HandlerThreads
+from streamlog.client.log import LOG
 from streamlog.client.queues.handlers import HANDLING, Abandoned
 from streamlog.client.queues.message import Message, log_fields
 
 STUCK_MAX: Final = 100
 """A run ends when this many of its handlers are stuck at once: each one keeps a thread."""
-
-_LOG = logging.getLogger("streamlog.client")
 
 
 def in_threads(
@@ -46,7 +44,7 @@ def in_threads(
             raise Abandoned from None
         except TimeLimitExceeded:
             if not call.has_ended:
-                _LOG.error("queue_handler_stuck", extra={**log_fields(message)})
+                LOG.error("queue_handler_stuck", extra={**log_fields(message)})
                 stuck[:] = [each for each in (*stuck, call) if not each.has_ended]
                 if on_stuck is not None:
                     notify(on_stuck, message)

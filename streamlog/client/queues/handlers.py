@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import Context, ContextVar
 from dataclasses import dataclass
@@ -29,6 +28,7 @@ from streamlog.client.arguments import (
 from streamlog.client.callbacks import log_failure, name_of, own_error
 from streamlog.client.errors import ClientError, FinalError, TimeLimitExceeded
 from streamlog.client.handler_threads import check_handler
+from streamlog.client.log import LOG
 from streamlog.client.queues.message import (
     Duration,
     Message,
@@ -53,7 +53,6 @@ RunAlone = Callable[[Message[Any]], bool]
 HANDLING: Final[ContextVar[Handlers | None]] = ContextVar("streamlog.client.run", default=None)
 """The run whose handler is the current code. Handler threads inherit it."""
 
-_LOG = logging.getLogger("streamlog.client")
 _CLOSING: Final[set[asyncio.Task[None]]] = set()
 
 
@@ -203,7 +202,7 @@ class Handlers:
             except ClientError as error:
                 if not error.retriable or timeout_ms is not None:
                     raise
-                _LOG.warning("queue_call_failed", extra={"error": str(error)})
+                LOG.warning("queue_call_failed", extra={"error": str(error)})
                 await asyncio.sleep(RETRY_S)
                 continue
             if alone := self._pick_alone(messages):
@@ -319,7 +318,7 @@ class Handlers:
         try:
             await settling
         except ClientError as failure:
-            _LOG.warning("queue_call_failed", extra={**log_fields(message), "error": str(failure)})
+            LOG.warning("queue_call_failed", extra={**log_fields(message), "error": str(failure)})
             return False
         return True
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from streamlog.client.arguments import check_range
+from streamlog.client.log import LOG
 from streamlog.client.records import Headers
 from streamlog.model.dead_letter import ERROR_CHARACTERS_MAX
 from streamlog.model.settings.queue import DURATION_MS_MAX
@@ -18,8 +18,6 @@ Result = TypeVar("Result", covariant=True)
 
 ID_HEADER: Final = "streamlog.message_id"
 """Holds the id of a message that `Queue.send` has delayed."""
-
-_LOG = logging.getLogger("streamlog.client")
 
 
 def duration_ms(name: str, duration: Duration | None, most_ms: int = DURATION_MS_MAX) -> int | None:
@@ -200,4 +198,4 @@ def log_lost_lease(message: Message[Any], reason: str) -> None:
     """Log, once for each delivery, that another worker may now get the message."""
     if message.is_lease_watched:
         message.is_lease_watched = False
-        _LOG.warning("queue_lease_lost", extra={**log_fields(message), "reason": reason})
+        LOG.warning("queue_lease_lost", extra={**log_fields(message), "reason": reason})

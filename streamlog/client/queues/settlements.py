@@ -6,13 +6,13 @@ A settlement travels on the queue's stream if that is open, and by a call of Set
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import ClientClosed, ClientError
+from streamlog.client.log import LOG
 from streamlog.client.queues.consume_stream import ConsumeStream, Outcome
 from streamlog.client.queues.message import (
     Message,
@@ -35,7 +35,6 @@ HANDLED_RESULTS_WAIT_MS: Final = 100
 UNAWAITED_RESULTS_WAIT_MS: Final = 1_000
 """How long the results of `ack_nowait` may wait for a delivery that takes them along."""
 
-_LOG = logging.getLogger("streamlog.client")
 
 Received = Message[Any]
 
@@ -168,7 +167,7 @@ class Settlements:
     ) -> None:
         del self._unawaited_outcomes[outcome]
         if isinstance(results := outcome.result(), ClientError):
-            _LOG.warning(
+            LOG.warning(
                 "queue_call_failed", extra={**log_fields(messages[0]), "error": str(results)}
             )
         elif results.count(pb.SETTLE_RESULT_OK) < len(results):

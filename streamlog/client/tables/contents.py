@@ -10,7 +10,6 @@ exceeds the limit.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -19,11 +18,10 @@ from weakref import WeakSet, WeakValueDictionary
 
 from streamlog.client.consume.record_source import Deserializer
 from streamlog.client.errors import ClientError, RecordUndecodable, TableFull, WrongUse
+from streamlog.client.log import LOG
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.tables.watch import ABSENT, TableWatch, Undecoded
 from streamlog.model.errors import RESOURCE_EXHAUSTED
-
-_LOG = logging.getLogger("streamlog.client")
 
 ENTRY_BYTES: Final = 300
 """About how much memory a key takes in addition to its bytes and those of its value."""
@@ -181,7 +179,7 @@ class Contents:
         if self.ignored_records == 1:
             why = "it has no key" if record.key is None else "the key_deserializer refused its key"
             place = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
-            _LOG.warning("table_record_ignored", extra={**place, "why": why})
+            LOG.warning("table_record_ignored", extra={**place, "why": why})
 
     def _full(self, topic: str) -> TableFull:
         return TableFull(

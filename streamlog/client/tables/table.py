@@ -19,7 +19,6 @@ Invariant: the contents reflect every record that was acknowledged before `_comp
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 from collections.abc import Hashable, ItemsView, Iterator, Mapping, Sequence, ValuesView
 from contextlib import suppress
@@ -38,14 +37,13 @@ from streamlog.client.connections.cluster_metadata import CallPolicy
 from streamlog.client.consume.record_source import Deserializer
 from streamlog.client.errors import ClientError, WrongUse, closed, copy_of, defect
 from streamlog.client.home import Home
+from streamlog.client.log import LOG
 from streamlog.client.security import Security
 from streamlog.client.tables.contents import EVERY_KEY, Contents
 from streamlog.client.tables.reader import PAUSE_MS, Bounds, TopicReader, is_temporary
 from streamlog.client.tables.watch import TIMEOUT_MS_MAX, TableWatch, decoded
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import Environment
-
-_LOG = logging.getLogger("streamlog.client")
 
 CHECK_MS: Final = 5_000
 """The pause between checks while nobody calls `catch_up`."""
@@ -350,7 +348,7 @@ class Table(Mapping[Any, Any]):
             bounds, gaps = await self._reach_end(), reader.gaps
             removed = await contents.remove(lambda entry: entry.generation < contents.generation)
             self._gaps = earlier_gaps
-            _LOG.info("table_rebuilt", extra={"topic": self._topic, "removed_keys": removed})
+            LOG.info("table_rebuilt", extra={"topic": self._topic, "removed_keys": removed})
         starts = bounds.starts
         if any(start > self._starts.get(number, 0) for number, start in starts.items()):
             await contents.remove(lambda entry: entry.offset < starts.get(entry.partition, 0))

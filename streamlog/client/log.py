@@ -1,0 +1,42 @@
+"""The client's logger. The message of a log record is an event's name, and its values are attributes.
+
+Python prints only the message if a program has not configured logging, and an event's name alone
+helps nobody. In that case, the handler here prints warnings together with their values.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+LOG: Final = logging.getLogger("streamlog.client")
+
+_STANDARD: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
+
+
+class _FormatterWithValues(logging.Formatter):
+    """Adds the values of an event, which Python's own format leaves out."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
+        """Return the usual line, followed by `name=value` for each value."""
+        values = (
+            f"{name}={each!r}" for name, each in vars(record).items() if name not in _STANDARD
+        )
+        return " ".join([super().formatMessage(record), *values])
+
+
+class _LastResort(logging.Handler):
+    """Takes the place of `logging.lastResort`, and is silent if there is any other handler."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        is_alone = LOG.handlers == [self] and not (
+            LOG.propagate and LOG.parent is not None and LOG.parent.hasHandlers()
+        )
+        output = logging.lastResort
+        if is_alone and output is not None and record.levelno >= output.level:
+            output.handle(logging.makeLogRecord({"msg": self.format(record)}))
+
+
+_HANDLER: Final = _LastResort()
+_HANDLER.setFormatter(_FormatterWithValues("streamlog: %(message)s"))
+LOG.addHandler(_HANDLER)

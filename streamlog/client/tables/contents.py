@@ -22,6 +22,7 @@ from streamlog.client.log import LOG
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.tables.watch import ABSENT, TableWatch, Undecoded
 from streamlog.model.errors import RESOURCE_EXHAUSTED
+from streamlog.model.text import counted
 
 ENTRY_BYTES: Final = 300
 """About how much memory a key takes in addition to its bytes and those of its value."""
@@ -59,6 +60,9 @@ class Contents:
         self.size_bytes = 0
         self.ignored_records = 0
         self.generation = 0
+        self._key_error = ""
+        """What the key deserializer raised first, or "" if it has not refused a key."""
+        self._has_decoded_key = False
 
     def apply(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
         """Apply records of a topic with this many partitions. Raises TableFull or WrongUse."""
@@ -154,8 +158,10 @@ class Contents:
             return record.key
         try:
             key = self._of_key(record.key)
-        except Exception:
+        except Exception as error:
+            self._key_error = self._key_error or _text_of(error)
             return ABSENT
+        self._has_decoded_key = True
         try:
             hash(key)
         except TypeError as error:
@@ -164,6 +170,14 @@ class Contents:
                 " string, a number or a tuple"
             ) from None
         return key
+
+    def check_key_deserializer(self, topic: str) -> None:
+        """Raise WrongUse if the deserializer has refused every key, since it is then the wrong one."""
+        if self._key_error and not self._has_decoded_key:
+            raise WrongUse(
+                f"the key_deserializer refused every key of topic {topic} ({self._key_error}); it"
+                " must convert the bytes of a key, as bytes.decode does"
+            )
 
     def _value(self, record: ConsumerRecord) -> Any:
         if self._of_value is None:
@@ -177,14 +191,16 @@ class Contents:
     def _ignore(self, record: ConsumerRecord) -> None:
         self.ignored_records += 1
         if self.ignored_records == 1:
-            why = "it has no key" if record.key is None else "the key_deserializer refused its key"
+            refused = f"the key_deserializer refused its key ({self._key_error})"
+            why = "it has no key" if record.key is None else refused
             place = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
             LOG.warning("table_record_ignored", extra={**place, "why": why})
 
     def _full(self, topic: str) -> TableFull:
         return TableFull(
             f"the table of topic {topic} needs more than max_bytes = {self._max_bytes:,} after"
-            f" {len(self.entries):,} keys and {len(self._tombstones):,} deletions; raise"
+            f" {counted(len(self.entries), 'key', grouped=True)} and"
+            f" {counted(len(self._tombstones), 'deletion', grouped=True)}; raise"
             " max_bytes, or read the topic with a consumer",
             code=RESOURCE_EXHAUSTED,
         )
@@ -194,5 +210,12 @@ def _decode(deserializer: Deserializer, record: ConsumerRecord) -> Any:
     try:
         return deserializer(record.value)
     except Exception as error:
-        remedy = f"write another value for the key {record.key!r:.100}, or delete it"
+        remedy = (
+            f"the value_deserializer raised {_text_of(error)}. Correct it, or write another value"
+            f" for the key {record.key!r:.100}"
+        )
         raise RecordUndecodable(*record[:3], "value", remedy) from error
+
+
+def _text_of(error: Exception) -> str:
+    return f"{type(error).__name__}: {error!s:.200}"

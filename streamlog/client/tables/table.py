@@ -112,7 +112,7 @@ class Table(Mapping[Any, Any]):
         self._topic = topic_name(topic)
         check_functions(key_deserializer=key_deserializer, value_deserializer=value_deserializer)
         max_bytes = whole_number("max_bytes", max_bytes, 1, 2**62)
-        self._has_raw_keys = key_deserializer is None
+        self._of_key = key_deserializer
         self._contents = Contents(max_bytes, key_deserializer, value_deserializer)
         self._wanted = asyncio.Event()
         """This is set when the next check should not wait for its time."""
@@ -225,11 +225,19 @@ class Table(Mapping[Any, Any]):
             ```
         """
         self._home.check()
+        if callable(key):
+            raise TypeError(
+                f"watch takes a key and no callback, but got {key!r:.100}; iterate over its result"
+            )
         self._check_readable(key)
         return self._contents.watch(key)
 
     def _check_readable(self, key: object = None) -> None:
-        if self._has_raw_keys and isinstance(key, str):
+        if self._of_key is bytes.decode and isinstance(key, bytes):
+            raise TypeError(
+                f"the keys of this table are text, and {key!r:.100} is bytes; decode it"
+            )
+        if self._of_key is None and isinstance(key, str):
             raise TypeError(
                 f"the keys of this table are bytes, and {key!r:.100} is text; encode it, or open the"
                 " table with key_deserializer=bytes.decode"
@@ -258,7 +266,7 @@ class Table(Mapping[Any, Any]):
             PermissionDenied: The user may not read the topic. The table keeps trying.
             TopicUnknown: The topic does not exist, or was deleted.
             TableFull: The table needs more than `max_bytes`.
-            WrongUse: The topic is not compacted, or a deserialized key is not hashable.
+            WrongUse: The topic is not compacted, or the `key_deserializer` does not fit its keys.
 
         Example:
             ```python
@@ -349,6 +357,8 @@ class Table(Mapping[Any, Any]):
             removed = await contents.remove(lambda entry: entry.generation < contents.generation)
             self._gaps = earlier_gaps
             LOG.info("table_rebuilt", extra={"topic": self._topic, "removed_keys": removed})
+        if not self._last_good_check:
+            contents.check_key_deserializer(self._topic)
         starts = bounds.starts
         if any(start > self._starts.get(number, 0) for number, start in starts.items()):
             await contents.remove(lambda entry: entry.offset < starts.get(entry.partition, 0))

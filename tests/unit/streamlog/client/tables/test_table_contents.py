@@ -106,6 +106,27 @@ async def test_records_without_a_usable_key_are_counted_and_logged_once(world, c
 
 
 @simulated
+async def test_a_key_deserializer_that_refuses_every_key_fails_the_load(world):
+    await world.create()
+    loaded = await world.table(key_deserializer=json.loads)
+    await world.write((b"a", b"1"), (b"b", b"2"))
+    with pytest.raises(WrongUse, match=r"refused every key of topic .*\(TypeError: descriptor"):
+        await world.table(key_deserializer=str.encode)
+    await loaded.catch_up()  # Bad keys do not end a table that is in use.
+    assert loaded.ignored_records == 2
+
+
+@simulated
+async def test_a_callback_or_bytes_are_refused_as_the_key_of_a_table_of_text(world):
+    await world.create()
+    table = await world.table(key_deserializer=bytes.decode)
+    with pytest.raises(TypeError, match="takes a key and no callback"):
+        table.watch(print)
+    with pytest.raises(TypeError, match="are text, and b'a' is bytes"):
+        table.get(b"a")
+
+
+@simulated
 async def test_an_unhashable_key_is_named(world):
     await world.create()
     await world.write((b"[1]", b"1"))
@@ -122,7 +143,9 @@ async def test_an_undecodable_value_affects_only_its_key(world):
     watch = table.watch()
     await world.write((b"a", b"{"), (b"c", b"3"))
     await table.catch_up()
-    with pytest.raises(RecordUndecodable, match="another value for the key b'a'") as caught:
+    with pytest.raises(
+        RecordUndecodable, match=r"raised JSONDecodeError.*for the key b'a'"
+    ) as caught:
         table.get(b"a")
     assert isinstance(caught.value.__cause__, json.JSONDecodeError)
     assert (table[b"b"], table[b"c"]) == (None, 3)

@@ -216,8 +216,8 @@ class Production:
             text += f"; {unit} {line}: {error}"
             if sent.failed > 1:
                 text += (
-                    "; a batch is refused as a whole, and the first refused record is that of"
-                    f" {unit} {sent.first_line}"
+                    f"; the other records of its batch were refused with it, from {unit}"
+                    f" {sent.first_line} on"
                 )
             return text
         perhaps = ", but perhaps stored" if sent.first_error.indefinite else ""

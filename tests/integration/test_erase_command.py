@@ -96,6 +96,27 @@ def test_keys_are_erased_from_all_files_although_a_node_is_away(cluster):
     assert (waiting.returncode, b"Traceback" in errors) == (130, False)
 
 
+def test_an_erasure_removes_the_bytes_of_trimmed_records(cluster):
+    shell = Shell(cluster.addresses[1], cluster.directory)
+    for topic, before in (("part", "3"), ("all", "end")):
+        shell.create(topic, "-p", "1", "-r", "3")
+        for lines in (f"{VALUE}\n" * 2, f"{VALUE}\nkept\n"):
+            shell.ok("produce", topic, "--compression=none", stdin=lines)
+        shell.ok("topic", "trim", topic, f"--before={before}", "--yes")
+    until(lambda: len(holders(cluster, VALUE.encode())) == 3, "a trim leaves the bytes")
+    for topic in ("part", "all"):
+        shell.ok("topic", "erase", topic, "--key=no-such-key", "--allow-unmatched", "--yes")
+    assert holders(cluster, VALUE.encode()) == []
+    assert shell.ok("consume", "part", "--from=start", "--exit").split() == ["kept"]
+
+    shell.create("table", "-p", "1", "--set=cleanup.policy=compact")
+    shell.ok("produce", "table", "--key-separator=:", stdin='"ada":1\n')
+    trim = shell.decided("topic", "trim", "table", "--before=end", "--dry-run")
+    assert "also deletes the latest records of keys" in trim.stderr
+    erase = shell.decided("topic", "erase", "table", "--key=ada", "--yes")
+    assert "--key option 1 would match records with double quotes" in erase.stderr
+
+
 @pytest.mark.quick
 @pytest.mark.parametrize(
     ("arguments", "stdin", "code", "message"),

@@ -164,7 +164,7 @@ async def alter(
     content: dict[str, Any] = {"topic": topic}
     if replication_factor is not None:  # Validate this before changing any setting.
         await admin.set_replication_factor(topic, replication_factor, validate_only=True)
-    if POLICY in (*changes, *(unset or ())) and await _policy_of(admin, topic) == "compact":
+    if POLICY in (*changes, *(unset or ())) and await policy_of(admin, topic) == "compact":
         wanted_config = await admin.alter_topic(
             topic, config=changes, unset=unset or [], validate_only=True
         )
@@ -230,7 +230,7 @@ async def add_partitions(
         {"topic": topic, "partitions": partitions, "dry_run": dry_run},
         output,
     )
-    if "compact" in await _policy_of(admin, topic):
+    if "compact" in await policy_of(admin, topic):
         note(
             f"{topic} is compacted, and compaction works within a partition: a key that maps to"
             " another partition keeps its last record in the former one, even if it is deleted"
@@ -315,7 +315,7 @@ def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> d
     return parsed
 
 
-async def _policy_of(admin: Admin, topic: str) -> str:
+async def policy_of(admin: Admin, topic: str) -> str:
     """Return the topic's cleanup policy, or "" if the user may change it but not see it."""
     from streamlog.client import PermissionDenied
 

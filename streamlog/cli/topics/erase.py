@@ -18,7 +18,14 @@ from streamlog.cli.output import Output, OutputOption, counted, note, say
 from streamlog.cli.progress import Progress, StatusLine
 from streamlog.cli.remote import client_of
 from streamlog.cli.target import Target
-from streamlog.cli.topics.erase_keys import KeyEncoding, Place, places_text, read_keys, tidied
+from streamlog.cli.topics.erase_keys import (
+    KeyEncoding,
+    Place,
+    places_text,
+    quoted,
+    read_keys,
+    tidied,
+)
 from streamlog.cli.topics.erase_text import NOT_COUNTED, check_line, remaining, report_text
 from streamlog.model.cluster_version import COMPACTION, version_needed
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -110,7 +117,11 @@ async def erase(
         raise CommandFailed(problem, EXIT_USAGE)
     await _check_erasable(admin, topic)
     guesses = {each: tidied(each) for each in keys} if key_encoding is KeyEncoding.TEXT else {}
-    found = await _count(target, topic, set(keys).union(*guesses.values())) if count else None
+    found = (
+        await _count(target, topic, set(keys).union(*guesses.values(), map(quoted, keys)))
+        if count
+        else None
+    )
     records = None if found is None else sum(found[each] for each in keys)
     unmatched = None if found is None else [keys[each] for each in keys if not found[each]]
     _note_doubts(keys, guesses, found)
@@ -203,7 +214,8 @@ async def _count(target: Target, topic: str, keys: Collection[bytes]) -> Counter
                 progress.records += 1
                 if record.key in keys:
                     found[record.key] += 1
-    except PermissionDenied:
+    except PermissionDenied as error:
+        note(f"the topic could not be read: {error.message}")
         return None
     except ClientError:
         note("nothing was erased, because the topic could not be read; --no-count skips that step")
@@ -220,12 +232,18 @@ def _note_doubts(
         note(NOT_COUNTED)
         if doubtful := [keys[each] for each, others in guesses.items() if others]:
             note(f"{extras} are taken as part of the key in {places_text(doubtful)}")
-    elif doubtful := [
-        keys[each]
-        for each, others in guesses.items()
-        if not found[each] and any(found[other] for other in others)
-    ]:
-        note(f"{places_text(doubtful)} would match records without {extras}; correct them")
+        return
+    unmatched = [each for each in guesses if not found[each]]
+    if doubtful := [keys[each] for each in unmatched if any(map(found.get, guesses[each]))]:
+        note(
+            f"{places_text(doubtful)} would match records without {extras}; correct them, and give"
+            " each key its own line or its own --key"
+        )
+    if doubtful := [keys[each] for each in unmatched if found[quoted(each)]]:
+        note(
+            f"{places_text(doubtful)} would match records with double quotes around the key, as"
+            " JSON has them; add the quotes"
+        )
 
 
 async def _follow(

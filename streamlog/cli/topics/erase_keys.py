@@ -86,6 +86,11 @@ def tidied(key: bytes) -> set[bytes]:
     return {_bare(form).encode(errors="surrogateescape") for form in forms} - {key, b""}
 
 
+def quoted(key: bytes) -> bytes:
+    """Return the key as programs that write JSON store it, such as Kafka Connect."""
+    return b'"%s"' % key
+
+
 def read_keys(
     options: Sequence[str], path: str | None, encoding: KeyEncoding
 ) -> dict[bytes, Place]:

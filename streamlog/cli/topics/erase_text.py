@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from streamlog.client import ErasureReport
 
 NOT_COUNTED: Final = (
-    "The records were not counted, so a misspelt key would go unnoticed. Only 'streamlog topic"
-    " erase' counts them, with --count and the READ permission."
+    "The records were not counted, so a misspelt key would go unnoticed. They are counted only"
+    " by 'streamlog topic erase' without --no-count, and only if the user may read the topic."
 )
 _COMPLETE: Final = (
     "COMPLETE means that every node (server) of the cluster has confirmed that its files no longer"

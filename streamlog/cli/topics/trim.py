@@ -9,10 +9,11 @@ import typer
 from streamlog.cli.completion import TopicName
 from streamlog.cli.confirm import confirm
 from streamlog.cli.options import DryRun, Partitions, Yes
-from streamlog.cli.output import Output, OutputOption, counted, say, table
+from streamlog.cli.output import Output, OutputOption, counted, note, say, table
 from streamlog.cli.places import Bounds, Offsets, bounds_of, offsets_at
 from streamlog.cli.records.positions import parse_place
 from streamlog.cli.target import Target
+from streamlog.cli.topics.change import policy_of
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.places import PLACES, Place, TopicChoice, clipped
 from streamlog.model.text import first_of
@@ -41,6 +42,7 @@ async def trim(
     """Delete the oldest records of a topic.
 
     The records are deleted permanently, and readers that were among them continue at the new start.
+    Their bytes may stay in the nodes' files for a while, so a trim is not an erasure.
     Below cluster version 9, the batch that contains the position is kept whole.
     The amount is reported in offsets. With dense offsets and without compaction, each is a record.
     """
@@ -49,6 +51,8 @@ async def trim(
     bounds = await bounds_of(admin, await pairs_of(admin, [chosen]))
     starts = await new_starts(admin, target, bounds, place)
     doomed = {pair: start for pair, start in starts.items() if start > bounds[pair][0]}
+    if doomed and "compact" in await policy_of(admin, topic):
+        note(f"{topic} is compacted, so a trim also deletes the latest records of keys")
     if doomed and not dry_run:
         rows, offsets = _rows(bounds, doomed)
         if not yes:

@@ -24,9 +24,12 @@ DATA = b"x" * (3 * STEP_BYTES + 5)
 def steps(monkeypatch):
     """The sizes to which files were shortened."""
     sizes, truncate = [], os.ftruncate
-    monkeypatch.setattr(
-        os, "ftruncate", lambda file, size: (sizes.append(size), truncate(file, size))
-    )
+
+    def note(descriptor, size):
+        sizes.append(size)
+        truncate(descriptor, size)
+
+    monkeypatch.setattr(os, "ftruncate", note)
     return sizes
 
 

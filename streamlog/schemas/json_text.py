@@ -5,6 +5,8 @@ from __future__ import annotations
 import base64
 import json
 import math
+import struct
+from contextlib import suppress
 from typing import Any, Final
 
 from streamlog.schemas.errors import InvalidSchema, shortened
@@ -60,6 +62,17 @@ def json_scalar(value: Any) -> Any:
     if type(value) is float and not math.isfinite(value):
         return json.dumps(value)
     return value
+
+
+def shortest_float32(number: float) -> float:
+    """Return the number with the fewest digits that is stored as the same float of 32 bits."""
+    with suppress(OverflowError):
+        stored = struct.pack("<f", number)
+        for digits in (6, 7, 8, 9):
+            shorter = float(f"{number:.{digits}g}")
+            if struct.pack("<f", shorter) == stored:
+                return shorter
+    return number
 
 
 def from_base64(text: str) -> bytes:

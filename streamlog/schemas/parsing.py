@@ -7,8 +7,8 @@ from types import MappingProxyType
 from typing import Any
 
 from streamlog.schemas.errors import InvalidSchema, shown
-from streamlog.schemas.limits import REFERENCED_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX
-from streamlog.schemas.schema import Schema, SchemaType
+from streamlog.schemas.limits import REFERENCED_BYTES_MAX, REFERENCES_MAX
+from streamlog.schemas.schema import Schema, SchemaType, check_size
 
 
 def parse(
@@ -28,12 +28,12 @@ def parse(
         ModuleNotFoundError: The `schemas` extra is not installed.
     """
     create = _format(schema_type)
-    _check_size(text, "The schema")
+    check_size(text, "The schema")
     _check_references(schema_type, references)
     schema = create(text, references)
     # Stored texts are parsed again later, so they must be within the limit too.
-    _check_size(schema.canonical, "The schema's canonical form")
-    _check_size(schema.normalized, "The schema's normalized form")
+    check_size(schema.canonical, "The schema's canonical form")
+    check_size(schema.normalized, "The schema's normalized form")
     return schema
 
 
@@ -43,24 +43,18 @@ def _format(schema_type: str) -> Callable[[str, Mapping[str, Any]], Schema]:
             from streamlog.schemas.avro.schema import AvroSchema
 
             return AvroSchema
+        if schema_type == SchemaType.PROTOBUF:
+            from streamlog.schemas.protobuf.schema import ProtobufSchema
+
+            return ProtobufSchema
     except ModuleNotFoundError as error:
         raise ModuleNotFoundError(
             f"{error.name} is not installed. In a clone of streamlog, run: pip install '.[schemas]'",
             name=error.name,
         ) from error
-    raise InvalidSchema(f"The schema type {shown(str(schema_type))} is not supported. Use AVRO.")
-
-
-def _check_size(text: str, subject: str) -> None:
-    try:
-        size = len(text.encode())
-    except UnicodeEncodeError as error:
-        raise InvalidSchema(f"{subject} is not valid Unicode at character {error.start}.") from None
-    if size > SCHEMA_BYTES_MAX:
-        raise InvalidSchema(
-            f"{subject} has {size:,} bytes, and the limit is {SCHEMA_BYTES_MAX:,}. "
-            "Split it into schemas that refer to each other."
-        )
+    raise InvalidSchema(
+        f"The schema type {shown(str(schema_type))} is not supported. Use AVRO or PROTOBUF."
+    )
 
 
 def _check_references(schema_type: str, references: Mapping[str, Schema]) -> None:

@@ -10,7 +10,8 @@ from enum import StrEnum
 from functools import cached_property
 from typing import Any, ClassVar, Self, TypeVar
 
-from streamlog.schemas.limits import Budget
+from streamlog.schemas.errors import InvalidSchema
+from streamlog.schemas.limits import SCHEMA_BYTES_MAX, Budget
 
 T = TypeVar("T")
 
@@ -98,3 +99,16 @@ class Schema(ABC):
         Raises:
             LimitExceeded: The comparison has used up its budget.
         """
+
+
+def check_size(text: str, subject: str) -> None:
+    """Raise `InvalidSchema` unless a text is valid Unicode within the size limit."""
+    try:
+        size = len(text.encode())
+    except UnicodeEncodeError as error:
+        raise InvalidSchema(f"{subject} is not valid Unicode at character {error.start}.") from None
+    if size > SCHEMA_BYTES_MAX:
+        raise InvalidSchema(
+            f"{subject} has {size:,} bytes, and the limit is {SCHEMA_BYTES_MAX:,}. "
+            "Split it into schemas that refer to each other."
+        )

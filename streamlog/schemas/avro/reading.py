@@ -13,7 +13,7 @@ from typing import Any, Final
 from streamlog.schemas.avro.logical import from_stored, logical_type
 from streamlog.schemas.avro.types import Type
 from streamlog.schemas.errors import InvalidPayload
-from streamlog.schemas.json_text import json_scalar
+from streamlog.schemas.json_text import json_scalar, shortest_float32
 from streamlog.schemas.limits import LimitExceeded, payload_budget
 
 _FLOATS: Final = {"float": struct.Struct("<f"), "double": struct.Struct("<d")}
@@ -55,6 +55,8 @@ class _Reader:
             return self._record(node, depth + 1)
         elif kind in _FLOATS:
             (value,) = _FLOATS[kind].unpack(self._take(_FLOATS[kind].size))
+            if kind == "float" and not self._native:
+                value = shortest_float32(value)
         elif kind == "boolean":
             (byte,) = self._take(1)
             if byte > 1:

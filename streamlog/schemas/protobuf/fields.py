@@ -1,0 +1,47 @@
+"""Works with descriptors in the same way for all versions of the library."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.descriptor_pb2 import FieldDescriptorProto
+from google.protobuf.message import Message
+
+_HAS_LABEL: Final = not hasattr(FieldDescriptor, "is_repeated")
+
+
+def message_class(message: Any) -> Any:
+    """Return a class for a message's descriptor.
+
+    The library's `GetMessageClass` also creates the classes of all fields, recursively, which
+    overflows the stack for a long chain of messages. Here they are created when they are used.
+    """
+    metaclass: Any = type(FieldDescriptorProto)
+    return metaclass(message.name, (Message,), {"DESCRIPTOR": message, "__module__": None})
+
+
+def is_repeated(field: Any) -> bool:
+    return bool(field.label == field.LABEL_REPEATED if _HAS_LABEL else field.is_repeated)
+
+
+def is_required(field: Any) -> bool:
+    return bool(field.label == field.LABEL_REQUIRED if _HAS_LABEL else field.is_required)
+
+
+def is_map(field: Any) -> bool:
+    return field.message_type is not None and is_map_entry(field.message_type)
+
+
+def is_map_entry(message: Any) -> bool:
+    return bool(message.has_options and message.GetOptions().map_entry)
+
+
+def kind(field: Any) -> str:
+    """Return the name of a scalar type, or enum, message or group."""
+    return _KINDS[field.type]
+
+
+_KINDS: Final = {
+    number: name.removeprefix("TYPE_").lower() for name, number in FieldDescriptorProto.Type.items()
+}

@@ -1,0 +1,98 @@
+"""Finds the files that a .proto file imports, among its references and the well-known files."""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cache
+from typing import Final
+
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+
+from streamlog.schemas.errors import shown
+from streamlog.schemas.protobuf.tokens import invalid
+
+_GOOGLE: Final = {
+    "google/protobuf": "any api descriptor duration empty field_mask source_context struct "
+    "timestamp type wrappers",
+    "google/type": "calendar_period color date datetime dayofweek decimal expr fraction interval "
+    "latlng localized_text money month phone_number postal_address quaternion timeofday",
+}
+_MODULES: Final = {
+    f"{folder}/{name}.proto": f"{folder.replace('/', '.')}.{name}_pb2"
+    for folder, names in _GOOGLE.items()
+    for name in names.split()
+}
+CONFLUENT_FILES: Final = {
+    "confluent/meta.proto": """
+        syntax = "proto3";
+        package confluent;
+        import "google/protobuf/descriptor.proto";
+        message Meta {
+          string doc = 1; map<string, string> params = 2; repeated string tags = 3;
+          repeated Rule rules = 4;
+        }
+        message Rule { string name = 1; string doc = 2; string expr = 3; string sql = 4; }
+        extend google.protobuf.FileOptions { Meta file_meta = 1088; }
+        extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
+        extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
+        extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
+        extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }
+    """,
+    "confluent/type/decimal.proto": """
+        syntax = "proto3";
+        package confluent.type;
+        message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }
+    """,
+    "confluent/type/variant.proto": """
+        syntax = "proto3";
+        package confluent.type;
+        message Variant { bytes metadata = 1; bytes value = 2; }
+    """,
+}
+"""The declarations that Confluent's serializers import without sending a reference."""
+
+
+@dataclass(frozen=True, slots=True)
+class File:
+    """A linked file, which is never changed."""
+
+    descriptor: FileDescriptorProto
+    imports: Mapping[str, File]
+    """Everything that the file imports, directly or not. Each file comes after its own imports."""
+
+
+@cache
+def google_file(name: str) -> File | None:
+    """Return one of Google's well-known files, or None for any other name."""
+    if name not in _MODULES:
+        return None
+    serialized = importlib.import_module(_MODULES[name]).DESCRIPTOR.serialized_pb
+    descriptor = FileDescriptorProto.FromString(serialized)
+    direct = {other: file for other in descriptor.dependency if (file := google_file(other))}
+    return File(descriptor, with_indirect(direct))
+
+
+def with_indirect(direct: Mapping[str, File]) -> dict[str, File]:
+    """Return the files and everything that they import, each after its own imports."""
+    files: dict[str, File] = {}
+    for direct_name, direct_file in direct.items():
+        for name, file in (*direct_file.imports.items(), (direct_name, direct_file)):
+            known = files.setdefault(name, file)
+            if known is not file and known.descriptor != file.descriptor:
+                problem = f"two different versions of {shown(name)} are imported. Refer to only one"
+                raise invalid(f"the import {shown(direct_name)}", problem)
+    return files
+
+
+def visible(
+    descriptor: FileDescriptorProto, files: Mapping[str, File]
+) -> list[FileDescriptorProto]:
+    """Return the files whose names a file may use: its imports, and their public imports."""
+    names = list(descriptor.dependency)
+    for name in names:
+        imported = files[name].descriptor
+        public = (imported.dependency[index] for index in imported.public_dependency)
+        names += [other for other in public if other not in names]
+    return [files[name].descriptor for name in names]

@@ -1,0 +1,181 @@
+"""Resolves the names in a file's descriptor, and checks the rules that the library leaves out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import pairwise
+from typing import Any, Final
+
+from google.protobuf.descriptor_pb2 import (
+    DescriptorProto,
+    EnumDescriptorProto,
+    FieldDescriptorProto,
+    FileDescriptorProto,
+    MethodDescriptorProto,
+)
+from google.protobuf.descriptor_pool import DescriptorPool
+
+from streamlog.schemas.errors import InvalidSchema, shortened, shown
+from streamlog.schemas.limits import Budget
+from streamlog.schemas.protobuf.grammar import NESTING_MAX, NO_GROUPS, SCALARS
+from streamlog.schemas.protobuf.imports import File
+from streamlog.schemas.protobuf.tokens import NAME_CHARACTERS_MAX, invalid
+
+_CHILDREN: Final = {
+    "FileDescriptorProto": ("message_type", "enum_type", "extension", "service"),
+    "DescriptorProto": ("field", "oneof_decl", "nested_type", "enum_type", "extension"),
+    "EnumDescriptorProto": ("value",),
+    "ServiceDescriptorProto": ("method",),
+}
+_MAP_KEYS: Final = frozenset(
+    SCALARS[name] for name in SCALARS.keys() - {"float", "double", "bytes"}
+)
+_FOR_THE_LIBRARY: Final = range(19_000, 20_000)
+
+
+def declarations(file: FileDescriptorProto) -> Iterator[tuple[str, Any]]:
+    """Yield the file and everything that it declares, each with its full name."""
+    pending: list[tuple[str, Any, int]] = [(file.package, file, 0)]
+    while pending:
+        name, item, depth = pending.pop()
+        if len(name) > NAME_CHARACTERS_MAX:
+            problem = f"the full name exceeds the limit of {NAME_CHARACTERS_MAX} characters"
+            raise invalid(shown(name), problem)
+        if depth > NESTING_MAX + 2:  # A map's entry and its fields add two levels.
+            problem = f"messages are nested deeper than the limit of {NESTING_MAX} levels"
+            raise invalid(shown(name), problem)
+        yield name, item
+        for attribute in _CHILDREN.get(type(item).__name__, ()):
+            children = reversed(getattr(item, attribute))
+            pending += [(_joined(name, child.name), child, depth + 1) for child in children]
+
+
+class Names:
+    """The names that a file can use, with Protobuf's rules for scopes."""
+
+    def __init__(self, files: Iterable[FileDescriptorProto], budget: Budget) -> None:
+        self._budget = budget
+        self._declared: dict[str, Any] = {}
+        for file in files:
+            package = file.package
+            for name, item in declarations(file):
+                is_extension = isinstance(item, FieldDescriptorProto) and item.extendee
+                if is_extension or isinstance(item, DescriptorProto | EnumDescriptorProto):
+                    self._declared[name] = item
+            while package:
+                self._declared.setdefault(package, file)
+                package = package.rpartition(".")[0]
+
+    def find(self, name: str, scope: str, kinds: tuple[type, ...]) -> tuple[str, Any] | None:
+        """Return the full name and the declaration that a name means, if it is of those kinds.
+
+        The innermost scope that declares the name's first part decides.
+        """
+        first, dot, _ = name.partition(".")
+        while first and scope:
+            self._budget.spend(1 + len(scope) // 64)
+            found = self._declared.get(f"{scope}.{first}")
+            if found is not None and (dot or isinstance(found, kinds)):
+                break
+            scope = scope.rpartition(".")[0]
+        full_name = _joined(scope, name) if first else name[1:]
+        found = self._declared.get(full_name)
+        return (full_name, found) if isinstance(found, kinds) else None
+
+    def type(self, name: str, user: str, *kinds: type) -> tuple[str, Any]:
+        """Return the absolute name and the declaration of a type that `user` mentions."""
+        found = self.find(name, user.rpartition(".")[0], kinds)
+        if found is None:
+            advice = "Declare it, or import its file and add a reference to that schema"
+            raise invalid(f"'{user}'", f"the type {shown(name)} is unknown. {advice}")
+        return f".{found[0]}", found[1]
+
+
+def resolve_types(file: FileDescriptorProto, names: Names) -> None:
+    """Make the name of each type absolute, and say for each field whether it is an enum."""
+    for name, item in declarations(file):
+        if isinstance(item, FieldDescriptorProto):
+            if item.type == item.TYPE_GROUP:
+                raise invalid(f"'{name}'", NO_GROUPS)
+            if item.type_name:
+                kinds = (DescriptorProto, EnumDescriptorProto)
+                item.type_name, target = names.type(item.type_name, name, *kinds)
+                is_message = isinstance(target, DescriptorProto)
+                item.type = item.TYPE_MESSAGE if is_message else item.TYPE_ENUM
+                is_map = is_message and target.options.map_entry
+                if is_map and item.label != item.LABEL_REPEATED:
+                    raise invalid(
+                        f"'{name}'", "only a map field may have a map's entry as its type"
+                    )
+            if item.extendee:
+                item.extendee, _ = names.type(item.extendee, name, DescriptorProto)
+        elif isinstance(item, MethodDescriptorProto):
+            item.input_type, _ = names.type(item.input_type, name, DescriptorProto)
+            item.output_type, _ = names.type(item.output_type, name, DescriptorProto)
+
+
+def check_rules(file: FileDescriptorProto) -> None:
+    """Refuse numbers and names that conflict, and maps with invalid keys."""
+    for name, item in declarations(file):
+        if isinstance(item, DescriptorProto):
+            ranges = [(span.start, span.end) for span in item.reserved_range]
+            ranges += [(span.start, span.end) for span in item.extension_range]
+            _check_members(name, item.field, ranges, item.reserved_name, aliases=False)
+            if item.options.map_entry:
+                _check_map_entry(name, item)
+        elif isinstance(item, EnumDescriptorProto):
+            ranges = [(span.start, span.end + 1) for span in item.reserved_range]
+            aliases = item.options.allow_alias
+            _check_members(name, item.value, ranges, item.reserved_name, aliases=aliases)
+        elif isinstance(item, FieldDescriptorProto) and item.number in _FOR_THE_LIBRARY:
+            raise invalid(f"'{name}'", "Protobuf reserves 19000 to 19999. Use another number")
+
+
+def _check_members(
+    owner: str,
+    members: Iterable[Any],
+    ranges: list[tuple[int, int]],
+    reserved_names: Iterable[str],
+    *,
+    aliases: bool,
+) -> None:
+    reserved = set(reserved_names)
+    spans = [(start, end, "a reserved or extension range") for start, end in ranges]
+    for member in members:
+        if member.name in reserved:
+            raise invalid(f"'{owner}.{member.name}'", "the name is reserved. Use another name")
+        spans.append(
+            (member.number, member.number + 1, "a value" if aliases else f"'{member.name}'")
+        )
+    for (_, end, first), (start, _, second) in pairwise(sorted(spans)):
+        if start < end and not first == second == "a value":
+            problem = f"the number {start} belongs to both {first} and {second}. Use another number"
+            raise invalid(f"'{owner}'", problem)
+
+
+def _check_map_entry(name: str, entry: DescriptorProto) -> None:
+    fields = [(field.name, field.number, field.label) for field in entry.field]
+    optional = FieldDescriptorProto.LABEL_OPTIONAL
+    if fields != [("key", 1, optional), ("value", 2, optional)] or entry.nested_type:
+        raise invalid(f"'{name}'", "a map's entry must have only the fields key = 1 and value = 2")
+    if entry.field[0].type not in _MAP_KEYS:
+        raise invalid(f"'{name}'", "the key of a map must be an integer, a bool or a string")
+
+
+def build_pool(file: FileDescriptorProto, imports: Mapping[str, File]) -> DescriptorPool:
+    """Have the library validate a file, and return a new pool with it and its imports."""
+    pool = DescriptorPool()
+    try:
+        for name, imported in imports.items():
+            # Of several values of a field, the last one counts, so this renames the file.
+            new_name = FileDescriptorProto(name=name).SerializeToString()
+            pool.AddSerializedFile(imported.descriptor.SerializeToString() + new_name)
+        pool.AddSerializedFile(file.SerializeToString())
+    except (TypeError, ValueError) as error:
+        problem = str(error).removeprefix("Couldn't build proto file into descriptor pool: ")
+        raise InvalidSchema(f"The Protobuf schema is invalid: {shortened(problem)}.") from None
+    return pool
+
+
+def _joined(scope: str, name: str) -> str:
+    return f"{scope}.{name}" if scope else name

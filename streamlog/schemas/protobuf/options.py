@@ -1,0 +1,127 @@
+"""Interprets the options of a .proto file, and turns interpreted options back into text.
+
+An option that no imported file declares stays in the descriptor as it was written. Confluent's
+registry accepts such options, and its converters write them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from google.protobuf import text_format
+from google.protobuf.descriptor_pb2 import (
+    FieldDescriptorProto,
+    FileDescriptorProto,
+    UninterpretedOption,
+)
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message import DecodeError, EncodeError, Message
+from google.protobuf.message_factory import GetMessageClass
+
+from streamlog.schemas.errors import shortened
+from streamlog.schemas.protobuf.linking import Names, declarations
+from streamlog.schemas.protobuf.tokens import invalid, quoted
+
+
+def interpret(file: FileDescriptorProto, names: Names, pool: DescriptorPool | None) -> None:
+    """Interpret the standard options, or with a pool, the custom options that it declares.
+
+    There are two passes, because the standard options affect how the pool is built.
+    """
+    for name, item in declarations(file):
+        written = list(item.options.uninterpreted_option)
+        if not written:
+            continue
+        interpreted = _in_pool(item.options, pool) if pool else type(item.options)()
+        kept = []
+        try:
+            for option in written:
+                text = _text_format(option, name, names, interpreted, custom=pool is not None)
+                if text is None:
+                    kept.append(UninterpretedOption.FromString(option.SerializeToString()))
+                else:
+                    text_format.Merge(text, interpreted, descriptor_pool=pool)
+            serialized = interpreted.SerializeToString()
+        except (text_format.Error, EncodeError, ValueError, TypeError) as error:
+            problem = shortened(str(error).rpartition(" : ")[2].rstrip("."))
+            raise invalid(f"'{name or 'the file'}'", f"an option is invalid ({problem})") from None
+        item.options.ClearField("uninterpreted_option")
+        item.options.MergeFromString(serialized)
+        item.options.uninterpreted_option.extend(kept)
+
+
+def _text_format(
+    option: UninterpretedOption, scope: str, names: Names, options: Message, *, custom: bool
+) -> str | None:
+    """Return an option in Protobuf's text format, or None if this pass cannot interpret it."""
+    path = []
+    for part in option.name:
+        if part.is_extension:
+            found = names.find(part.name_part, scope, (FieldDescriptorProto,)) if custom else None
+            if found is None:
+                return None
+            path.append(f"[{found[0]}]")
+        elif path or _is_standard(part.name_part, options):
+            path.append(part.name_part)
+        else:
+            return None
+    return f"{' { '.join(path)}: {_written_value(option)}{' }' * (len(path) - 1)}"
+
+
+def _is_standard(name: str, options: Message) -> bool:
+    return name in options.DESCRIPTOR.fields_by_name and name != "uninterpreted_option"
+
+
+def _in_pool(options: Message, pool: DescriptorPool) -> Message:
+    """Return an empty message of the same type, which knows the extensions in the pool."""
+    try:
+        return GetMessageClass(pool.FindMessageTypeByName(options.DESCRIPTOR.full_name))()
+    except KeyError:
+        return type(options)()
+
+
+def option_texts(item: Any, pool: DescriptorPool) -> list[str]:
+    """Return a declaration's options, each as `name = value`."""
+    if not item.HasField("options"):
+        return []
+    options = _in_pool(item.options, pool)
+    try:
+        options.MergeFromString(item.options.SerializePartialToString())
+    except DecodeError:
+        raise invalid(f"'{item.name}'", "the bytes of an option are damaged") from None
+    texts = list(_interpreted_texts(options))
+    for option in item.options.uninterpreted_option:
+        parts = (f"({n.name_part})" if n.is_extension else str(n.name_part) for n in option.name)
+        texts.append(f"{'.'.join(parts)} = {_written_value(option)}")
+    return texts
+
+
+def _interpreted_texts(options: Message) -> Iterator[str]:
+    for field, values in options.ListFields():
+        if field.name == "uninterpreted_option":
+            continue
+        name = f"({field.full_name})" if field.is_extension else field.name
+        is_single = isinstance(values, Message | str | bytes | int | float)
+        for value in [values] if is_single else values:
+            if isinstance(value, Message):
+                # With an empty pool, the contents of an Any are not parsed.
+                body = text_format.MessageToString(
+                    value, as_one_line=True, as_utf8=False, descriptor_pool=DescriptorPool()
+                )
+                yield f"{name} = {{ {body} }}"
+            elif isinstance(value, str | bytes):
+                yield f"{name} = {quoted(value)}"
+            elif field.enum_type and value in field.enum_type.values_by_number:
+                yield f"{name} = {field.enum_type.values_by_number[value].name}"
+            else:
+                yield f"{name} = {str(value).lower()}"
+
+
+def _written_value(option: UninterpretedOption) -> str:
+    if option.HasField("string_value"):
+        return quoted(option.string_value)
+    if option.HasField("aggregate_value"):
+        return f"{{ {option.aggregate_value} }}"
+    number = option.positive_int_value or option.negative_int_value or option.double_value
+    return str(option.identifier_value or number)

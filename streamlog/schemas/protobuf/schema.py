@@ -1,0 +1,213 @@
+"""Implements the interface of a schema for Protobuf."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Mapping
+from functools import cache, cached_property
+from typing import Any, Final, Self
+
+from google.protobuf.descriptor_pb2 import EDITION_2023, FileDescriptorProto
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message import DecodeError, EncodeError
+
+from streamlog.schemas.errors import InvalidPayload, InvalidSchema, shortened, shown
+from streamlog.schemas.limits import (
+    CHECK_STEPS_MAX,
+    ENCODING_STEPS_MAX,
+    PAYLOAD_STEPS_PER_BYTE,
+    Budget,
+    LimitExceeded,
+)
+from streamlog.schemas.protobuf import evolution, linking, options, values, wire
+from streamlog.schemas.protobuf.fields import is_repeated, message_class
+from streamlog.schemas.protobuf.grammar import ONLY_2023, parse_file
+from streamlog.schemas.protobuf.imports import (
+    CONFLUENT_FILES,
+    File,
+    google_file,
+    visible,
+    with_indirect,
+)
+from streamlog.schemas.protobuf.printing import to_text
+from streamlog.schemas.protobuf.tokens import invalid
+from streamlog.schemas.schema import Comparison, Schema, SchemaType, check_size
+
+_FILE_NAME: Final = "default"
+"""The name of a schema's own file. A schema is the same whatever its file was called."""
+_BASE64: Final = re.compile(r"[A-Za-z0-9+/=\r\n]*+")
+
+
+class ProtobufSchema(Schema):
+    """A .proto file. Its payloads start with message indexes."""
+
+    schema_type = SchemaType.PROTOBUF
+
+    def __init__(self, text: str, references: Mapping[str, Self]) -> None:
+        super().__init__(references)
+        is_serialized = _BASE64.fullmatch(text.strip())
+        self._load(_deserialized(text) if is_serialized else parse_file(text))
+        self.canonical = self._text(normalize=False)
+        if self.canonical != text:
+            # Whatever the spelling was, the descriptor is that of the text which gets stored.
+            check_size(self.canonical, "The schema's canonical form")
+            self._load(parse_file(self.canonical))
+            self.canonical = self._text(normalize=False)
+        self.normalized = self._text(normalize=True)
+
+    def _load(self, descriptor: FileDescriptorProto) -> None:
+        descriptor.name = _FILE_NAME
+        direct = {name: self._import(name) for name in descriptor.dependency}
+        if len(direct) < len(descriptor.dependency):
+            raise invalid("the imports", "a file is imported twice. Remove one import")
+        self.file = File(descriptor, with_indirect(direct))
+        try:
+            self._pool = _link(descriptor, self.file.imports)
+        except LimitExceeded as error:
+            raise InvalidSchema(
+                f"Resolving the schema's names {error}. Use absolute names."
+            ) from None
+        self._descriptor = self._pool.FindFileByName(_FILE_NAME)
+        self._classes: dict[tuple[int, ...], Any] = {}
+
+    def _import(self, name: str) -> File:
+        if name in CONFLUENT_FILES:
+            return _confluent_file(name)
+        if file := google_file(name):
+            return file
+        if name not in self.references:
+            problem = "the schema has no reference with that name. Register the file, and add one"
+            raise invalid(f"the import {shown(name)}", problem)
+        return self.references[name].file
+
+    def _text(self, *, normalize: bool) -> str:
+        try:
+            return to_text(self.file.descriptor, self._pool, normalize=normalize)
+        except InvalidSchema:
+            raise
+        except (ValueError, LookupError, TypeError) as error:
+            # The library accepts some descriptors that no .proto file can describe.
+            raise invalid(
+                "its descriptor", f"a part is damaged ({shortened(repr(error))})"
+            ) from None
+
+    @cached_property
+    def serialized(self) -> str:
+        return base64.b64encode(self.file.descriptor.SerializeToString()).decode()
+
+    def decode(self, payload: bytes, *, native: bool = False) -> Any:
+        # Fields with their default take no bytes, so even a short payload can have many.
+        budget = Budget(CHECK_STEPS_MAX + PAYLOAD_STEPS_PER_BYTE * len(payload))
+        try:
+            return values.to_value(self._parse(payload), budget, native=native)
+        except LimitExceeded as error:
+            raise InvalidPayload(str(error)) from None
+
+    def validate(self, payload: bytes) -> None:
+        self._parse(payload)
+
+    def _parse(self, payload: bytes) -> Any:
+        indexes, position = wire.read_indexes(payload)
+        message = self._class(tuple(indexes))()
+        wire.check(message.DESCRIPTOR, payload, position)
+        try:
+            message.MergeFromString(payload[position:])
+        except DecodeError:
+            raise InvalidPayload(f"is not a valid {message.DESCRIPTOR.full_name}") from None
+        _check_required(message)
+        return message
+
+    def encode(self, value: Any, message: str | None = None) -> bytes:
+        indexes = (0,) if message is None else self._indexes(message)
+        result = self._class(indexes)()
+        try:
+            values.fill(result, value, Budget(ENCODING_STEPS_MAX))
+            _check_required(result)
+            return wire.write_indexes(indexes) + bytes(result.SerializeToString(deterministic=True))
+        except LimitExceeded as error:
+            raise InvalidPayload(str(error)) from None
+        except EncodeError:
+            raise InvalidPayload("is nested too deeply for Protobuf") from None
+
+    def _class(self, indexes: tuple[int, ...]) -> Any:
+        if indexes not in self._classes:
+            names = [self.file.descriptor.package]
+            messages = self.file.descriptor.message_type
+            for index in indexes:
+                if index >= len(messages) or messages[index].options.map_entry:
+                    problem = f"needs the message at {shown(list(indexes))}, which the schema lacks"
+                    raise InvalidPayload(problem)
+                names.append(messages[index].name)
+                messages = messages[index].nested_type
+            descriptor = self._pool.FindMessageTypeByName(".".join(names).removeprefix("."))
+            self._classes[indexes] = message_class(descriptor)
+        return self._classes[indexes]
+
+    def _indexes(self, name: str) -> tuple[int, ...]:
+        """Find a message by its name, with or without the package."""
+        indexes = []
+        messages = self.file.descriptor.message_type
+        local_name = name.removeprefix(".").removeprefix(f"{self.file.descriptor.package}.")
+        for part in local_name.split("."):
+            names = [message.name for message in messages]
+            if part not in names:
+                known = shortened(", ".join(self._descriptor.message_types_by_name)) or "none"
+                problem = f"needs the message {shown(name)}, but the schema's messages are: {known}"
+                raise InvalidPayload(problem)
+            indexes.append(names.index(part))
+            messages = messages[indexes[-1]].nested_type
+        return tuple(indexes)
+
+    def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
+        return evolution.problems(self._descriptor, writer._descriptor, comparison)
+
+
+def _link(descriptor: FileDescriptorProto, imports: Mapping[str, File]) -> DescriptorPool:
+    names = linking.Names([*visible(descriptor, imports), descriptor], Budget(CHECK_STEPS_MAX))
+    options.interpret(descriptor, names, None)
+    linking.resolve_types(descriptor, names)
+    linking.check_rules(descriptor)
+    pool = linking.build_pool(descriptor, imports)
+    options.interpret(descriptor, names, pool)
+    return pool
+
+
+def _deserialized(text: str) -> FileDescriptorProto:
+    try:
+        descriptor = FileDescriptorProto.FromString(base64.b64decode(text))
+        descriptor.SerializeToString()
+    except (ValueError, DecodeError, EncodeError):
+        descriptor = FileDescriptorProto()
+    if not descriptor.ListFields():
+        raise InvalidSchema(
+            "The schema is neither a .proto file nor a FileDescriptorProto in base64."
+        )
+    if descriptor.syntax == "editions" and descriptor.edition != EDITION_2023:
+        raise invalid("its edition", ONLY_2023)
+    descriptor.ClearField("source_code_info")
+    _check_text(descriptor)
+    return descriptor
+
+
+def _check_text(message: Any) -> None:
+    """Refuse strings that are not UTF-8. The library returns those as bytes."""
+    for field, value in message.ListFields():
+        if field.message_type or field.type == field.TYPE_STRING:
+            for item in value if is_repeated(field) else [value]:
+                if field.message_type:
+                    _check_text(item)
+                elif isinstance(item, bytes):
+                    raise invalid(f"the text {shown(item)}", "it is not valid UTF-8")
+
+
+@cache
+def _confluent_file(name: str) -> File:
+    return ProtobufSchema(CONFLUENT_FILES[name], {}).file
+
+
+def _check_required(message: Any) -> None:
+    if not message.IsInitialized():
+        raise InvalidPayload(
+            "is required, but it is missing", message.FindInitializationErrors()[:1]
+        )

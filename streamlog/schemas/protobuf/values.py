@@ -1,0 +1,212 @@
+"""Converts between Protobuf messages and plain values.
+
+Values follow Protobuf's JSON mapping, with changes that suit tables and queries. Fields have their
+names from the schema, integers of 64 bits are numbers, and a field without presence appears even
+when it has its default. An `Any` is an ordinary message, so its contents are never parsed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
+
+from google.protobuf import json_format
+
+from streamlog.schemas.errors import InvalidPayload, shortened, shown
+from streamlog.schemas.json_text import NOT_FINITE, from_base64, json_scalar, shortest_float32
+from streamlog.schemas.limits import Budget
+from streamlog.schemas.protobuf.fields import is_map, is_repeated, kind
+
+_WRAPPERS: Final = "google/protobuf/wrappers.proto"
+_WITH_OWN_JSON: Final = frozenset(
+    f"google/protobuf/{name}.proto" for name in ("timestamp", "duration", "field_mask", "struct")
+)
+_FLOAT32_MAX: Final = 3.4028235e38
+
+
+def to_value(message: Any, budget: Budget, *, native: bool) -> Any:
+    """Return the value of a message. `Schema.decode` describes `native`."""
+    descriptor = message.DESCRIPTOR
+    budget.spend(len(descriptor.fields))
+    if descriptor.file.name == _WRAPPERS:
+        return _item(descriptor.fields[0], message.value, budget, native)
+    if descriptor.file.name in _WITH_OWN_JSON:
+        try:
+            if native and descriptor.name == "Timestamp":
+                return message.ToDatetime(UTC)
+            if native and descriptor.name == "Duration":
+                return message.ToTimedelta()
+            return json_format.MessageToDict(message)
+        except (json_format.Error, ValueError, OverflowError):
+            pass  # The value is out of range, so its fields are shown as they are.
+    result: dict[str, Any] = {}
+    for field in descriptor.fields:
+        value = getattr(message, field.name)
+        if is_map(field):
+            part = field.message_type.fields[1]
+            result[field.name] = {
+                key if native else _key_text(key): _item(part, value[key], budget, native)
+                for key in sorted(value)
+            }
+        elif is_repeated(field):
+            result[field.name] = [_item(field, item, budget, native) for item in value]
+        elif not field.has_presence or message.HasField(field.name):
+            result[field.name] = _item(field, value, budget, native)
+    return result
+
+
+def _item(field: Any, value: Any, budget: Budget, native: bool) -> Any:
+    if field.message_type:
+        return to_value(value, budget, native=native)
+    if field.enum_type:
+        known = field.enum_type.values_by_number.get(value)
+        return known.name if known else value
+    if native:
+        return value
+    return json_scalar(shortest_float32(value) if kind(field) == "float" else value)
+
+
+def _key_text(key: str | int | bool) -> str:
+    return str(key).lower() if isinstance(key, bool) else str(key)
+
+
+def fill(message: Any, value: Any, budget: Budget, depth: int = 0) -> None:
+    """Set the fields of an empty message from a value, or raise `InvalidPayload`."""
+    descriptor = message.DESCRIPTOR
+    budget.spend(1 + len(descriptor.fields) // 16, depth)
+    message.SetInParent()
+    if descriptor.file.name == _WRAPPERS:
+        _set(message, descriptor.fields[0], value, budget, depth)
+    elif descriptor.file.name in _WITH_OWN_JSON and not _is_spelled_out(descriptor, value):
+        _fill_well_known(message, value)
+    elif isinstance(value, Mapping):
+        for name, item in value.items():
+            field = _field_named(descriptor, name, budget)
+            try:
+                _set(message, field, item, budget, depth)
+            except InvalidPayload as error:
+                error.path.insert(0, field.name)
+                raise
+    else:
+        raise InvalidPayload(f"must be an object, but it is {shown(value)}")
+
+
+def _is_spelled_out(descriptor: Any, value: Any) -> bool:
+    return isinstance(value, Mapping) and descriptor.name in ("Timestamp", "Duration", "FieldMask")
+
+
+def _fill_well_known(message: Any, value: Any) -> None:
+    name = message.DESCRIPTOR.name
+    try:
+        if name == "Timestamp" and isinstance(value, datetime) and value.tzinfo:
+            message.FromDatetime(value)
+        elif name == "Duration" and isinstance(value, timedelta):
+            message.FromTimedelta(value)
+        else:
+            json_format.ParseDict(value, message)
+    except (
+        json_format.Error,
+        ValueError,
+        TypeError,
+        AttributeError,
+        OverflowError,
+        RecursionError,
+    ):
+        example = {"Timestamp": " such as 2030-01-31T23:59:00Z", "Duration": " such as 1.5s"}
+        problem = f"must be a {name}{example.get(name, '')}, but it is {shown(value)}"
+        raise InvalidPayload(problem) from None
+
+
+def _field_named(descriptor: Any, name: Any, budget: Budget) -> Any:
+    if isinstance(name, str) and name.isascii() and name in descriptor.fields_by_name:
+        return descriptor.fields_by_name[name]
+    budget.spend(len(descriptor.fields) // 16)
+    for field in descriptor.fields:
+        if field.json_name == name:
+            return field
+    raise InvalidPayload(f"is not in the message {shortened(descriptor.full_name)}", [str(name)])
+
+
+def _set(message: Any, field: Any, value: Any, budget: Budget, depth: int) -> None:
+    takes_null = field.message_type and field.message_type.full_name == "google.protobuf.Value"
+    if value is None and not takes_null:
+        return
+    if (oneof := field.containing_oneof) and (other := message.WhichOneof(oneof.name)):
+        raise InvalidPayload(f"is in a oneof with '{other}', so only one of them may be set")
+    target = getattr(message, field.name)
+    if is_repeated(field):
+        _set_collection(target, field, value, budget, depth)
+    elif field.message_type:
+        fill(target, value, budget, depth + 1)
+    else:
+        setattr(message, field.name, _scalar(field, value))
+
+
+def _set_collection(target: Any, field: Any, value: Any, budget: Budget, depth: int) -> None:
+    key_field, item_field = field.message_type.fields if is_map(field) else (None, field)
+    if not isinstance(value, Mapping if key_field else list | tuple):
+        raise InvalidPayload(
+            f"must be {'an object' if key_field else 'a list'}, but it is {shown(value)}"
+        )
+    budget.spend(len(value))
+    for step, item in value.items() if isinstance(value, Mapping) else enumerate(value):
+        try:
+            if key_field and item_field.message_type:
+                fill(target[_key(key_field, step)], item, budget, depth + 2)
+            elif key_field:
+                target[_key(key_field, step)] = _scalar(item_field, item)
+            elif item_field.message_type:
+                fill(target.add(), item, budget, depth + 1)
+            else:
+                target.append(_scalar(item_field, item))
+        except InvalidPayload as error:
+            error.path.insert(0, str(step) if key_field else step)
+            raise
+
+
+def _key(field: Any, key: Any) -> Any:
+    is_bool_text = kind(field) == "bool" and key in ("true", "false")
+    return key == "true" if is_bool_text else _scalar(field, key)
+
+
+def _scalar(field: Any, value: Any) -> Any:
+    try:
+        return _converted(field, kind(field), value)
+    except (ValueError, OverflowError):
+        expected = f"a valid {kind(field)}"
+        if field.enum_type:
+            names = ", ".join(item.name for item in field.enum_type.values)
+            expected = f"one of the values {shortened(names)}"
+        elif kind(field) == "bytes":
+            expected = "bytes, or their base64 text"
+        raise InvalidPayload(f"must be {expected}, but it is {shown(value)}") from None
+
+
+def _converted(field: Any, name: str, value: Any) -> Any:
+    """Return the value to store, or raise ValueError or OverflowError."""
+    if name == "bool" or isinstance(value, bool):
+        if name == "bool" and isinstance(value, bool):
+            return value
+    elif name == "string":
+        if isinstance(value, str):
+            return value.encode().decode()
+    elif name == "bytes":
+        if isinstance(value, str | bytes | bytearray):
+            return from_base64(value) if isinstance(value, str) else bytes(value)
+    elif name in ("float", "double"):
+        if isinstance(value, int | float) or (isinstance(value, str) and value in NOT_FINITE):
+            number = float(value)
+            if name == "double" or not _FLOAT32_MAX < abs(number) < float("inf"):
+                return number
+    elif name == "enum" and isinstance(value, str):
+        if value.isascii() and value in field.enum_type.values_by_name:
+            return field.enum_type.values_by_name[value].number
+    elif isinstance(value, int | str):
+        bound = 1 << (64 if name.endswith("64") else 32)
+        lowest = 0 if name.startswith(("u", "fixed")) else -bound // 2
+        if lowest <= (integer := int(value)) < lowest + bound:
+            enum = field.enum_type
+            if not enum or not enum.is_closed or integer in enum.values_by_number:
+                return integer
+    raise ValueError

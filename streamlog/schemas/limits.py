@@ -48,9 +48,9 @@ class Budget:
             raise LimitExceeded(f"is nested deeper than the limit of {DEPTH_MAX} levels")
 
 
-def payload_budget(size_bytes: int) -> Budget:
+def payload_budget(size_bytes: int, extra: int = 0) -> Budget:
     """Return the budget for reading a payload.
 
     It grows with the size, so a batch of many tiny payloads cannot cost much more than its bytes.
     """
-    return Budget(PAYLOAD_STEPS_BASE + PAYLOAD_STEPS_PER_BYTE * size_bytes)
+    return Budget(PAYLOAD_STEPS_BASE + PAYLOAD_STEPS_PER_BYTE * size_bytes + extra)

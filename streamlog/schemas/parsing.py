@@ -27,10 +27,15 @@ def parse(
         InvalidSchema: The schema breaks a rule of its format, or a limit.
         ModuleNotFoundError: The `schemas` extra is not installed.
     """
-    create = _format(schema_type)
     check_size(text, "The schema")
     _check_references(schema_type, references)
-    schema = create(text, references)
+    try:
+        schema = _format(schema_type)(text, references)
+    except ModuleNotFoundError as error:
+        advice = "In a clone of streamlog, run: pip install '.[schemas]'"
+        raise ModuleNotFoundError(
+            f"{error.name} is not installed. {advice}", name=error.name
+        ) from error
     # Stored texts are parsed again later, so they must be within the limit too.
     check_size(schema.canonical, "The schema's canonical form")
     check_size(schema.normalized, "The schema's normalized form")
@@ -38,23 +43,20 @@ def parse(
 
 
 def _format(schema_type: str) -> Callable[[str, Mapping[str, Any]], Schema]:
-    try:
-        if schema_type == SchemaType.AVRO:
-            from streamlog.schemas.avro.schema import AvroSchema
+    if schema_type == SchemaType.AVRO:
+        from streamlog.schemas.avro.schema import AvroSchema
 
-            return AvroSchema
-        if schema_type == SchemaType.PROTOBUF:
-            from streamlog.schemas.protobuf.schema import ProtobufSchema
+        return AvroSchema
+    if schema_type == SchemaType.PROTOBUF:
+        from streamlog.schemas.protobuf.schema import ProtobufSchema
 
-            return ProtobufSchema
-    except ModuleNotFoundError as error:
-        raise ModuleNotFoundError(
-            f"{error.name} is not installed. In a clone of streamlog, run: pip install '.[schemas]'",
-            name=error.name,
-        ) from error
-    raise InvalidSchema(
-        f"The schema type {shown(str(schema_type))} is not supported. Use AVRO or PROTOBUF."
-    )
+        return ProtobufSchema
+    if schema_type == SchemaType.JSON:
+        from streamlog.schemas.json_schema.schema import JsonSchema
+
+        return JsonSchema
+    name = shown(str(schema_type))
+    raise InvalidSchema(f"The schema type {name} is not supported. Use AVRO, PROTOBUF or JSON.")
 
 
 def _check_references(schema_type: str, references: Mapping[str, Schema]) -> None:

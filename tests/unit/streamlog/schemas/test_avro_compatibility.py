@@ -169,7 +169,8 @@ def random_schema(choose, path="n", enclosing=(), depth=0, union=True):
     return choose(path + "primitive", PRIMITIVES)
 
 
-@settings(max_examples=200, deadline=None)
+@pytest.mark.long
+@settings(max_examples=200)
 @given(st.randoms(use_true_random=True))
 def test_random_changes_get_apaches_verdict(random):
     """The second schema repeats most choices of the first, so that both verdicts are common."""

@@ -126,6 +126,7 @@ def test_unusual_schemas_are_accepted_and_parse_again(source):
     assert parse("AVRO", canonical).canonical == canonical
 
 
+@pytest.mark.long
 def test_defaults_that_double_at_each_level_stop_at_the_limit():
     source = with_default("int", 1, "T0")
     for level in range(1, 25):
@@ -179,7 +180,7 @@ VALUES = st.fixed_dictionaries(
 )
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=30)
 @given(VALUES, st.booleans())
 def test_payloads_equal_those_of_apaches_library(value, nested):
     value = value | {"next": value} if nested else value

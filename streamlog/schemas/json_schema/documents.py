@@ -1,0 +1,209 @@
+"""Checks a JSON Schema document, and finds the targets of its references without any I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import cache
+from typing import Any, Final, NoReturn
+from urllib.parse import unquote, urljoin
+
+import jsonschema_rs
+
+from streamlog.schemas.errors import InvalidSchema, shortened, shown
+
+SUBSCHEMAS_MAX: Final = 20_000
+URI_CHARACTERS_MAX: Final = 2_000
+_METASCHEMAS: Final = {
+    4: "http://json-schema.org/draft-04/schema",
+    6: "http://json-schema.org/draft-06/schema",
+    7: "http://json-schema.org/draft-07/schema",
+    2019: "https://json-schema.org/draft/2019-09/schema",
+    2020: "https://json-schema.org/draft/2020-12/schema",
+}
+_DRAFTS: Final = {uri.partition(":")[2]: draft for draft, uri in _METASCHEMAS.items()}
+_DEFAULT_DRAFT: Final = 7
+_FIRST_DRAFT: Final = {
+    **dict.fromkeys(("const", "contains", "propertyNames"), 6),
+    **dict.fromkeys(("if", "then", "else"), 7),
+    **dict.fromkeys(("$anchor", "$defs", "$recursiveRef", "minContains", "maxContains"), 2019),
+    **dict.fromkeys(("dependentRequired", "dependentSchemas"), 2019),
+    **dict.fromkeys(("unevaluatedItems", "unevaluatedProperties"), 2019),
+    **dict.fromkeys(("prefixItems", "$dynamicAnchor", "$dynamicRef"), 2020),
+}
+_SCHEMAS_BY_NAME: Final = frozenset(
+    ("properties", "patternProperties", "definitions", "$defs", "dependencies", "dependentSchemas")
+)
+_SCHEMA_LISTS: Final = frozenset(("allOf", "anyOf", "oneOf", "items", "prefixItems"))
+_SCHEMAS: Final = frozenset(
+    (
+        *("additionalProperties", "unevaluatedProperties", "propertyNames", "not", "if", "then"),
+        *("else", "items", "additionalItems", "unevaluatedItems", "contains"),
+    )
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Subschema:
+    """A schema within a document."""
+
+    document: Document
+    source: Any
+    base: str
+    """The URI that its references are relative to."""
+    pointer: str
+    """Its place, for messages."""
+
+    def keywords(self) -> dict[str, Any]:
+        """Return the keywords of an object, without those that its draft does not have yet."""
+        draft = self.document.draft
+        return {key: item for key, item in self.source.items() if _FIRST_DRAFT.get(key, 0) <= draft}
+
+    def child(self, *steps: str | int) -> Subschema:
+        source = self.source
+        for step in steps:
+            source = source[step]
+        pointer = shortened("/".join((self.pointer, *map(str, steps))))
+        return Subschema(self.document, source, self.base, pointer).with_own_base()
+
+    def with_own_base(self) -> Subschema:
+        identifier = self.identifier().partition("#")[0]
+        if not identifier:
+            return self
+        return Subschema(self.document, self.source, self.absolute(identifier), self.pointer)
+
+    def identifier(self) -> str:
+        draft = self.document.draft
+        if not isinstance(self.source, dict) or (draft <= 7 and "$ref" in self.source):
+            return ""
+        identifier = self.source.get("id" if draft == 4 else "$id")
+        return identifier if isinstance(identifier, str) else ""
+
+    def absolute(self, uri: str) -> str:
+        if len(self.base) + len(uri) > URI_CHARACTERS_MAX:
+            raise self.invalid(f"a URI exceeds the limit of {URI_CHARACTERS_MAX:,} characters")
+        try:
+            return urljoin(self.base, uri)
+        except ValueError:
+            raise self.invalid(f"{shown(uri)} is not a valid URI") from None
+
+    def invalid(self, problem: str, *steps: str | int) -> InvalidSchema:
+        where = shortened("/".join((self.pointer, *map(str, steps))))
+        return InvalidSchema(f"The JSON schema is invalid at {where}: {problem}.")
+
+    def check(self) -> None:
+        """Check this schema against the metaschema, but not the schemas inside it.
+
+        One level at a time, the place of an error is exact, and its message stays short.
+        """
+        if isinstance(self.source, bool):
+            return
+        if not isinstance(self.source, dict):
+            raise self.invalid(f"{shown(self.source)} is not a schema. Use an object or a boolean")
+        shallow = self.keywords()
+        for key, *inner in self._places():
+            if not inner:
+                shallow[key] = {}
+            else:
+                if shallow[key] is self.source[key]:
+                    shallow[key] = shallow[key].copy()
+                shallow[key][inner[0]] = {}
+        try:
+            _metaschema(self.document.draft).validate(shallow)
+        except jsonschema_rs.ValidationError as error:
+            problem = shortened(error.message)
+            if "anyOf" in problem:
+                problem = f"{shown(error.instance)} is not allowed here"
+            raise self.invalid(problem, *error.instance_path) from None
+
+    def children(self) -> Iterator[Subschema]:
+        if isinstance(self.source, dict):
+            yield from (self.child(*steps) for steps in self._places())
+
+    def _places(self) -> Iterator[tuple[Any, ...]]:
+        for key, value in self.keywords().items():
+            if key in _SCHEMAS_BY_NAME and isinstance(value, dict):
+                yield from ((key, name) for name, item in value.items() if isinstance(item, dict))
+            elif key in _SCHEMA_LISTS and isinstance(value, list):
+                yield from (
+                    (key, index) for index, item in enumerate(value) if isinstance(item, dict)
+                )
+            elif key in _SCHEMAS and isinstance(value, dict):
+                yield (key,)
+
+
+class Document:
+    """The JSON of one registered schema, with an index of its ids and anchors."""
+
+    def __init__(self, source: Any, references: Mapping[str, Document]) -> None:
+        declared = source.get("$schema") if isinstance(source, dict) else None
+        uri = str(declared).rstrip("#").partition(":")[2]
+        self.draft = _DRAFTS.get(uri, _DEFAULT_DRAFT)
+        self.root = Subschema(self, source, "", "#").with_own_base()
+        self._references = references
+        self._resources = {self.root.base: self.root}
+        self.anchors: dict[tuple[str, str], Subschema] = {}
+        pending = [self.root]
+        for subschema in pending:
+            subschema.check()
+            self._index(subschema)
+            for child in subschema.children():
+                pending.append(child)
+                check_count(len(pending))
+        for name, other in references.items():
+            self._resources.setdefault(self.root.absolute(name), other.root)
+            self._resources.setdefault(other.root.base, other.root)
+
+    def _index(self, subschema: Subschema) -> None:
+        if isinstance(subschema.source, dict):
+            self._resources.setdefault(subschema.base, subschema)
+            keywords = subschema.keywords()
+            old_style = subschema.identifier().partition("#")[2]
+            for anchor in (old_style, keywords.get("$anchor"), keywords.get("$dynamicAnchor")):
+                if anchor:
+                    self.anchors[subschema.base, anchor] = subschema
+
+    def resolve(self, user: Subschema, reference: str) -> Subschema:
+        """Return the target of a `$ref` in this document, or raise `InvalidSchema`."""
+        name, _, fragment = reference.partition("#")
+        target = self._resources.get(user.absolute(name) if name else user.base)
+        if target is None and name in self._references:
+            target = self._references[name].root
+        if target is None:
+            advice = (
+                "Register that schema, and add a reference with this name. Nothing is downloaded"
+            )
+            raise user.invalid(f"the schema has no reference named {shown(name)}. {advice}")
+        fragment = unquote(fragment)
+        try:
+            if fragment and not fragment.startswith("/"):
+                return target.document.anchors[target.base, fragment]
+            for token in fragment.split("/")[1:]:
+                step = token.replace("~1", "/").replace("~0", "~")
+                is_index = isinstance(target.source, list) and step.isdecimal()
+                target = target.child(int(step) if is_index else step)
+        except InvalidSchema:
+            raise
+        except (LookupError, TypeError, ValueError):
+            raise user.invalid(f"the target of {shown(reference)} does not exist") from None
+        return target
+
+
+def check_count(subschemas: int) -> None:
+    """Raise `InvalidSchema` if there are too many subschemas."""
+    if subschemas > SUBSCHEMAS_MAX:
+        raise InvalidSchema(
+            f"The schema has more than the limit of {SUBSCHEMAS_MAX:,} subschemas. "
+            "Use $ref for the parts that repeat."
+        )
+
+
+@cache
+def _metaschema(draft: int) -> Any:
+    """Return a validator for schemas. The library has the metaschemas built in."""
+    source = {"$schema": _METASCHEMAS[draft], "$ref": _METASCHEMAS[draft]}
+    return jsonschema_rs.validator_for(source, validate_formats=False, retriever=_never_download)
+
+
+def _never_download(uri: str) -> NoReturn:
+    raise LookupError(uri)

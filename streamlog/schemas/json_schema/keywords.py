@@ -1,0 +1,48 @@
+"""Compares the keywords of JSON Schema that have no subschemas.
+
+A writer is a tuple of nodes that all hold, so one of them is enough to ensure a reader's rule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from streamlog.schemas.errors import shown
+from streamlog.schemas.json_schema.nodes import SIZE_KEYWORDS, Node
+from streamlog.schemas.json_schema.validation import is_multiple
+
+
+def unensured(reader: Node, writer: tuple[Node, ...], kind: str) -> Iterator[str]:
+    """Yield the reader's rules for one kind of value that the writer does not ensure."""
+    if kind in SIZE_KEYWORDS:
+        lower, upper = SIZE_KEYWORDS[kind]
+        if reader.bounds.get(lower):
+            yield from _bound(reader, writer, lower, 1)
+        yield from _bound(reader, writer, upper, -1)
+    if kind in ("integer", "number"):
+        yield from _bound(reader, writer, "minimum", 1, "exclusiveMinimum")
+        yield from _bound(reader, writer, "maximum", -1, "exclusiveMaximum")
+        divisors = [part.multiple_of for part in writer if part.multiple_of]
+        divisors += [1] * (kind == "integer")
+        if reader.multiple_of and not any(is_multiple(d, reader.multiple_of) for d in divisors):
+            yield f"multipleOf {shown(reader.multiple_of)}"
+    elif kind == "string" and reader.pattern:
+        if all(not part.pattern or part.pattern.source != reader.pattern.source for part in writer):
+            yield f"pattern {shown(reader.pattern.source)}"
+    elif kind == "array" and reader.unique_items and not any(part.unique_items for part in writer):
+        yield "uniqueItems"
+
+
+def _bound(
+    reader: Node, writer: tuple[Node, ...], inclusive: str, sign: int, exclusive: str = ""
+) -> Iterator[str]:
+    """Compare lower bounds, or with the sign -1, upper bounds."""
+
+    def strictness(node: Node) -> Iterator[tuple[tuple[float, bool], str]]:
+        for keyword in (inclusive, exclusive):
+            if keyword in node.bounds:
+                yield (sign * node.bounds[keyword], keyword == exclusive), keyword
+
+    for needed, keyword in strictness(reader):
+        if not any(given >= needed for part in writer for given, _ in strictness(part)):
+            yield f"{keyword} {shown(reader.bounds[keyword])}"

@@ -1,0 +1,101 @@
+"""Matches the regular expressions of JSON Schema with RE2, which never backtracks.
+
+RE2 has no lookaround and no backreferences. The common case of lookaheads right after a leading
+`^` is still supported, because each of them is a separate match at the start of the text.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+import re2
+
+from streamlog.schemas.errors import shortened
+from streamlog.schemas.limits import Budget
+
+PATTERNS_MAX: Final = 250
+PATTERN_CHARACTERS_MAX: Final = 4_000
+PATTERN_MEMORY_BYTES_MAX: Final = 512 * 1024
+_TOKEN: Final = re.compile(
+    r"\\u[dD][89abAB]\w\w\\u[dD][c-fC-F]\w\w|\\u[0-9A-Fa-f]{4}|\\u\{|\\.|\(\?[=!]|.", re.DOTALL
+)
+_SPACES: Final = r"\t-\r\p{Z}\x{FEFF}"
+"""JavaScript's `\\s`. That of RE2 has only ASCII characters."""
+_WORK_PER_STEP: Final = 512
+
+
+class Pattern:
+    """A compiled regular expression.
+
+    Attributes:
+        size: The number of its instructions, which bounds the work for each byte of a text.
+    """
+
+    def __init__(self, source: str) -> None:
+        """Compile a pattern, or raise ValueError with the reason."""
+        if len(source) > PATTERN_CHARACTERS_MAX:
+            raise ValueError(f"it exceeds the limit of {PATTERN_CHARACTERS_MAX:,} characters")
+        self.source = source
+        self._parts = [(_compiled(text), wanted) for text, wanted in _split(_tokens(source))]
+        self.size = sum(int(part.programsize) for part, _ in self._parts)
+
+    def matches(self, text: str, budget: Budget) -> bool:
+        encoded = text.encode(errors="surrogatepass")
+        budget.spend(2 * len(self._parts) + self.size * len(encoded) // _WORK_PER_STEP)
+        return all((part.search(encoded) is not None) == wanted for part, wanted in self._parts)
+
+
+def _tokens(source: str) -> list[str]:
+    """Split a pattern into tokens in RE2's syntax. A whole character class is one token."""
+    tokens: list[str] = []
+    in_class = False
+    for piece in _TOKEN.findall(source):
+        if in_class:
+            tokens[-1] += {"\\s": _SPACES, "[": "\\["}.get(piece) or _escape(piece)
+            in_class = piece != "]"
+        else:
+            spaces = {"\\s": f"[{_SPACES}]", "\\S": f"[^{_SPACES}]"}
+            tokens.append(spaces.get(piece) or _escape(piece))
+            in_class = piece == "["
+    return ["(?s:.)" if piece == "[^]" else piece for piece in tokens]
+
+
+def _escape(piece: str) -> str:
+    if not piece.startswith("\\u") or len(piece) == 2:
+        return piece
+    if piece.endswith("{"):
+        return "\\x{"
+    character = bytes.fromhex(piece.replace("\\u", "")).decode("utf-16-be", "surrogatepass")
+    return f"\\x{{{ord(character):X}}}"
+
+
+def _split(tokens: list[str]) -> list[tuple[str, bool]]:
+    """Return expressions, each with whether it must match or must not."""
+    parts = []
+    start, depth = 1, 0
+    for index, piece in enumerate(tokens):
+        depth += piece.startswith("(") - (piece == ")")
+        if depth == 0 and piece == "|":
+            return [("".join(tokens), True)]
+        if depth == 0 and index > start and tokens[0] == "^" and tokens[start] in ("(?=", "(?!"):
+            parts.append((f"^(?:{''.join(tokens[start + 1 : index])})", tokens[start] == "(?="))
+            start = index + 1
+    if parts and tokens[start : start + 1] in (["?"], ["*"], ["+"], ["{"]):
+        return [("".join(tokens), True)]
+    return [*parts, ("".join(tokens[:1] + tokens[start:]), True)]
+
+
+def _compiled(text: str) -> Any:
+    options = re2.Options()
+    options.log_errors = False
+    options.never_capture = True
+    options.max_mem = PATTERN_MEMORY_BYTES_MAX
+    try:
+        return re2.compile(text.encode(), options)
+    except re2.error as error:
+        (reason,) = error.args
+        reason = reason.decode(errors="replace") if isinstance(reason, bytes) else str(reason)
+        if "too large" in reason:
+            reason = f"it needs more than the limit of {PATTERN_MEMORY_BYTES_MAX:,} bytes"
+        raise ValueError(shortened(reason)) from None

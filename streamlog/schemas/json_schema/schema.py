@@ -1,0 +1,69 @@
+"""Implements the interface of a schema for JSON Schema."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from datetime import date, time
+from decimal import Decimal
+from typing import Any, Self
+from uuid import UUID
+
+from streamlog.schemas.errors import InvalidPayload, shortened, shown
+from streamlog.schemas.json_schema.documents import Document
+from streamlog.schemas.json_schema.inclusion import Inclusion
+from streamlog.schemas.json_schema.nodes import link
+from streamlog.schemas.json_schema.validation import Validator
+from streamlog.schemas.json_text import InvalidJson, dumps, json_scalar, load_schema, loads
+from streamlog.schemas.limits import LimitExceeded, payload_budget
+from streamlog.schemas.schema import Comparison, Schema, SchemaType
+
+
+class JsonSchema(Schema):
+    """A JSON schema. Its payloads are JSON in UTF-8."""
+
+    schema_type = SchemaType.JSON
+
+    def __init__(self, text: str, references: Mapping[str, Self]) -> None:
+        super().__init__(references)
+        source = load_schema(text)
+        documents = {name: other.document for name, other in references.items()}
+        self.document: Document = Document(source, documents)
+        self._root, self._weight = link(self.document)
+        self.canonical = dumps(source)
+        self.normalized = dumps(source, sort_keys=True)
+
+    def decode(self, payload: bytes, *, native: bool = False) -> Any:
+        try:
+            value = loads(payload.decode())
+            # Even a short payload may have to be tried against each of many alternatives.
+            Validator(payload_budget(len(payload), extra=4 * self._weight)).check(self._root, value)
+        except UnicodeDecodeError:
+            raise InvalidPayload("is not valid UTF-8") from None
+        except (InvalidJson, LimitExceeded) as error:
+            raise InvalidPayload(str(error)) from None
+        return value
+
+    def encode(self, value: Any, message: str | None = None) -> bytes:
+        try:
+            payload = json.dumps(
+                value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_as_text
+            ).encode()
+        except (ValueError, TypeError, RecursionError) as error:
+            raise InvalidPayload(f"cannot be written as JSON ({shortened(str(error))})") from None
+        self.validate(payload)
+        return payload
+
+    def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
+        return Inclusion(comparison).problems(self._root, (writer._root,))
+
+
+def _as_text(value: Any) -> Any:
+    """Write Python's types as the other formats decode them."""
+    if isinstance(value, date | time):
+        return value.isoformat()
+    if isinstance(value, Decimal | UUID):
+        return str(value)
+    if isinstance(value, bytes):
+        return json_scalar(value)
+    raise TypeError(f"JSON has no type for {shown(value)}")

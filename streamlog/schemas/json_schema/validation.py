@@ -1,0 +1,208 @@
+"""Checks a JSON value against a graph of subschemas, within a budget."""
+
+from __future__ import annotations
+
+import operator
+from fractions import Fraction
+from itertools import islice
+from typing import Any, Final
+
+from streamlog.schemas.errors import InvalidPayload, shortened, shown
+from streamlog.schemas.json_schema.nodes import KINDS, SIZE_KEYWORDS, Node, value_key
+from streamlog.schemas.limits import Budget
+
+_KIND_OF_TYPE: Final = {
+    type(None): "null",
+    bool: "boolean",
+    int: "integer",
+    float: "number",
+    str: "string",
+    list: "array",
+    dict: "object",
+}
+_NUMBER_BOUNDS: Final = {
+    "minimum": (operator.ge, "at least"),
+    "maximum": (operator.le, "at most"),
+    "exclusiveMinimum": (operator.gt, "greater than"),
+    "exclusiveMaximum": (operator.lt, "less than"),
+}
+_UNITS: Final = {"string": "characters", "array": "items", "object": "properties"}
+_STEPS_PER_DIVISION: Final = 8
+
+Evaluated = set[str | int]
+"""The properties or items of a value that some keyword has looked at."""
+
+
+def kind_of(value: Any) -> str:
+    """Return the kind of a value that was parsed from JSON."""
+    return "integer" if type(value) is float and value.is_integer() else _KIND_OF_TYPE[type(value)]
+
+
+def is_multiple(number: int | float, divisor: int | float) -> bool:
+    """Divide the numbers as they were written, so that 0.3 is a multiple of 0.1."""
+    return Fraction(str(number)) % Fraction(str(divisor)) == 0
+
+
+class Validator:
+    """Checks values until its budget is spent. Its methods then raise `LimitExceeded`."""
+
+    def __init__(self, budget: Budget) -> None:
+        self._budget = budget
+
+    def accepts(self, node: Node, value: Any, depth: int) -> bool:
+        return not isinstance(self._attempt(node, value, depth), InvalidPayload)
+
+    def check(self, node: Node, value: Any, depth: int = 0) -> Evaluated:
+        """Raise `InvalidPayload` unless the value is valid."""
+        self._budget.spend(1, depth)
+        kind = kind_of(value)
+        if kind not in node.kinds:
+            if not node.kinds:
+                raise InvalidPayload("is not allowed by the schema")
+            hidden = "integer" if "number" in node.kinds else ""
+            types = " or ".join(name for name in KINDS if name in node.kinds and name != hidden)
+            raise InvalidPayload(f"must have the type {types}, but it is {_brief(value)}")
+        if node.values is not None and self._key(value) not in node.values:
+            allowed = ", ".join(map(_brief, islice(node.values.values(), 5)))
+            more = ", …" * (len(node.values) > 5)
+            raise InvalidPayload(f"must be one of [{allowed}{more}], but it is {_brief(value)}")
+        if node.bounds:
+            _check_bounds(node, value, kind)
+        evaluated: Evaluated = set()
+        if kind == "object":
+            self._object(node, value, evaluated, depth + 1)
+        elif kind == "array":
+            self._array(node, value, evaluated, depth + 1)
+        elif kind == "string":
+            if node.pattern and not node.pattern.matches(value, self._budget):
+                raise InvalidPayload(f"must match the pattern {shown(node.pattern.source)}")
+        elif node.multiple_of is not None and kind in ("integer", "number"):
+            self._budget.spend(_STEPS_PER_DIVISION)
+            if not is_multiple(value, node.multiple_of):
+                raise InvalidPayload(f"must be a multiple of {shown(node.multiple_of)}")
+        if node.all_of or node.any_of or node.one_of or node.negated or node.condition:
+            self._combinations(node, value, evaluated, depth + 1)
+        if kind == "object" and node.unevaluated_properties:
+            self._rest(node.unevaluated_properties, value, value, evaluated, depth + 1)
+        elif kind == "array" and node.unevaluated_items:
+            self._rest(node.unevaluated_items, value, range(len(value)), evaluated, depth + 1)
+        return evaluated
+
+    def _attempt(self, node: Node, value: Any, depth: int) -> Evaluated | InvalidPayload:
+        try:
+            return self.check(node, value, depth)
+        except InvalidPayload as error:
+            self._budget.spend(1)
+            return error.with_traceback(None)
+
+    def _child(self, node: Node, parent: Any, step: str | int, depth: int) -> None:
+        try:
+            self.check(node, parent[step], depth)
+        except InvalidPayload as error:
+            error.path.insert(0, step)
+            raise
+
+    def _rest(self, node: Node, value: Any, steps: Any, evaluated: Evaluated, depth: int) -> None:
+        for step in steps:
+            if step not in evaluated:
+                self._child(node, value, step, depth)
+                evaluated.add(step)
+
+    def _key(self, value: Any) -> str:
+        key = value_key(value)
+        self._budget.spend(1 + len(key) // (64 if isinstance(value, str) else 4))
+        return key
+
+    def _object(self, node: Node, value: dict[str, Any], evaluated: Evaluated, depth: int) -> None:
+        self._budget.spend((len(value) + len(node.required)) // 8)
+        for name in node.required:
+            if name not in value:
+                raise InvalidPayload("is required, but it is missing", [name])
+        for name in value:
+            if name in node.properties:
+                self._child(node.properties[name], value, name, depth)
+                evaluated.add(name)
+            for pattern, child in node.pattern_properties.items():
+                if pattern.matches(name, self._budget):
+                    self._child(child, value, name, depth)
+                    evaluated.add(name)
+            if node.property_names and not self.accepts(node.property_names, name, depth):
+                raise InvalidPayload("has a name that 'propertyNames' does not allow", [name])
+            for other in node.dependent_required.get(name, ()):
+                self._budget.spend(1)
+                if other not in value:
+                    raise InvalidPayload(
+                        f"is required when '{shortened(name)}' is present", [other]
+                    )
+        if node.other_properties:
+            self._rest(node.other_properties, value, value, evaluated, depth)
+        for name in value if node.dependent_schemas else ():
+            if name in node.dependent_schemas:
+                evaluated |= self.check(node.dependent_schemas[name], value, depth)
+
+    def _array(self, node: Node, value: list[Any], evaluated: Evaluated, depth: int) -> None:
+        for index in range(min(len(value), len(node.prefix_items))):
+            self._child(node.prefix_items[index], value, index, depth)
+            evaluated.add(index)
+        if node.other_items:
+            self._rest(node.other_items, value, range(len(value)), evaluated, depth)
+        if node.unique_items and len({self._key(item) for item in value}) < len(value):
+            raise InvalidPayload("must not have the same item twice")
+        if node.contains:
+            found = [n for n, item in enumerate(value) if self.accepts(node.contains, item, depth)]
+            lowest, highest = node.bounds.get("minContains", 1), node.bounds.get("maxContains")
+            if len(found) < lowest or (highest is not None and len(found) > highest):
+                limit = f"at least {lowest}" if len(found) < lowest else f"at most {highest}"
+                raise InvalidPayload(f"must have {limit} items that match 'contains'")
+            if node.contains_evaluates:
+                evaluated.update(found)
+
+    def _combinations(self, node: Node, value: Any, evaluated: Evaluated, depth: int) -> None:
+        for child in node.all_of:
+            evaluated |= self.check(child, value, depth)
+        for keyword, children in (("anyOf", node.any_of), ("oneOf", node.one_of)):
+            results = [self._attempt(child, value, depth) for child in children]
+            matches = [result for result in results if isinstance(result, set)]
+            if children and not matches:
+                raise _most_helpful(keyword, children, results, kind_of(value))
+            if keyword == "oneOf" and len(matches) > 1:
+                raise InvalidPayload("matches more than one of the schemas in 'oneOf'")
+            evaluated.update(*matches)
+        if node.negated and self.accepts(node.negated, value, depth):
+            raise InvalidPayload("must not match the schema in 'not'")
+        if node.condition:
+            test, then, otherwise = node.condition
+            result = self._attempt(test, value, depth)
+            if isinstance(result, set):
+                evaluated |= result | self.check(then, value, depth)
+            else:
+                evaluated |= self.check(otherwise, value, depth)
+
+
+def _check_bounds(node: Node, value: Any, kind: str) -> None:
+    if kind in SIZE_KEYWORDS:
+        lowest, highest = (node.bounds.get(key, len(value)) for key in SIZE_KEYWORDS[kind])
+        if not lowest <= len(value) <= highest:
+            limit = f"at least {lowest}" if len(value) < lowest else f"at most {highest}"
+            raise InvalidPayload(f"must have {limit} {_UNITS[kind]}, but it has {len(value)}")
+    elif kind in ("integer", "number"):
+        for keyword, (holds, words) in _NUMBER_BOUNDS.items():
+            if keyword in node.bounds and not holds(value, bound := node.bounds[keyword]):
+                raise InvalidPayload(f"must be {words} {shown(bound)}, but it is {shown(value)}")
+
+
+def _most_helpful(
+    keyword: str, children: list[Node], errors: list[Any], kind: str
+) -> InvalidPayload:
+    """Return the error of the only alternative for this kind of value, or a general one."""
+    fitting: list[InvalidPayload] = [
+        error for child, error in zip(children, errors, strict=True) if kind in child.kinds
+    ]
+    if len(fitting) == 1:
+        return fitting[0]
+    return InvalidPayload(f"matches none of the schemas in '{keyword}'")
+
+
+def _brief(value: Any) -> str:
+    """Describe a value in constant time, because an alternative may fail many times."""
+    return f"an {kind_of(value)}" if isinstance(value, list | dict) else shown(value)

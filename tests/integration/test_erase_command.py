@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shlex
 import signal
 
 import pytest
@@ -115,6 +116,14 @@ def test_an_erasure_removes_the_bytes_of_trimmed_records(cluster):
     assert "also deletes the latest records of keys" in trim.stderr
     erase = shell.decided("topic", "erase", "table", "--key=ada", "--yes")
     assert "--key option 1 would match records with double quotes" in erase.stderr
+    unconfirmed = shell.decided("topic", "erase", "table", '--key="ada"')
+    assert (unconfirmed.returncode, "last record of partition 0." in unconfirmed.stderr) == (
+        2,
+        True,
+    )
+    cure = shlex.split(unconfirmed.stderr.partition("| streamlog ")[2].splitlines()[0])
+    shell.ok(*cure, stdin="NULL\n")
+    assert "last record" not in shell.decided("topic", "erase", "table", '--key="ada"').stderr
 
 
 @pytest.mark.quick

@@ -18,6 +18,7 @@ from streamlog.cli.output import Output, OutputOption, counted, note, say
 from streamlog.cli.progress import Progress, StatusLine
 from streamlog.cli.remote import client_of
 from streamlog.cli.target import Target
+from streamlog.cli.topics.change import policy_of
 from streamlog.cli.topics.erase_keys import (
     KeyEncoding,
     Place,
@@ -26,7 +27,13 @@ from streamlog.cli.topics.erase_keys import (
     read_keys,
     tidied,
 )
-from streamlog.cli.topics.erase_text import NOT_COUNTED, check_line, remaining, report_text
+from streamlog.cli.topics.erase_text import (
+    NOT_COUNTED,
+    check_line,
+    last_records_text,
+    remaining,
+    report_text,
+)
 from streamlog.model.cluster_version import COMPACTION, version_needed
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.erasure import reference_problem
@@ -117,11 +124,8 @@ async def erase(
         raise CommandFailed(problem, EXIT_USAGE)
     await _check_erasable(admin, topic)
     guesses = {each: tidied(each) for each in keys} if key_encoding is KeyEncoding.TEXT else {}
-    found = (
-        await _count(target, topic, set(keys).union(*guesses.values(), map(quoted, keys)))
-        if count
-        else None
-    )
+    sought = set(keys).union(*guesses.values(), map(quoted, keys))
+    found, last_keys = await _count(target, topic, sought) if count else (None, {})
     records = None if found is None else sum(found[each] for each in keys)
     unmatched = None if found is None else [keys[each] for each in keys if not found[each]]
     _note_doubts(keys, guesses, found)
@@ -133,6 +137,9 @@ async def erase(
         if allow_unmatched:
             note(missed)
     is_refused = bool(unmatched) and not allow_unmatched
+    ended = None if found is None else sorted(n for n, last in last_keys.items() if last in keys)
+    if not is_refused and ended != [] and "compact" in await policy_of(admin, topic):
+        note(last_records_text(topic, ended))
     if dry_run:
         content = {
             "topic": topic,
@@ -203,24 +210,31 @@ async def _check_erasable(admin: Admin, topic: str) -> None:
         raise CommandFailed(version_needed("erasures", COMPACTION, version))
 
 
-async def _count(target: Target, topic: str, keys: Collection[bytes]) -> Counter[bytes] | None:
-    """Count the records of each key, or return None if the user may not read the topic."""
+async def _count(
+    target: Target, topic: str, keys: Collection[bytes]
+) -> tuple[Counter[bytes] | None, dict[int, bytes | None]]:
+    """Return the number of records of each key, and the key of each partition's last record.
+
+    The numbers are None if the user may not read the topic.
+    """
     from streamlog.client import ClientError, PermissionDenied
 
     found: Counter[bytes] = Counter()
+    last_keys: dict[int, bytes | None] = {}
     try:
         async with client_of(target) as client, Progress() as progress:
             async for record in client.read(topic):
                 progress.records += 1
+                last_keys[record.partition] = record.key
                 if record.key in keys:
                     found[record.key] += 1
     except PermissionDenied as error:
         note(f"the topic could not be read: {error.message}")
-        return None
+        return None, {}
     except ClientError:
         note("nothing was erased, because the topic could not be read; --no-count skips that step")
         raise
-    return found
+    return found, last_keys
 
 
 def _note_doubts(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
@@ -89,6 +90,28 @@ def remaining(report: ErasureReport) -> list[str]:
 def check_line(topic: str, receipt: str) -> str:
     """Return the command that checks an erasure."""
     return f"streamlog topic check-erasure {topic} {receipt}"
+
+
+def last_records_text(topic: str, partitions: Sequence[int] | None) -> str:
+    """Warn that these partitions will end in a hole. None means that they are not known.
+
+    The example suits both programs: Faust decodes each key as JSON, and Quix Streams refuses a
+    record without that header.
+    """
+    if partitions is None:
+        what, where = "may remove the last record of a partition", "each partition"
+    elif len(partitions) == 1:
+        what, where = f"removes the last record of partition {partitions[0]}", "that partition"
+    else:
+        numbers = ", ".join(map(str, partitions))
+        what, where = f"removes the last record of partitions {numbers}", "each of them"
+    return (
+        f"{topic} is compacted, and the erasure {what}. A program that restores its state from the"
+        " topic, such as Faust or Quix Streams, then waits until another record is produced. To"
+        f" prevent that, produce any other record to {where}, such as a tombstone of an unused key:"
+        f"\n  echo NULL | streamlog produce {topic} --partition {partitions[0] if partitions else 0}"
+        " --key '\"unused\"' --null NULL --header __column_family__=default"
+    )
 
 
 def _counts_text(report: ErasureReport, unmatched: str) -> str:

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import re
 from collections.abc import Hashable, ItemsView, Iterator, Mapping, Sequence, ValuesView
 from contextlib import suppress
 from functools import partial
@@ -35,7 +36,7 @@ from streamlog.client.arguments import (
 )
 from streamlog.client.connections.cluster_metadata import CallPolicy
 from streamlog.client.consume.record_source import Deserializer
-from streamlog.client.errors import ClientError, WrongUse, closed, copy_of, defect
+from streamlog.client.errors import ClientError, ConnectionLost, WrongUse, closed, copy_of, defect
 from streamlog.client.home import Home
 from streamlog.client.log import LOG
 from streamlog.client.security import Security
@@ -49,6 +50,11 @@ CHECK_MS: Final = 5_000
 """The pause between checks while nobody calls `catch_up`."""
 TRUSTED_SHARE: Final = 0.5
 """The share of `delete.retention.ms` that a table relies on. The rest allows for wrong clocks."""
+_GRPC_PREAMBLE: Final = re.compile(
+    r"failed to connect to all addresses; last error: (\w+: )?(ipv[46]:\S+ )?"
+    r"(Failed to connect to remote host: )?(connect: )?"
+)
+"""The words with which gRPC begins the reason why a connection failed."""
 
 
 class Table(Mapping[Any, Any]):
@@ -335,7 +341,7 @@ class Table(Mapping[Any, Any]):
                     self._end(error)
                     await self._reader.stop()
                     return
-                self._last_error = error
+                self._last_error = self._explained(error)
                 self._wake_callers()
                 await asyncio.sleep(PAUSE_MS / 1_000)
             else:
@@ -344,6 +350,20 @@ class Table(Mapping[Any, Any]):
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_MS / 1_000):
                     await self._wanted.wait()
+
+    def _explained(self, error: ClientError) -> ClientError:
+        """Name the table in the error of an outage, which otherwise has only a node's address."""
+        if not isinstance(error, ConnectionLost):
+            return error
+        what = "catch up" if self._last_good_check else "be loaded"
+        return type(error)(
+            f"the table of topic {self._topic} cannot {what}, because the cluster is not available:"
+            f" {_GRPC_PREAMBLE.sub('', error.message)}",
+            reason=error.reason,
+            code=error.code,
+            metadata={"topic": self._topic, **error.metadata},
+            retriable=error.retriable,
+        )
 
     async def _check(self, since_ms: float) -> None:
         """Make the contents complete. The tombstones that they need were all there at `since_ms`."""

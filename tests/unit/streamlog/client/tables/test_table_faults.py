@@ -1,11 +1,19 @@
 """Tables whose topic, permissions or cluster change, on nodes in virtual time."""
 
 import asyncio
+import socket
 from dataclasses import replace
 
 import pytest
 
-from streamlog.client import ConnectionLost, Operation, PermissionDenied, TopicUnknown
+from streamlog.client import (
+    CallPolicy,
+    ConnectionLost,
+    Operation,
+    PermissionDenied,
+    Table,
+    TopicUnknown,
+)
 from tests.support.simulated.client_world import on_topic, simulated
 from tests.support.simulated.table_world import MAY_READ, TOPIC, until, waiting_changes
 
@@ -54,7 +62,7 @@ async def test_without_a_cluster_it_serves_old_values_and_says_so(world):
     await world.write((b"a", b"2"))
     with pytest.raises(TimeoutError, match="accounts has not caught up within 2000 ms"):
         await table.catch_up(timeout_ms=2_000)
-    with pytest.raises(ConnectionLost):
+    with pytest.raises(ConnectionLost, match="the table of topic accounts cannot catch up"):
         await table.catch_up()
     assert table == {b"a": b"1"}
     assert table.staleness_ms > 30_000
@@ -62,6 +70,19 @@ async def test_without_a_cluster_it_serves_old_values_and_says_so(world):
     world.fabric.unblock_all()
     await table.catch_up()
     assert (table, table.last_error) == ({b"a": b"2"}, None)
+
+
+async def test_loading_from_a_dead_cluster_names_the_topic_and_the_address():
+    with socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{not_listening.getsockname()[1]}"
+        with pytest.raises(ConnectionLost) as caught:
+            await Table(address, TOPIC, policy=CallPolicy(total_timeout_ms=500)).__aenter__()
+    text = str(caught.value)
+    assert text.startswith("the table of topic accounts cannot be loaded")
+    assert address in text or "in time" in text  # A slow machine may not get as far as connecting.
+    assert "ipv4" not in text
+    assert caught.value.retriable
 
 
 @simulated

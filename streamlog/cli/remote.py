@@ -247,6 +247,9 @@ def _failure_of(error: ClientError, target: Target) -> CommandFailed:
             f"{error.reason}: the cluster at {target.bootstrap} requires a login; give "
             "--user and --password-file, or --token-file, or a profile that has them"
         )
+    if error.reason == Reason.INVALID_CONFIG.name and {"near", "allowed"} & set(error.metadata):
+        # The name or the value is wrong. A setting that needs a newer cluster has neither detail.
+        return CommandFailed(str(error), EXIT_USAGE)
     if isinstance(error, TlsFailed):
         return CommandFailed(security.with_flags(str(error)))
     if not isinstance(error, ConnectionLost):

@@ -762,6 +762,25 @@ def test_a_retention_without_a_unit_is_pointed_out(shell: Shell) -> None:
     assert shell.run("topic", "delete", "no-unit", "--yes").returncode == 0
 
 
+def test_kafkas_value_for_no_limit_is_accepted(shell: Shell) -> None:
+    keys = "max.compaction.lag.ms", "retention.ms"
+    shell.create("copied", *(f"--config={key}=9223372036854775807" for key in keys))
+    settings = json.loads(shell.ok("topic", "describe", "copied", "-o", "json"))["settings"]
+    assert [row["value"] for row in settings if row["setting"] in keys] == ["-1", "-1"]
+
+
+def test_records_without_keys_are_refused_with_the_options_that_give_keys(shell: Shell) -> None:
+    shell.create("keyed", "--config=cleanup.policy=compact")
+    refused = shell.decided("produce", "keyed", "-f", "csv", stdin="id,n\na,1\n")
+    assert (refused.returncode, "line 2: INVALID_BATCH" in refused.stderr) == (1, True)
+    assert "--key-field" in refused.stderr
+    assert "--key-separator" in refused.stderr
+    assert "cleanup.policy" not in refused.stderr
+    shell.ok("produce", "keyed", "--key-separator", ":", "--null", "NULL", stdin="bob:NULL\n")
+    tombstone = json.loads(shell.ok("consume", "keyed", "--from=start", "-e", "-o", "json"))
+    assert (tombstone["key"], tombstone["value"]) == ("bob", None)
+
+
 def test_changes_that_endanger_a_compacted_topic_are_pointed_out(shell: Shell) -> None:
     shell.create("state", "--config=cleanup.policy=compact")
     alter = ("topic", "alter", "state", "--unset=cleanup.policy")

@@ -33,13 +33,15 @@ from streamlog.cli.topics.leaders import (
 )
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
-from streamlog.model.settings.setting import Setting, readable
+from streamlog.model.settings.setting import IntegerSetting, Setting, readable
 from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS, UNLIMITED, TopicConfig
 
 NO_RETENTION = (
     "retention.ms and retention.bytes do not apply, because cleanup.policy is compact."
     " To apply them too, set it to compact,delete."
 )
+_KAFKAS_UNLIMITED = str(2**63 - 1)
+"""Kafka's tools print this for a setting without a limit, and people copy it from there."""
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -308,6 +310,8 @@ def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> d
         if key in parsed:
             raise CommandFailed(f"{key} is given twice", EXIT_USAGE)
         setting = settings.get(key)
+        if value == _KAFKAS_UNLIMITED and isinstance(setting, IntegerSetting):
+            value = value if setting.unlimited is None else str(setting.unlimited)
         try:
             parsed[key] = value if setting is None else setting.format(setting.parse(value))
         except StreamlogError as error:

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from streamlog.client import ClientError, RecordMetadata, RecordRejected
+from streamlog.model.errors import Reason
 
 Delivery = Callable[[RecordMetadata | None, ClientError | None], None]
 """A callback that receives a record's location or its error."""
 Observer = Callable[[int, RecordMetadata | None, ClientError | None], None]
 """A callback that receives a line's number, and its record's location or error."""
+_GIVE_KEYS: Final = (
+    "give every record a key, with --key-field for CSV and JSON, or --key-separator for lines"
+)
 
 
 class Deliveries:
@@ -72,10 +77,10 @@ class Deliveries:
         self._batch_error = error
         index = error.metadata["record_index"]
         is_culprit = index == str(self._batch_index)
-        message = error.message.replace(
-            f"the record at index {index} of the batch",
-            "this record" if is_culprit else "another record of its batch",
-        )
+        which = "this record" if is_culprit else "another record of its batch"
+        message = error.message.replace(f"the record at index {index} of the batch", which)
+        if error.reason == Reason.INVALID_BATCH.name and (topic := error.metadata.get("topic")):
+            message = f"{which} has no key, and topic {topic!r} is compacted: {_GIVE_KEYS}"
         own = RecordRejected(message, reason=error.reason, code=error.code, metadata=error.metadata)
         if is_culprit and (self.culprit is None or line < self.culprit[0]):
             self.culprit = line, own

@@ -50,6 +50,7 @@ class Status:
             holds_retention=queue.config.hold_retention and not self._why_no_hold(),
         )
         status.unread_is_upper_bound = status.unread > 0 and self._leaves_out_offsets()
+        status.ready_is_upper_bound = status.ready + status.delayed > 0 and self._is_compacted()
         status.backlog = status.ready + status.leased + status.delayed + status.unread
         status.problems.extend(list(filter(None, self._problems(status)))[:PROBLEMS_MAX])
         return pb.QueueDescription(
@@ -61,9 +62,12 @@ class Status:
         )
 
     def _leaves_out_offsets(self) -> bool:
-        topics = filter(None, map(self._view.topic, self._queue.topics))
         filters = (each.filter.ByteSize() for each in self._queue.definition.bindings)
-        return any(filters) or any(topic.config.compacts for topic in topics)
+        return any(filters) or self._is_compacted()
+
+    def _is_compacted(self) -> bool:
+        topics = filter(None, map(self._view.topic, self._queue.topics))
+        return any(topic.config.compacts for topic in topics)
 
     def _problems(self, status: pb.QueueStatus) -> Iterator[str]:
         queue = self._queue

@@ -120,7 +120,7 @@ class QueueTotals(_message.Message):
     def __init__(self, deliveries: _Optional[int] = ..., redeliveries: _Optional[int] = ..., acknowledged: _Optional[int] = ..., dead_letters: _Optional[int] = ..., expired: _Optional[int] = ..., deleted: _Optional[int] = ..., purged: _Optional[int] = ..., filtered: _Optional[int] = ..., redriven: _Optional[int] = ...) -> None: ...
 
 class QueueStatus(_message.Message):
-    __slots__ = ("ready", "leased", "delayed", "dead", "unread", "oldest_age_ms", "waiting_receivers", "paused", "problems", "totals", "coordinator", "backlog", "retention_used_percent", "holds_retention", "unread_is_upper_bound")
+    __slots__ = ("ready", "leased", "delayed", "dead", "unread", "oldest_age_ms", "waiting_receivers", "paused", "problems", "totals", "coordinator", "backlog", "retention_used_percent", "holds_retention", "unread_is_upper_bound", "ready_is_upper_bound")
     READY_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     DELAYED_FIELD_NUMBER: _ClassVar[int]
@@ -136,6 +136,7 @@ class QueueStatus(_message.Message):
     RETENTION_USED_PERCENT_FIELD_NUMBER: _ClassVar[int]
     HOLDS_RETENTION_FIELD_NUMBER: _ClassVar[int]
     UNREAD_IS_UPPER_BOUND_FIELD_NUMBER: _ClassVar[int]
+    READY_IS_UPPER_BOUND_FIELD_NUMBER: _ClassVar[int]
     ready: int
     leased: int
     delayed: int
@@ -151,7 +152,8 @@ class QueueStatus(_message.Message):
     retention_used_percent: int
     holds_retention: bool
     unread_is_upper_bound: bool
-    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., dead: _Optional[int] = ..., unread: _Optional[int] = ..., oldest_age_ms: _Optional[int] = ..., waiting_receivers: _Optional[int] = ..., paused: _Optional[str] = ..., problems: _Optional[_Iterable[str]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., coordinator: _Optional[int] = ..., backlog: _Optional[int] = ..., retention_used_percent: _Optional[int] = ..., holds_retention: bool = ..., unread_is_upper_bound: bool = ...) -> None: ...
+    ready_is_upper_bound: bool
+    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., dead: _Optional[int] = ..., unread: _Optional[int] = ..., oldest_age_ms: _Optional[int] = ..., waiting_receivers: _Optional[int] = ..., paused: _Optional[str] = ..., problems: _Optional[_Iterable[str]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., coordinator: _Optional[int] = ..., backlog: _Optional[int] = ..., retention_used_percent: _Optional[int] = ..., holds_retention: bool = ..., unread_is_upper_bound: bool = ..., ready_is_upper_bound: bool = ...) -> None: ...
 
 class QueueDescription(_message.Message):
     __slots__ = ("name", "definition", "status", "created_at_ms", "owner")

@@ -538,7 +538,7 @@ def test_trimming(shell: Shell) -> None:
     before = starts()
     preview = shell.ok("topic", "trim", "old", "--before", "end", "--dry-run")
     assert preview.splitlines()[0].split() == ["partition", "start", "new", "start", "deleted"]
-    assert "would delete up to" in preview
+    assert "would delete 12 records" in preview
     refused = shell.run("topic", "trim", "old", "--before", "end", stdin="y\n")
     assert refused.returncode == 2
     assert "this needs --yes" in refused.stderr
@@ -565,7 +565,7 @@ def test_trimming(shell: Shell) -> None:
     assert (wrong.returncode, "old has partitions 0 to 1, not 5" in wrong.stderr) == (2, True)
     code, shown = at_a_terminal(shell, "topic", "trim", "old", "--before", "end", typed=b"n\n")
     assert code == 1
-    assert "delete up to" in shown
+    assert "delete 6 records" in shown
     assert "nothing was done" in shown
     code, shown = at_a_terminal(shell, "topic", "trim", "old", "--before", "end", typed=b"y\n")
     assert (code, "deleted " in shown) == (0, True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import html
 import random
 import re
@@ -18,6 +19,7 @@ from streamlog.client.sync import Client
 from streamlog.tools.console import search
 from streamlog.tools.console.application import FORM_BYTES_MAX, PAGES
 from streamlog.tools.console.sessions import KEPT_MAX
+from streamlog.tools.local_cluster import LocalCluster
 from tests.support.console_markup import MARKUP, OTHERS, SHOWN, plant
 from tests.support.processes.console_process import COMMAND, Visitor, console, text_of
 from tests.support.processes.node_processes import free_addresses, until
@@ -396,3 +398,33 @@ def test_the_command_says_what_stands_in_its_way(tmp_path):
         "import sys; sys.modules['uvicorn'] = None; from streamlog.cli.main import main; main()"
     )
     assert "pip install '.[all]'" in told(command=[sys.executable, "-c", absent, "console"])
+
+
+def test_the_backlog_of_a_compacted_topic_is_marked_as_an_upper_bound(client, visitor):
+    admin = client.admin()
+    admin.create_topic("bounded", partitions=1, config={"cleanup.policy": "compact"})
+    fill(client, "bounded", 3)
+    admin.create_queue("bounded", topic="bounded")
+    until(lambda: admin.describe_queue("bounded").ready == 3, "the queue has read the records")
+    assert "Backlog ≤ 3 Ready ≤ 3" in visitor.read("/queue", queue="bounded")
+    assert "≤ 3 ≤ 3" in visitor.read("/queues", q="bounded")
+
+
+def test_the_queue_that_holds_compaction_back_is_named(tmp_path, monkeypatch):
+    monkeypatch.setenv("STREAMLOG_RETENTION_CHECK_MS", "200")
+    cluster = LocalCluster(tmp_path, 1)
+    try:
+        asyncio.run(cluster.start())
+        node = cluster.addresses[1]
+        with Client(node) as client, console(node) as address, Visitor(address) as visitor:
+            admin = client.admin()
+            admin.create_queue("jobs", partitions=1, settings={"hold.retention": True})
+            eager = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1"}
+            admin.alter_topic("jobs", config=eager)
+            fill(client, "jobs", 3)
+            named = re.compile(r"waiting No cleaning .* still needs the records \(jobs\)")
+            until(
+                lambda: named.search(visitor.read("/topic/partitions", topic="jobs")), "it is named"
+            )
+    finally:
+        cluster.kill_all()

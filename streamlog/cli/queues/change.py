@@ -226,7 +226,8 @@ async def _drop(
 ) -> None:
     state = await admin.describe_queue(queue)
     count = state.ready + state.leased + state.delayed + state.dead + state.unread
-    what = f"{queue} with {'up to ' if state.unread else ''}{counted(count, 'message')}"
+    bound = "up to " if state.unread or state.ready_is_upper_bound else ""
+    what = f"{queue} with {bound}{counted(count, 'message')}"
     if not dry_run:
         await confirm(f"{verb} queue {what} at {target.bootstrap}?", yes=yes)
         await (admin.purge_queue if verb == "purge" else admin.delete_queue)(queue)

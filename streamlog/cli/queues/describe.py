@@ -43,7 +43,7 @@ async def list_queues(
     'streamlog queue describe' explains the columns, and says why a queue is PAUSED or DEGRADED.
     """
     rows = [
-        {**_row(each), "topics": [binding.topic for binding in each.bindings]}
+        {**_row(each, output), "topics": [binding.topic for binding in each.bindings]}
         for each in await admin.list_queues(prefix)
     ]
     none = f"no queue's name begins with {prefix!r}" if prefix else NO_QUEUES.format("NAME")
@@ -55,6 +55,7 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
 
     The backlog is the sum of four counts. Ready messages wait for a worker, leased ones are with a
     worker, delayed ones wait for their retry, and unread ones have not been read from the topics yet.
+    A count that begins with <= is an upper bound, because of a filter or a compacted topic.
     Dead letters are counted up to 1,000: 'waiting' have been neither redriven nor purged, and
     'not stored yet' are on their way to the dead-letter topic. Totals count from the queue's creation.
     """
@@ -62,7 +63,7 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
     waiting, in_sqs = await _dead_letters_waiting(admin, details)
     content = {
         **asdict(details),
-        **_row(details),
+        **_row(details, output),
         **definition_of(details),
         "dead_letters_waiting": waiting,
     }
@@ -79,8 +80,8 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
         *(f"! {printable(each)}" for each in findings),
     ]
     counts = table([content], [*_COUNTS, "waiting_receivers"])
-    if details.unread_is_upper_bound:
-        counts += "\nUNREAD and BACKLOG are upper bounds, because of a filter or a compacted topic."
+    if details.backlog_is_upper_bound:
+        counts += "\nThe counts with <= are upper bounds, because of a filter or a compacted topic."
     at_least = "at least " if waiting == DEAD_LETTERS_COUNTED_MAX and not in_sqs else ""
     stored = "an unknown number" if waiting is None else f"{at_least}{waiting:,}"
     dead = f"dead letters: {stored} waiting, {details.dead:,} not stored yet"
@@ -147,9 +148,12 @@ async def watch_queues(
         named = [await admin.describe_queue(name) for name in queues or ()]
         seen = {(q.name, q.created_at_ms): q for q in named or await admin.list_queues()}
         now_s = time.monotonic()
-        rows = [_row(q) | _rates(before.get(key), q, now_s - before_s) for key, q in seen.items()]
+        rows = [
+            _row(q, output) | _rates(before.get(key), q, now_s - before_s)
+            for key, q in sorted(seen.items(), key=lambda each: -each[1].backlog)
+        ]
         before, before_s = seen, now_s
-        return sorted(rows, key=lambda row: -row["backlog"])
+        return rows
 
     await watch(look, draw_list(output, "queue"), interval, output, number=number)
 
@@ -178,9 +182,19 @@ def definition_text(content: dict[str, Any]) -> str:
     return "\n\n".join(table(rows) for rows in tables if rows)
 
 
-def _row(queue: QueueDescription) -> dict[str, Any]:
+def _row(queue: QueueDescription, output: Output) -> dict[str, Any]:
+    """Return the queue's state and counts. A table marks upper bounds, and JSON has a field."""
     state = "PAUSED" if queue.paused else "DEGRADED" if queue.problems else "RUNNING"
-    return {"queue": queue.name, "state": state, **{name: getattr(queue, name) for name in _COUNTS}}
+    row = {"queue": queue.name, "state": state, **{name: getattr(queue, name) for name in _COUNTS}}
+    if output is Output.JSON:
+        return row | {"backlog_is_upper_bound": queue.backlog_is_upper_bound}
+    bounds = {
+        "backlog": queue.backlog_is_upper_bound,
+        "ready": queue.ready_is_upper_bound,
+        "delayed": queue.ready_is_upper_bound,
+        "unread": queue.unread_is_upper_bound,
+    }
+    return row | {name: f"<={row[name]}" for name, is_so in bounds.items() if is_so and row[name]}
 
 
 def _rates(was: QueueDescription | None, now: QueueDescription, seconds: float) -> dict[str, Any]:

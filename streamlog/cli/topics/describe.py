@@ -9,7 +9,7 @@ import typer
 
 from streamlog.cli.completion import TopicName
 from streamlog.cli.operators.cluster import partition_row
-from streamlog.cli.operators.replicas import replicas_of, size_of
+from streamlog.cli.operators.replicas import answer_of, replicas_of, size_of
 from streamlog.cli.output import (
     Cell,
     Output,
@@ -29,7 +29,7 @@ from streamlog.model.places import TIMES
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS
 from streamlog.model.text import records_text
-from streamlog.tools.doctor.cleaning import remarks, state_of
+from streamlog.tools.doctor.cleaning import holders_of, is_held, remarks, state_of
 from streamlog.tools.doctor.replicas import by_partition, counts_records, in_sync
 
 if TYPE_CHECKING:
@@ -37,6 +37,10 @@ if TYPE_CHECKING:
 
 _DENSE: Final = "dense offsets: yes (they begin at 0, and only records take offsets)"
 _HOLES: Final = "\nThe counts are upper bounds, because removed records leave holes in the offsets."
+_REWRITTEN: Final = (
+    "\nThe counts are upper bounds, because the cleaner has rewritten records. Merging removes no"
+    " record,\nbut a node cannot tell it from an erasure or an earlier compaction, which leave holes."
+)
 _NOT_DENSE: Final = "dense offsets: no (elections and trims take offsets too)"
 
 
@@ -74,8 +78,9 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     Each setting shows whether its value is the topic's own or the default. A replica whose node
     does not answer is left out of the list and the sizes, and does not count as in sync.
 
-    The output says whether the topic has dense offsets. If it does and it is not compacted, the
-    record counts are exact. Otherwise they are upper bounds.
+    The output says whether the topic has dense offsets. If it does, the record counts are exact,
+    unless the topic is compacted, or its records were merged or erased. Otherwise they are upper
+    bounds.
 
     For a topic that is compacted or otherwise cleaned, a further table shows how far each replica
     is, and what delays it.
@@ -108,6 +113,7 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     columns = [
         count if name == "records_at_most" else name for name in rows[0] if name != "records"
     ]
+    policy = next((each.value for each in described.config if each.key == POLICY), "delete")
     parts = [table(rows, columns)]
     if stored:
         parts.append(
@@ -118,10 +124,11 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
         )
     parts.append(_DENSE if described.dense_offsets else _NOT_DENSE)
     if described.dense_offsets and stored and not is_exact:
-        parts[-1] += _HOLES
-    parts += _cleaning_text(stored)
+        parts[-1] += _HOLES if "compact" in policy else _REWRITTEN
+    queues = await answer_of(admin.list_queues()) if is_held(stored) else None
+    parts += _cleaning_text(stored, holders_of(topic, queues or ()))
     parts.append(table(settings, ["setting", "value", "from"]))
-    if any((each.key, each.value) == (POLICY, "compact") for each in described.config):
+    if policy == "compact":
         parts.append(NO_RETENTION)
     say(
         "\n\n".join(parts),
@@ -136,7 +143,8 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
             "partitions": rows,
             "replicas": replica_rows,
             "cleaning": [
-                {"partition": r.partition, "node": r.node_id, "state": state_of(r)}
+                {"partition": r.partition, "node": r.node_id}
+                | {"state": state_of(r, held[topic, r.partition])}
                 | asdict(r.cleaning)
                 for r in stored
                 if r.cleaning
@@ -160,14 +168,15 @@ def _replica_row(replica: ReplicaDescription) -> dict[str, Any]:
     }
 
 
-def _cleaning_text(replicas: list[ReplicaDescription]) -> list[str]:
+def _cleaning_text(replicas: list[ReplicaDescription], holders: list[str]) -> list[str]:
     """Return the table of the cleaned replicas with its remarks, or nothing if there are none."""
+    peers = by_partition(replicas)
     cleaned = [(each, each.cleaning) for each in replicas if each.cleaning]
     rows = [
         {
             "partition": replica.partition,
             "node": replica.node_id,
-            "cleaner": state_of(replica),
+            "cleaner": state_of(replica, peers[replica.topic, replica.partition]),
             "compacted_below": cleaning.compacted_offset if cleaning.compacts else None,
             "cleaned_bytes": cleaning.cleaned_bytes,
             "uncleaned_bytes": cleaning.uncleaned_bytes,
@@ -178,7 +187,7 @@ def _cleaning_text(replicas: list[ReplicaDescription]) -> list[str]:
     lines = [
         f"partition {replica.partition}, node {replica.node_id}: {' '.join(found)}"
         for replica, cleaning in cleaned
-        if (found := remarks(cleaning))
+        if (found := remarks(cleaning, holders))
     ]
     return ["\n".join([table(rows), *lines])] if rows else []
 

@@ -8,15 +8,17 @@ import typer
 
 from streamlog.cli.completion import TopicName
 from streamlog.cli.confirm import confirm
+from streamlog.cli.operators.replicas import answer_of
 from streamlog.cli.options import DryRun, Partitions, Yes
-from streamlog.cli.output import Output, OutputOption, counted, note, say, table
+from streamlog.cli.output import Output, OutputOption, note, say, table
 from streamlog.cli.places import Bounds, Offsets, bounds_of, offsets_at
 from streamlog.cli.records.positions import parse_place
 from streamlog.cli.target import Target
 from streamlog.cli.topics.change import policy_of
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.places import PLACES, Place, TopicChoice, clipped
-from streamlog.model.text import first_of
+from streamlog.model.text import first_of, records_text
+from streamlog.tools.doctor.replicas import counts_records
 from streamlog.tools.records.selection import pairs_of
 
 if TYPE_CHECKING:
@@ -44,7 +46,7 @@ async def trim(
     The records are deleted permanently, and readers that were among them continue at the new start.
     Their bytes may stay in the nodes' files for a while, so a trim is not an erasure.
     Below cluster version 9, the batch that contains the position is kept whole.
-    The amount is reported in offsets. With dense offsets and without compaction, each is a record.
+    The amount is an upper bound if the offsets may have gaps, as in a compacted topic.
     """
     place = parse_place("--before", before)
     chosen = TopicChoice(topic, tuple(dict.fromkeys(partitions or ())) or None)
@@ -53,23 +55,24 @@ async def trim(
     doomed = {pair: start for pair, start in starts.items() if start > bounds[pair][0]}
     if doomed and "compact" in await policy_of(admin, topic):
         note(f"{topic} is compacted, so a trim also deletes the latest records of keys")
+    # Ask before the trim, which may delete the only records that have holes between them.
+    replicas = await answer_of(admin.describe_replicas(topic)) if doomed else None
+    is_bound = not counts_records(replicas or ())
     if doomed and not dry_run:
         rows, offsets = _rows(bounds, doomed)
         if not yes:
             typer.echo(table(rows), err=True)
         await confirm(
-            f"permanently delete up to {counted(offsets, 'offset')} of {topic} at "
+            f"permanently delete {records_text(offsets, is_bound)} of {topic} at "
             f"{target.bootstrap}?",
             yes=yes,
         )
         for pair, start in (await admin.trim(doomed)).items():
             starts[pair] = start
     rows, offsets = _rows(bounds, starts)
-    summary = f"deleted {counted(offsets, 'offset')}"
+    summary = f"{'would delete' if dry_run else 'deleted'} {records_text(offsets, is_bound)}"
     if not offsets:
         summary = "nothing is before that"
-    elif dry_run:
-        summary = f"would delete up to {counted(offsets, 'offset')}"
     say(
         f"{table(rows)}\n{summary}",
         {"topic": topic, "dry_run": dry_run, "let_go": offsets, "partitions": rows},

@@ -44,12 +44,13 @@ class QueueTotals:
     `expired`, `deleted`, `purged` and `filtered`.
 
     Attributes:
-        deliveries: Leases that were granted.
+        deliveries: Leases that were granted. They include leases that no worker received, because
+            their records turned out to be compacted, erased or deleted.
         redeliveries: Deliveries that were not the first of their message.
         acknowledged: Messages that a worker has acknowledged.
         dead_letters: Messages that were stored in the dead-letter topic.
         expired: Messages that were skipped because they had expired.
-        deleted: Messages that retention or an operator deleted from their topic first.
+        deleted: Messages that retention, compaction or an operator deleted from their topic first.
         purged: Messages that were dropped by a purge, or because their topic was unbound.
         filtered: Records that passed none of the queue's filters.
         redriven: Dead letters that entered the queue again.
@@ -94,6 +95,8 @@ class QueueDescription:
         holds_retention: Whether the queue keeps retention from deleting its backlog.
         unread_is_upper_bound: Whether `unread` and `backlog` may include offsets that will not become
             messages, because the queue has a filter or one of its topics is compacted.
+        ready_is_upper_bound: Whether `ready`, `delayed` and `backlog` may include messages whose
+            records compaction has removed since the queue read them.
     """
 
     name: str
@@ -117,6 +120,12 @@ class QueueDescription:
     retention_used_percent: int = 0
     holds_retention: bool = False
     unread_is_upper_bound: bool = False
+    ready_is_upper_bound: bool = False
+
+    @property
+    def backlog_is_upper_bound(self) -> bool:
+        """Whether the queue may have fewer messages than `backlog` says."""
+        return self.unread_is_upper_bound or self.ready_is_upper_bound
 
 
 class QueueOperations:

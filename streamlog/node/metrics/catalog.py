@@ -878,7 +878,8 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_queue_backlog_messages",
                 _G,
-                "All messages of a queue that are ready, leased, delayed or unread.",
+                "All messages of a queue that are ready, leased, delayed or unread. It is an upper"
+                " bound if the queue has a filter or a compacted topic.",
                 "If it grows, add workers.",
                 QUEUE,
             ),

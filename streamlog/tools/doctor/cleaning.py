@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.text import duration_text
+from streamlog.tools.doctor.finding import first_of
 
 if TYPE_CHECKING:
-    from streamlog.client import ReplicaCleaning, ReplicaDescription
+    from streamlog.client import QueueDescription, ReplicaCleaning, ReplicaDescription
 
 LATE_MS: Final = 30 * 60_000
 """A pass or an order that has waited for this long needs attention."""
@@ -30,11 +32,16 @@ class State(StrEnum):
     BEHIND = "behind"
     POSTPONED = "postponed"
     CLEANING = "cleaning"
+    WAITING = "waiting"
+    """The partition's leader cannot give an order that is due, but this needs no attention yet."""
     UP_TO_DATE = "up to date"
 
 
-def state_of(replica: ReplicaDescription) -> State | None:
-    """Return the worst state that applies, or None if the replica is not cleaned."""
+def state_of(replica: ReplicaDescription, peers: Iterable[ReplicaDescription] = ()) -> State | None:
+    """Return the worst state that applies, or None if the replica is not cleaned.
+
+    `peers` are the replicas of its partition. Only their leader knows that an order is postponed.
+    """
     if (cleaning := replica.cleaning) is None:
         return None
     applies = {
@@ -43,16 +50,34 @@ def state_of(replica: ReplicaDescription) -> State | None:
         State.BEHIND: cleaning.due_ms >= LATE_MS,
         State.POSTPONED: cleaning.postponed_ms >= LATE_MS,
         State.CLEANING: cleaning.due_ms > 0 or cleaning.refuses_readers,
+        State.WAITING: any(r.cleaning and r.cleaning.postponed_by for r in (replica, *peers)),
     }
     return next((state for state, is_so in applies.items() if is_so), State.UP_TO_DATE)
 
 
-def postponement(cleaning: ReplicaCleaning) -> str:
-    """Return a clause that says why the leader gives no order."""
-    return _POSTPONEMENTS.get(cleaning.postponed_by, f"it waits for: {cleaning.postponed_by}")
+def is_held(replicas: Iterable[ReplicaDescription]) -> bool:
+    """Return whether a queue keeps the leader of one of these replicas from giving an order."""
+    return any(each.cleaning and each.cleaning.postponed_by == "queue" for each in replicas)
 
 
-def remarks(cleaning: ReplicaCleaning) -> list[str]:
+def holders_of(topic: str, queues: Iterable[QueueDescription]) -> list[str]:
+    """Return the names of the topic's queues that have `hold.retention` and unfinished messages."""
+    return [
+        queue.name
+        for queue in queues
+        if queue.holds_retention
+        and (queue.backlog or queue.dead)
+        and any(each.topic == topic for each in queue.bindings)
+    ]
+
+
+def postponement(cleaning: ReplicaCleaning, holders: Sequence[str]) -> str:
+    """Return a clause that says why the leader gives no order. See `holders_of` for `holders`."""
+    why = _POSTPONEMENTS.get(cleaning.postponed_by, f"it waits for: {cleaning.postponed_by}")
+    return f"{why} ({first_of(holders)})" if holders and cleaning.postponed_by == "queue" else why
+
+
+def remarks(cleaning: ReplicaCleaning, holders: Sequence[str]) -> list[str]:
     """Return a sentence for each thing that delays the cleaning, or that the delay causes."""
     found = []
     if cleaning.failure:
@@ -64,6 +89,6 @@ def remarks(cleaning: ReplicaCleaning) -> list[str]:
     if cleaning.postponed_by:
         found.append(
             f"No cleaning has been ordered for {duration_text(cleaning.postponed_ms)}, because"
-            f" {postponement(cleaning)}."
+            f" {postponement(cleaning, holders)}."
         )
     return found

@@ -16,7 +16,8 @@ from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
 from streamlog.tools.console.cluster import by_lag, lags_of, storage_of, traffic_charts
 from streamlog.tools.console.visit import Page, Visit
-from streamlog.tools.doctor.cleaning import remarks, state_of
+from streamlog.tools.doctor.cleaning import holders_of, is_held, remarks, state_of
+from streamlog.tools.doctor.replicas import by_partition
 
 PARTITIONS_MAX: Final = 10_000
 REPLICAS_MAX: Final = 7
@@ -96,13 +97,20 @@ async def partitions(visit: Visit) -> Response:
     )
     stored = replicas.value or {}
     listed = (stored.get((p.partition, node)) for p in shown.rows for node in p.replica_node_ids)
+    peers, holders = by_partition(stored.values()), []
+    if is_held(stored.values()):
+        holders = holders_of(name, (await visit.survey("queues", admin.list_queues)).value or ())
     return visit.page(
         "topic_partitions.html",
         **top | more,
         partitions=shown,
         bounds=bounds.value or {},
         replicas=stored,
-        cleaned=[(r, state_of(r), remarks(r.cleaning)) for r in listed if r and r.cleaning],
+        cleaned=[
+            (r, state_of(r, peers[name, r.partition]), remarks(r.cleaning, holders))
+            for r in listed
+            if r and r.cleaning
+        ],
         traffic=traffic,
         charts=traffic_charts(traffic.value or []),
     )

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from streamlog.model.errors import Reason
 from streamlog.model.text import duration_text, size_text
-from streamlog.tools.doctor.cleaning import State, postponement, state_of
+from streamlog.tools.doctor.cleaning import State, holders_of, is_held, postponement, state_of
 from streamlog.tools.doctor.facts import Facts
 from streamlog.tools.doctor.finding import Symptom, command
 
@@ -110,19 +110,20 @@ def cleaner_behind(facts: Facts) -> Iterator[Symptom]:
 def compaction_postponed(facts: Facts) -> Iterator[Symptom]:
     """Find the partitions whose leader has long been unable to order a compaction."""
     for replica, cleaning in _in_state(facts, State.POSTPONED):
+        holders = holders_of(replica.topic, facts.queues) if is_held([replica]) else []
         yield Symptom(
             f"node {replica.node_id} has ordered no cleaning of {_name(replica)} for"
-            f" {duration_text(cleaning.postponed_ms)}, because {postponement(cleaning)}",
+            f" {duration_text(cleaning.postponed_ms)}, because {postponement(cleaning, holders)}",
             _end_postponement(cleaning),
-            command("queue list") if cleaning.postponed_by == "queue" else "",
+            command("queue describe", holders[0]) if holders else "",
         )
 
 
 def _end_postponement(cleaning: ReplicaCleaning) -> str:
     if cleaning.postponed_by == "queue":
         return (
-            "Find the queue that reads this topic and has hold.retention. Start more workers for"
-            " it, or unset hold.retention if it may skip values that were overwritten."
+            "Start more workers for that queue, or unset its hold.retention if it may skip values"
+            " that were overwritten."
         )
     if cleaning.postponed_by == "clock":
         return "Enable NTP on all machines, and start the nodes that are down."

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from streamlog.model.access.entries import USER
 from streamlog.model.text import counted, duration_text
 from streamlog.tools.doctor.facts import DEAD_LETTERS_MAX, Facts
 from streamlog.tools.doctor.finding import Symptom, command, first_of
 from streamlog.tools.doctor.subscriptions import HELD_MS
+
+if TYPE_CHECKING:
+    from streamlog.client import QueueDescription
 
 UNATTENDED_MS: Final = 300_000
 """A queue has no workers if a message has been ready for this long and nobody asks for it."""
@@ -33,7 +36,7 @@ def queue_near_retention(facts: Facts) -> Iterator[Symptom]:
     """Find the queues whose oldest message has used up more than half of its topic's retention."""
     for queue in sorted(facts.queues, key=lambda each: -each.retention_used_percent):
         if queue.retention_used_percent > RETENTION_PERCENT_MAX and not queue.holds_retention:
-            bound = "up to " if queue.unread_is_upper_bound else ""
+            bound = "up to " if queue.backlog_is_upper_bound else ""
             lost = f"; it has had {counted(queue.totals.deleted, 'message')} deleted before their delivery"
             yield Symptom(
                 f"queue {queue.name} has a backlog of {bound}{counted(queue.backlog, 'message')}, and the"
@@ -62,7 +65,7 @@ def queue_paused(facts: Facts) -> Iterator[Symptom]:
         if queue.paused:
             yield Symptom(
                 f"queue {queue.name} is paused {queue.paused}",
-                "When its workers can process messages again, resume the queue.",
+                f"When its workers can process messages again, resume the queue. {_risk(queue)}",
                 command("queue alter", queue.name, unset="paused"),
             )
 
@@ -72,12 +75,23 @@ def queue_without_workers(facts: Facts) -> Iterator[Symptom]:
     for queue in sorted(facts.queues, key=lambda each: -each.oldest_age_ms):
         attended = queue.leased or queue.delayed or queue.waiting_receivers
         if queue.ready and not (attended or queue.paused) and queue.oldest_age_ms >= UNATTENDED_MS:
+            bound = "up to " if queue.ready_is_upper_bound else ""
             yield Symptom(
-                f"queue {queue.name} has no workers, and {counted(queue.ready, 'message')} ready,"
+                f"queue {queue.name} has no workers, and {bound}{counted(queue.ready, 'message')} ready,"
                 f" the oldest from {duration_text(queue.oldest_age_ms)} ago",
-                "Start its workers. If nobody needs the queue any more, delete it.",
+                f"Start its workers. {_risk(queue)} If nobody needs the queue any more, delete it.",
                 command("queue delete", queue.name),
             )
+
+
+def _risk(queue: QueueDescription) -> str:
+    """Return a sentence that says what happens while the queue's messages wait."""
+    if queue.holds_retention:
+        return (
+            "Until then its topics grow, because hold.retention keeps retention and compaction from"
+            " removing its messages."
+        )
+    return "Until then, retention or compaction may remove the waiting messages."
 
 
 def subscription_held(facts: Facts) -> Iterator[Symptom]:

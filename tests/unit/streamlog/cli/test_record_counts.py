@@ -1,10 +1,12 @@
 """Counts of records are exact where the offsets are dense, and marked as upper bounds elsewhere."""
 
 import json
+import re
 
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
+from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.console.cluster import _storage
 from tests.support.simulated.doctor_world import DoctorWorld
 
@@ -66,3 +68,42 @@ def test_the_count_of_an_old_topic_is_an_upper_bound(world):
     described = world.type("streamlog topic describe orders")
     assert "\nup to 8 records, " in described
     assert "dense offsets: no" in described
+
+
+def test_merging_is_not_said_to_remove_records(world):
+    world.type("streamlog topic alter orders --set merge.batches=true --set segment.ms=1s")
+    for _ in range(2):
+        world.write(3)
+        world.run(40)
+    described = world.type("streamlog topic describe orders")
+    assert "\nup to 13 records, " in described
+    assert "Merging removes no record" in described
+    assert "removed records leave holes" not in described
+
+
+@pytest.mark.parametrize(("policy", "amount"), [("delete", "3"), ("compact", "up to 3")])
+def test_a_trim_counts_records(world, policy, amount):
+    world.type(f"streamlog topic alter orders --set cleanup.policy={policy}")
+    trim = "streamlog topic trim orders --before 6"
+    assert f"\nwould delete {amount} records\n" in world.type(f"{trim} --dry-run")
+    with pytest.raises(CommandFailed, match=f"permanently delete {amount} records of orders"):
+        world.type(trim)
+    assert f"\ndeleted {amount} records\n" in world.type(f"{trim} --yes")
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_the_backlog_of_a_compacted_topic_is_an_upper_bound_after_it_was_read(world, policy):
+    world.type(f"streamlog topic alter orders --set cleanup.policy={policy}")
+    world.type("streamlog queue create jobs --topic orders")
+    world.run(2)
+    is_bound = policy == "compact"
+    (listed,) = json.loads(world.type("streamlog queue list -o json"))
+    described = json.loads(world.type("streamlog queue describe jobs -o json"))
+    (watched,) = json.loads(world.type("streamlog queue watch -n 1 -o json"))["queues"]
+    for row in (listed, described, watched):
+        assert (row["backlog"], row["unread"], row["backlog_is_upper_bound"]) == (7, 0, is_bound)
+    count = "<=7" if is_bound else "7"
+    for command in ("list", "describe jobs"):
+        assert re.search(rf"\s{count} +{count} +0 +0 +0 ", world.type(f"streamlog queue {command}"))
+    assert f"backlog={count} ready={count} " in world.type("streamlog queue watch -n 1")
+    assert ("up to 7" in world.type("streamlog queue purge jobs --dry-run")) == is_bound

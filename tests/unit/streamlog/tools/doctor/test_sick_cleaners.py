@@ -160,19 +160,35 @@ def test_a_leader_that_refuses_readers_is_critical(world_of):
     world.finds("cleaner_behind", "node_out_of_service")
 
 
-@proves("compaction_postponed", "queue list")
+@proves("compaction_postponed", "queue describe")
 def test_a_queue_postpones_compaction(world_of):
     world = world_of(groups_partitions=1)
     world.type("streamlog queue create jobs --topic orders --set hold.retention=true")
+    world.type("streamlog queue create bystander --topic orders")
+    world.type("streamlog queue create elsewhere --set hold.retention=true")
+    world.write(1, "elsewhere")
     compact(world)
     fill(world, keys=20)
     (postponed,) = world.finds("compaction_postponed")
     assert re.match(r"node 1 .* of orders/0 for .*, because a queue with hold", postponed.problem)
-    assert re.search(r"jobs .*orders", world.type(postponed.command))
+    assert postponed.problem.endswith("still needs the records (jobs)")
+    assert world.type(postponed.command).startswith("jobs: RUNNING")
     assert metrics(world)["postponed_seconds"] >= 5
     world.type("streamlog queue alter jobs --unset hold.retention")
     world.run(5)
     assert (world.findings(), metrics(world)["removed_records_total"]) == ([], 180)
+
+
+def test_a_held_partition_is_not_up_to_date_on_any_replica(world_of, monkeypatch):
+    monkeypatch.setattr(cleaning, "LATE_MS", 3_600_000)
+    world = world_of(3, groups_partitions=1)
+    world.type("streamlog queue create jobs --topic orders --set hold.retention=true")
+    compact(world)
+    fill(world, count=20, keys=2)
+    world.run(4)
+    assert [row["state"] for row in described(world)["cleaning"]] == ["waiting"] * 3
+    assert "still needs the records (jobs)." in world.type("streamlog topic describe orders")
+    assert world.findings() == []
 
 
 def test_an_uncertain_time_postpones_compaction(world_of):

@@ -386,6 +386,22 @@ def test_a_queue_has_no_workers(cluster_of):
     world.finds()
 
 
+@pytest.mark.parametrize("holds", [False, True])
+def test_what_an_idle_queue_risks_depends_on_its_hold(cluster_of, monkeypatch, holds):
+    monkeypatch.setattr("streamlog.tools.doctor.checks.queues.UNATTENDED_MS", 0)
+    world = cluster_of(1)
+    world.type("streamlog topic alter orders --set cleanup.policy=compact")
+    world.type(f"streamlog queue create work --topic orders --set hold.retention={holds}")
+    world.write(2, key=b"k")
+    (alone,) = world.finds("queue_without_workers")
+    world.type("streamlog queue alter work --set paused=true")
+    (paused,) = world.finds("queue_paused")
+    for text in map(str, (alone, paused)):
+        assert ("may remove" in text or "may delete" in text) != holds
+        assert ("keeps retention and compaction from" in text) == holds
+    assert "up to 2 messages ready" in alone.problem
+
+
 @proves("queue_problem", "queue describe")
 def test_the_topic_of_a_queue_is_gone(cluster_of):
     world = cluster_of(1)

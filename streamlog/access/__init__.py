@@ -5,6 +5,7 @@
 - `session` applies the same checks to a Kafka connection, which logs in only once.
 - `login` verifies passwords, and `authenticator` verifies tokens, keys and certificates.
 - `permit` checks one call against the ACLs.
+- `owners` checks the ACLs for work that is done on a user's behalf, later or on another node.
 - `quotas` keeps the rate limits, and `stream_throttle` applies them to a stream.
 - `audit` records logins, refusals and changes.
 

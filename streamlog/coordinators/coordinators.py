@@ -47,6 +47,17 @@ class Coordinators(ABC, Generic[CoordinatorT]):
         self._replicas_changed.set()
         self._tasks.start(self._follow_replicas(), f"coordinators of {self.topic.name}")
 
+    def _start_once_topic_exists(self) -> None:
+        """Do what `start` does, but run no task until the topic exists."""
+
+        def follow() -> None:
+            self._replicas_changed.set()
+            if self.topic.known and not self._tasks:
+                self._tasks.start(self._follow_replicas(), f"coordinators of {self.topic.name}")
+
+        self._cluster.on_replicas_changed(follow)
+        follow()
+
     async def stop(self) -> None:
         """Stop all coordinators, which ends their streams."""
         await self._tasks.stop()

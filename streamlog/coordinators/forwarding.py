@@ -32,9 +32,10 @@ class Forwarding(Generic[CoordinatorT]):
         view: ClusterView,
         calls: LeaderCalls,
         coordinators: Coordinators[CoordinatorT],
+        cluster_version: int = QUEUES,
     ) -> None:
-        """Name the feature in `what`, which appears in error messages."""
-        self._what, self._view = what, view
+        """Name the feature in `what` for error messages, and give the cluster version it needs."""
+        self._what, self._view, self._cluster_version = what, view, cluster_version
         self._calls, self._coordinators = calls, coordinators
 
     async def _partition_of(self, key: str) -> PartitionId:
@@ -44,10 +45,10 @@ class Forwarding(Generic[CoordinatorT]):
     async def _internal_topic(self) -> Topic:
         state = self._view.state
         assert state is not None  # Calls are refused until the node has joined its cluster.
-        if state.cluster_version < QUEUES:
+        if state.cluster_version < self._cluster_version:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
-                version_needed(self._what, QUEUES, state.cluster_version),
+                version_needed(self._what, self._cluster_version, state.cluster_version),
             )
         return await self._coordinators.topic.ensured()
 

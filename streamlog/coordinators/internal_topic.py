@@ -28,12 +28,15 @@ def partition_of(key: str, partition_count: int) -> int:
 class InternalTopic:
     """Finds an internal topic, and creates it on first use.
 
-    Every internal topic takes its numbers of partitions and replicas from the creating node's
-    settings for consumer groups. Replicas are limited to the number of nodes.
+    An internal topic takes its number of replicas from the creating node's settings for consumer
+    groups, and its number of partitions too, unless `partition_count` is given. Replicas are limited
+    to the number of nodes.
     """
 
-    def __init__(self, name: str, settings: LiveSettings, cluster: Cluster) -> None:
-        self.name = name
+    def __init__(
+        self, name: str, settings: LiveSettings, cluster: Cluster, partition_count: int = 0
+    ) -> None:
+        self.name, self._partition_count = name, partition_count
         self._settings, self._cluster = settings, cluster
         self._making = asyncio.Lock()
 
@@ -60,7 +63,7 @@ class InternalTopic:
         try:
             await self._cluster.create_topic(
                 self.name,
-                partition_count=now.groups_partitions,
+                partition_count=self._partition_count or now.groups_partitions,
                 replication_factor=min(now.groups_replication_factor, nodes),
                 overrides={
                     "retention.ms": UNLIMITED,

@@ -12,11 +12,11 @@ from __future__ import annotations
 import logging
 from typing import Final
 
+from streamlog.access.owners import lacking
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.shares import Shares
 from streamlog.queues.core.dispatcher import Dispatcher
-from streamlog.queues.owners import lacking
 
 OPEN_MESSAGES_MAX: Final = 2_000_000
 """The open messages of all queues on a node. Each takes a few hundred bytes."""

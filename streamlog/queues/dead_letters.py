@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from replication.ports import Clock
+from streamlog.access.owners import lacking
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.dead_letter import QUEUE_HEADER, TIMESTAMP_HEADER, dead_letter_headers
@@ -24,7 +25,6 @@ from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.allowance import lacking_on_topics
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.state import DEAD, SENDING
-from streamlog.queues.owners import lacking
 from streamlog.queues.redrive import as_delivered
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1.record_pb2 import Record

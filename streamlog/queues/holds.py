@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 
+from streamlog.access.owners import lacking
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.cluster_version import RETENTION_HOLDS
@@ -18,7 +19,6 @@ from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.queues.core.definition import HOLD_RETENTION, bound_topics
 from streamlog.queues.core.state import State, oldest_by_partition
-from streamlog.queues.owners import lacking
 from streamlog.queues.v1.leader_service_pb2 import Hold, HoldsRequest, HoldsResponse
 
 _LOG = logging.getLogger(__name__)

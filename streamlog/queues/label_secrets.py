@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from replication.ports import Call
+from streamlog.access.owners import lacking, owner_of
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.redaction import REDACTED, is_secret_name, redact_urls
-from streamlog.queues.owners import lacking, owner_of
 from streamlog.v1.queue_service_pb2 import DescribeQueueResponse
 
 _SNS_FILTER: Final = ".FilterPolicy"

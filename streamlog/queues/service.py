@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import Message
 
 from replication.ports import Call, Random, ServerStream, Service
+from streamlog.access.owners import owner_of
 from streamlog.access.permit import UserPermit
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.forwarding import Forwarding
@@ -44,7 +45,6 @@ from streamlog.queues.core.definition import (
 )
 from streamlog.queues.holds import holds_in
 from streamlog.queues.label_secrets import may_change, without_passwords
-from streamlog.queues.owners import owner_of
 from streamlog.queues.queue import Queue
 from streamlog.queues.v1.leader_service_pb2 import (
     Forwarded,

@@ -28,7 +28,7 @@ PURE_PACKAGES = (
 
 PURE_MODULES = (
     "streamlog/cluster/membership_rules.py",
-    *(f"streamlog/queues/schedule/{name}.py" for name in ("decisions", "sorted_items", "state")),
+    *(f"streamlog/queues/schedule/{name}.py" for name in ("decisions", "state")),
 )
 """The same, in packages that are not."""
 

@@ -17,6 +17,7 @@ from starlette.types import Receive, Scope, Send
 
 from streamlog.client import ClientError
 from streamlog.client.tasks import Tasks
+from streamlog.gateways.log import Log
 from streamlog.gateways.sqs import (
     move_tasks,
     permissions,
@@ -33,7 +34,6 @@ from streamlog.gateways.sqs.call import Action, Call
 from streamlog.gateways.sqs.errors import AwsError, as_aws_error
 from streamlog.gateways.sqs.fan_out import SAVE_S, FanOut
 from streamlog.gateways.sqs.keys import Keys
-from streamlog.gateways.sqs.log import Log
 from streamlog.gateways.sqs.moves import Moves
 from streamlog.gateways.sqs.parameters import Parameters
 from streamlog.gateways.sqs.protocols import Result

@@ -14,8 +14,8 @@ from dataclasses import replace
 from typing import Final
 
 from streamlog.client import AuthenticationFailed, ClientError
+from streamlog.gateways.log import Log
 from streamlog.gateways.sqs.keys import Keys
-from streamlog.gateways.sqs.log import Log
 from streamlog.gateways.sqs.notifications import Notification, deliver, in_steps
 from streamlog.gateways.sqs.resources import SNS, Labels, Resource
 from streamlog.gateways.sqs.store import CACHE_S, Store

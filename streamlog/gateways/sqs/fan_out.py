@@ -18,9 +18,9 @@ from typing import Final
 
 from streamlog.client import AuthenticationFailed, ClientError, PermissionDenied
 from streamlog.client.tasks import Tasks
+from streamlog.gateways.log import Log
 from streamlog.gateways.sqs.courier import Courier, Held
 from streamlog.gateways.sqs.keys import Keys
-from streamlog.gateways.sqs.log import Log
 from streamlog.gateways.sqs.notifications import destination_problem
 from streamlog.gateways.sqs.resources import SNS, Resource, guards_subscriptions
 from streamlog.gateways.sqs.store import Store

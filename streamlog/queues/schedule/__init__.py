@@ -11,5 +11,4 @@ the topic. Until then it is held: it stays pending, and the messages of other ow
 - `coordinator` runs one `sender` per topic, which appends the due messages.
 - `decisions` turns calls and the passing of time into changes, and `state` applies them.
 - `holds` finds the messages whose owners lack permission.
-- `sorted_items` is the immutable collection that the state uses.
 """

@@ -143,15 +143,7 @@ class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
                 coordinator.leading().wake_all()
 
     async def start(self) -> None:
-        """Follow the replicas of `__schedules`. No task runs until that topic exists."""
-
-        def follow() -> None:
-            self._replicas_changed.set()
-            if self.topic.known and not self._tasks:
-                self._tasks.start(self._follow_replicas(), f"coordinators of {SCHEDULES}")
-
-        self._cluster.on_replicas_changed(follow)
-        follow()
+        self._start_once_topic_exists()
 
     def make(self, group: ReplicatedGroup) -> ScheduleCoordinator:
         return self._make(group)

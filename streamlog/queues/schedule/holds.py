@@ -10,10 +10,10 @@ import logging
 from math import inf
 from typing import Final, NamedTuple
 
+from streamlog.access.owners import lacking
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
-from streamlog.queues.owners import lacking
 from streamlog.queues.schedule.state import Schedule
 from streamlog.queues.v1.owner_pb2 import Owner
 

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import Message
 
 from replication.ports import Call, Service
+from streamlog.access.owners import owner_of
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.forwarding import Forwarding
@@ -22,7 +23,6 @@ from streamlog.model.schedule import DELAY_DAYS_MAX, DELAY_MS_MAX, PAGE_MESSAGES
 from streamlog.partitions.keys import missing_key
 from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.partitions.partition import Partition
-from streamlog.queues.owners import owner_of
 from streamlog.queues.schedule import decisions, holds
 from streamlog.queues.schedule.coordinator import ScheduleCoordinator, ScheduleCoordinators
 from streamlog.queues.schedule.state import EMPTY, PENDING

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from replication.runtime.machine import Decision, StateMachine
 from replication.types import Position
-from streamlog.queues.schedule.sorted_items import SortedItems
+from streamlog.model.sorted_items import SortedItems
 from streamlog.queues.v1.schedules_pb2 import (
     ScheduleChange,
     ScheduleEntry,

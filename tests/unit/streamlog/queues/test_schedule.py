@@ -6,9 +6,10 @@ from random import Random
 import pytest
 
 from replication.ports import CallFailed
+from streamlog.model import sorted_items
 from streamlog.model.partitioning import default_partitioner
-from streamlog.queues.schedule import decisions, sorted_items
-from streamlog.queues.schedule.sorted_items import SortedItems
+from streamlog.model.sorted_items import SortedItems
+from streamlog.queues.schedule import decisions
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1.schedule_service_pb2 import ScheduleState
 from tests.support.simulated.queue_world import values

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 
 from streamlog.adapters.http import asgi_server as server
 from streamlog.client import Client
-from streamlog.gateways.sqs import application, log
+from streamlog.gateways import log
+from streamlog.gateways.sqs import application
 from streamlog.gateways.sqs.errors import AwsError
 from streamlog.gateways.sqs.keys import Keys, read_keys
 from streamlog.gateways.sqs.protocols import decode_form

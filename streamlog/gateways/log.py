@@ -1,4 +1,4 @@
-"""The gateway's own log: one line of JSON on standard error for each event.
+"""A gateway's own log: one line of JSON on standard error for each event.
 
 Callers can cause these events at will, so the log is bounded. Of equal events, the first of a minute
 is written at once, and the number of the others at the end of that minute. The bound is per source, so

@@ -33,6 +33,7 @@ FILES: Final = (
     "admin_service",
     "queue_service",
     "schedule_service",
+    "schema_service",
     "access_service",
     "record",
     "batch",

@@ -31,4 +31,5 @@ breaking:
     - replication
     - streamlog/cluster
     - streamlog/queues
+    - streamlog/registry
     - streamlog/storage

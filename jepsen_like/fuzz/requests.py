@@ -7,6 +7,7 @@ receives all of them, and its memory must not grow.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import asdict
@@ -59,24 +60,34 @@ def _check(lasting: ClosedNode, rng: Random) -> Iterator[str]:
 
 
 def fill(node: ClosedNode) -> dict[str, int]:
-    """Create the topics and consumer groups "shared" and "private", and return the topics' ids.
+    """Create the topics, consumer groups and subjects "shared" and "private". Return the topics' ids.
 
-    Alice gets all permissions on the topic and the consumer group "shared".
+    Alice gets all permissions on those named "shared".
     """
     topic_ids = {name: _fill(node, name) for name in ("shared", "private")}
-    node.ask("AlterAccess", put=[{"acl": _acl(kind, "shared")} for kind in ("TOPIC", "GROUP")])
+    kinds = ("TOPIC", "GROUP", "SUBJECT")
+    node.ask("AlterAccess", put=[{"acl": _acl(kind, "shared")} for kind in kinds])
     return topic_ids
 
 
 def _fill(node: ClosedNode, name: str) -> int:
-    """Create a topic with records and a consumer group with an offset. Return the topic's id."""
+    """Create a topic with records, a consumer group and a subject. Return the topic's id."""
     node.ask("CreateTopic", name=name, partition_count=2)
     topic_id: int = node.ask("GetMetadata", topics=[name]).topics[0].topic_id
     records = [{"partition": 0, "value": f"record of {name}".encode()}] * 2
     node.ask("Publish", topic=name, records=records)
     node.ask("FindCoordinator", group=name)
     node.ask("CommitOffsets", group=name, offsets=[{"topic_id": topic_id, "offset": 1}])
+    node.ask("RegisterSchema", subject=name, schema=_schema(name, "int"))
     return topic_id
+
+
+def _schema(name: str, kind: str, *, referring: bool = False) -> dict[str, Any]:
+    """Return an Avro schema, whose text only those who may read this subject should see."""
+    fields = [{"name": "field", "type": kind, "doc": f"record of {name}"}]
+    text = json.dumps({"type": "record", "name": f"{name}_{referring}", "fields": fields})
+    references = [{"name": f"{name}_False", "subject": name, "version": 1}] * referring
+    return {"schema_type": "SCHEMA_TYPE_AVRO", "text": text, "references": references}
 
 
 def _acl(kind: str, name: str) -> dict[str, Any]:
@@ -123,6 +134,9 @@ def _samples(rng: Random, method: str, name: str, topic_id: int) -> list[Any]:
             return [{rng.choice(("put", "put", "remove")): rng.sample(entries, 2)}]
         case "CreateTopic":
             return [{"name": rng.choice((name, "new")), "partition_count": 1, "config": config}]
+        case "AlterSubjectConfig":
+            settings = {"compatibility": rng.randrange(8), "mode": rng.randrange(5)}
+            return [{"subject": name, "set": settings, "unset": ["normalize"], "force": True}]
         case "GetMetricHistory":
             return [rng.choice(({}, {"topic": name}, {"group": name}, {"topic_rates": True}))]
         case "Produce":
@@ -147,7 +161,9 @@ def _samples(rng: Random, method: str, name: str, topic_id: int) -> list[Any]:
                 {"leave": {}},
             ][: rng.randint(1, 5)]
     by_name = {
-        **dict.fromkeys(("name", "topic", "group"), name),
+        **dict.fromkeys(("name", "topic", "group", "subject"), name),
+        "schema": _schema(name, rng.choice(("int", "long", "string")), referring=offset > 5),
+        "schema_id": rng.randint(1, 3),
         **dict.fromkeys(("min_protocol_version", "max_protocol_version"), 1),
         **dict.fromkeys(("node_id", "replication_factor", "page_size"), 1),
         "resource_type": "RESOURCE_TYPE_TOPIC",

@@ -20,7 +20,15 @@ from streamlog.access.quotas import Quotas
 from streamlog.access.session import Session
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.records import AlterAccess
-from streamlog.model.access.entries import ROLE, Acl, Operation, ResourceType, RoleMember, User
+from streamlog.model.access.entries import (
+    KAFKA_RESOURCE_TYPES,
+    ROLE,
+    Acl,
+    Operation,
+    ResourceType,
+    RoleMember,
+    User,
+)
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
@@ -90,7 +98,7 @@ class Access:
         A restart must not restore a user or a permission that was revoked.
         """
         user = User(ADMIN, self._ports.admin_credentials)
-        rights = (Acl(ROLE + ADMIN, Operation.ALL, each) for each in ResourceType)
+        rights = (Acl(ROLE + ADMIN, Operation.ALL, each) for each in KAFKA_RESOURCE_TYPES)
         command = AlterAccess((user, RoleMember(ADMIN, ADMIN), *rights), only_first=True)
         while (state := self._cluster.view.state) is None or not state.decoy_key:
             try:

@@ -92,6 +92,12 @@ class UserPermit(Permit):
         if self._changed is not None:
             self._changed()
 
+    def audit_denial(self, denial: StreamlogError) -> None:
+        """Record a denial that another node has decided for this call."""
+        principal = USER + self.identity.user
+        why = denial.message.removeprefix(f"{principal} ")
+        self._audit.refusal("access_denied", self._call, principal, why)
+
     @property
     def _each(self) -> Right:
         invariant(self._rule.each is not None, "no rule for entries", method=self._call.method)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -11,11 +10,19 @@ import typer
 
 from streamlog.cli import security
 from streamlog.cli.command import Command
-from streamlog.cli.completion import complete_profiles
-from streamlog.cli.http_endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
+from streamlog.cli.http_endpoint import (
+    Bind,
+    CaFile,
+    CertFile,
+    Endpoint,
+    KeyFile,
+    ProfileWithoutLogin,
+    Tls,
+    cluster_without_login,
+    lacking_extra,
+)
 from streamlog.cli.output import note
 from streamlog.cli.remote import Bootstrap
-from streamlog.cli.target import resolve_target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -49,16 +56,9 @@ def console(
     https_cert_file: CertFile = None,
     https_key_file: KeyFile = None,
     bootstrap: Bootstrap = None,
-    profile: Annotated[
-        str | None,
-        typer.Option(
-            metavar="NAME",
-            help="Use the addresses and the CA of this profile. Its login is never used.",
-            autocompletion=complete_profiles,
-        ),
-    ] = None,
-    ca_file: Annotated[str | None, security.option("ca_file")] = None,
-    tls: Annotated[bool | None, security.option("tls")] = None,
+    profile: ProfileWithoutLogin = None,
+    ca_file: CaFile = None,
+    tls: Tls = None,
     public_url: Annotated[
         str,
         typer.Option(
@@ -92,11 +92,7 @@ def console(
         raise CommandFailed(
             f"--allow-host {wrong[0]!r} must be a host name without a port or path", EXIT_USAGE
         )
-    target = resolve_target(bootstrap, profile, os.environ)
-    if target.note:
-        typer.echo(f"note: {target.note}", err=True)
-    texts = security.merged({"ca_file": ca_file, "tls": tls}, os.environ, target.of_profile)
-    trust = {key: text for key, text in texts.items() if key in ("ca_file", "tls")}
+    addresses, trust = cluster_without_login(bootstrap, profile, ca_file, tls)
     if endpoint.is_exposed and not endpoint.https:
         note(
             "passwords and records cross the network in clear text; give --https-cert-file,"
@@ -107,8 +103,8 @@ def console(
         stop = process.stop_signal()
         async with serving_console(
             endpoint,
-            target.bootstrap,
-            security.security_of(trust, ask=False),
+            addresses,
+            trust,
             host_names=[endpoint.host, *(allow_host or ())],
             read_only=read_only,
             users_only=endpoint.is_exposed and not insecure,
@@ -116,9 +112,7 @@ def console(
             trusted_proxies=trusted_proxy or (),
         ) as url:
             mode = ", read-only" if read_only else ""
-            typer.echo(
-                f"Console: {url}\n  of the cluster at {target.bootstrap}{mode}\nCtrl-C stops it."
-            )
+            typer.echo(f"Console: {url}\n  of the cluster at {addresses}{mode}\nCtrl-C stops it.")
             await stop.wait()
 
     process.run(main)

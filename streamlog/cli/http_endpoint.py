@@ -5,12 +5,18 @@ from __future__ import annotations
 import os
 import socket
 from pathlib import Path
-from typing import Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 
+from streamlog.cli import security
+from streamlog.cli.completion import complete_profiles
+from streamlog.cli.target import resolve_target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.hosts import is_loopback, split_address
+
+if TYPE_CHECKING:
+    from streamlog.client import Security
 
 Bind = Annotated[
     str,
@@ -22,6 +28,16 @@ CertFile = Annotated[
 KeyFile = Annotated[
     Path | None, typer.Option(metavar="FILE", help="The private key of the HTTPS certificate.")
 ]
+ProfileWithoutLogin = Annotated[
+    str | None,
+    typer.Option(
+        metavar="NAME",
+        help="Use the addresses and the CA of this profile. Its login is never used.",
+        autocompletion=complete_profiles,
+    ),
+]
+CaFile = Annotated[str | None, security.option("ca_file")]
+Tls = Annotated[bool | None, security.option("tls")]
 
 
 class Endpoint(NamedTuple):
@@ -76,6 +92,18 @@ class Endpoint(NamedTuple):
         """Return the URL with the port that the listener is actually bound to."""
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{'https' if self.https else 'http'}://{host}:{listener.getsockname()[1]}"
+
+
+def cluster_without_login(
+    bootstrap: str | None, profile: str | None, ca_file: str | None, tls: bool | None
+) -> tuple[str, Security]:
+    """Return the cluster's addresses and TLS settings, for a server whose callers bring logins."""
+    target = resolve_target(bootstrap, profile, os.environ)
+    if target.note:
+        typer.echo(f"note: {target.note}", err=True)
+    texts = security.merged({"ca_file": ca_file, "tls": tls}, os.environ, target.of_profile)
+    trust = {key: text for key, text in texts.items() if key in ("ca_file", "tls")}
+    return target.bootstrap, security.security_of(trust, ask=False)
 
 
 def lacking_extra(extra: str, *modules: str) -> str:

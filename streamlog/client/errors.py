@@ -258,6 +258,14 @@ class QueueExists(ClientError):
     """A queue with this name already exists and has a different definition."""
 
 
+class SchemaUnknown(ClientError):
+    """The subject, the version or the schema does not exist. `reason` says which of them."""
+
+
+class SchemaRejected(ClientError):
+    """A schema is invalid, too large, or incompatible with its subject. `reason` says which."""
+
+
 class FinalError(Exception):
     """Raise this in a queue's handler to make the message a dead letter without further attempts."""
 
@@ -356,6 +364,12 @@ _BY_REASON: Mapping[str, type[ClientError]] = {
     Reason.OFFSET_OUT_OF_RANGE.name: OffsetOutOfRange,
     Reason.UNKNOWN_QUEUE.name: QueueUnknown,
     Reason.QUEUE_EXISTS.name: QueueExists,
+    Reason.UNKNOWN_SUBJECT.name: SchemaUnknown,
+    Reason.UNKNOWN_SUBJECT_VERSION.name: SchemaUnknown,
+    Reason.UNKNOWN_SCHEMA.name: SchemaUnknown,
+    Reason.INVALID_SCHEMA.name: SchemaRejected,
+    Reason.SCHEMA_TOO_LARGE.name: SchemaRejected,
+    Reason.INCOMPATIBLE_SCHEMA.name: SchemaRejected,
     Reason.UNKNOWN_GROUP.name: GroupUnknown,
     Reason.GROUP_NOT_EMPTY.name: GroupInUse,
     Reason.GROUP_SUBSCRIBED.name: GroupInUse,

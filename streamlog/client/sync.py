@@ -220,7 +220,7 @@ def _hands_over(
 
 
 class Admin(_Blocking, aio=aio_admin.Admin):
-    """Manages topics, consumer groups, queues, access control and nodes, with blocking calls.
+    """Manages topics, consumer groups, queues, schemas, access and nodes, with blocking calls.
 
     Use it as a context manager. Every method can raise a ClientError, whose `reason` says why the
     node refused. An invalid argument raises TypeError or ValueError before anything is sent.
@@ -280,6 +280,19 @@ class Admin(_Blocking, aio=aio_admin.Admin):
     list_dead_letters = _waits(aio_admin.Admin.list_dead_letters)
     redrive_dead_letters = _waits(aio_admin.Admin.redrive_dead_letters)
     purge_dead_letters = _waits(aio_admin.Admin.purge_dead_letters)
+    register_schema = _waits(aio_admin.Admin.register_schema)
+    import_schema = _waits(aio_admin.Admin.import_schema)
+    find_schema = _waits(aio_admin.Admin.find_schema)
+    check_compatibility = _waits(aio_admin.Admin.check_compatibility)
+    get_schema = _waits(aio_admin.Admin.get_schema)
+    list_schema_uses = _waits(aio_admin.Admin.list_schema_uses)
+    list_subjects = _waits(aio_admin.Admin.list_subjects)
+    list_subject_versions = _waits(aio_admin.Admin.list_subject_versions)
+    get_subject_version = _waits(aio_admin.Admin.get_subject_version)
+    list_referrers = _waits(aio_admin.Admin.list_referrers)
+    delete_subject = _waits(aio_admin.Admin.delete_subject)
+    get_subject_config = _waits(aio_admin.Admin.get_subject_config)
+    alter_subject_config = _waits(aio_admin.Admin.alter_subject_config)
     alter_access = _waits(aio_admin.Admin.alter_access)
     create_user = _waits(aio_admin.Admin.create_user)
     set_password = _waits(aio_admin.Admin.set_password)

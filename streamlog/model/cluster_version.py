@@ -16,6 +16,7 @@ previous release.
 | 7 | runs of messages and reservations in the stored state of queues |
 | 8 | dense offsets in new topics (ADR 56) |
 | 9 | compaction, merging of batches, erasure, and trims inside a batch (ADR 57) |
+| 10 | the schema registry, and ACLs on subjects (ADR 59) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -31,7 +32,8 @@ RETENTION_HOLDS: Final = 6
 QUEUE_RUNS: Final = 7
 DENSE_OFFSETS: Final = 8
 COMPACTION: Final = 9
-NEWEST: Final = 9
+SCHEMA_REGISTRY: Final = 10
+NEWEST: Final = 10
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

@@ -179,7 +179,7 @@ class Reason(Enum):
         "Names that begin with `__` are reserved for internal topics. Users cannot create,"
         " change, write to or delete them.",
         "Choose another name. To change what an internal topic stores, use the calls for"
-        " consumer groups, queues or scheduled messages.",
+        " consumer groups, queues, scheduled messages or schemas.",
         metadata=("topic",),
     )
     # Leadership.
@@ -497,6 +497,92 @@ class Reason(Enum):
         " was cancelled.",
         "Choose another id. An id becomes free five minutes after its message was sent or"
         " cancelled.",
+    )
+    # The schema registry.
+    INVALID_SUBJECT_NAME = ReasonInfo(
+        INVALID_ARGUMENT,
+        "The subject's name is not valid. A name has 1 to 255 printable characters, is not `*`, and"
+        " does not begin with `:.` or `:*:`.",
+        "Choose another name.",
+        metadata=("subject",),
+    )
+    UNKNOWN_SUBJECT = ReasonInfo(
+        NOT_FOUND,
+        "No subject has this name, or all of its versions are soft-deleted.",
+        "Check the name, or register a schema under it.",
+        metadata=("subject",),
+    )
+    UNKNOWN_SUBJECT_VERSION = ReasonInfo(
+        NOT_FOUND,
+        "The subject has no version with this number, or the version is soft-deleted.",
+        "List the subject's versions, or ask for the latest one.",
+        metadata=("subject", "version"),
+    )
+    UNKNOWN_SCHEMA = ReasonInfo(
+        NOT_FOUND,
+        "No schema has this id, or the subject has no version with this schema.",
+        "Register the schema. If a record was written with another registry, [import that"
+        " registry's ids](../developers/schema-registry.md#import-another-registry).",
+        metadata=("subject", "schema_id"),
+    )
+    INVALID_SCHEMA = ReasonInfo(
+        INVALID_ARGUMENT,
+        "The schema breaks a rule of its format, is nested too deeply, or refers to a version that"
+        " does not exist.",
+        "Correct what the message names. Register a referenced schema before the schemas that"
+        " refer to it.",
+    )
+    SCHEMA_TOO_LARGE = ReasonInfo(
+        INVALID_ARGUMENT,
+        "The schema, or the total of the schemas that it refers to, is larger than the limit.",
+        "Shorten the schema, or split it into schemas that refer to each other.",
+    )
+    INCOMPATIBLE_SCHEMA = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The schema breaks the subject's compatibility level.",
+        "Change the schema as the message says, use a new subject, or change the subject's level.",
+        metadata=("subject", "compatibility"),
+    )
+    SCHEMA_CONFLICT = ReasonInfo(
+        ALREADY_EXISTS,
+        "The imported id or version number already belongs to another schema.",
+        "Delete the conflicting version permanently, and import again. Import into an empty"
+        " registry to avoid conflicts.",
+    )
+    SCHEMA_REFERENCED = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The version cannot be deleted, because another schema refers to it.",
+        "First delete the versions that have the schema `schema_id`.",
+        metadata=("schema_id",),
+    )
+    ALREADY_SOFT_DELETED = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The subject or the version is already soft-deleted.",
+        "No action is needed. To remove it, delete it permanently.",
+        metadata=("subject", "version"),
+    )
+    NOT_SOFT_DELETED = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The subject or the version cannot be deleted permanently, because it is not soft-deleted.",
+        "Soft-delete it first.",
+        metadata=("subject", "version"),
+    )
+    WRONG_SUBJECT_MODE = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The mode of the subject or of the registry does not allow the change. The error also"
+        " refuses the mode IMPORT while versions exist.",
+        "Set the mode that the message names, with `streamlog schema config`.",
+        metadata=("subject", "mode"),
+    )
+    REGISTRY_FULL = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The schema registry has reached its limit on size, or the subject its limit on versions.",
+        "Permanently delete versions that no stored record uses. See [Limits](limits.md).",
+    )
+    SCHEMA_PARSER_MISSING = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The node that leads the schema registry lacks a library for this type of schema.",
+        "Install the `schemas` extra on every node, and restart the nodes.",
     )
     # Limits and failures of the node.
     OVERLOADED = ReasonInfo(

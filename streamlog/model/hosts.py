@@ -2,6 +2,7 @@
 
 import ipaddress
 import re
+from collections.abc import Container
 
 PORT_MAX = 65_535
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.%]{2,64}\]|[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?)")
@@ -25,6 +26,18 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
+
+
+def is_known_host(header: str, names: Container[str] = ()) -> bool:
+    """Return whether an HTTP `Host` is an IP address, localhost or one of these lower-case names."""
+    host = header.lower()
+    name, colon, port = host.rpartition(":")
+    name = name if colon and port.isdigit() else host
+    try:
+        ipaddress.ip_address(name.removeprefix("[").removesuffix("]"))
+    except ValueError:
+        return name == "localhost" or name in names
+    return True
 
 
 def is_unspecified(host: str) -> bool:

@@ -17,6 +17,8 @@ QUEUES: Final = "__queues"
 """The topic that holds the logs of the queues' coordinators."""
 SCHEDULES: Final = "__schedules"
 """The topic that holds the logs of the scheduled messages' coordinators."""
+SCHEMAS: Final = "__schemas"
+"""The topic that holds the log of the schema registry."""
 
 
 def is_internal(name: str) -> bool:

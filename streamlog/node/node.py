@@ -11,7 +11,7 @@ parts do any I/O except through those ports.
 | Listen, answering UNAVAILABLE. | Close the listeners. |
 | Join the cluster, and apply the metadata known before the restart. | Stop the cluster's tasks. |
 | Replay the consumer groups stored here. | End their members' streams. |
-| Start the data plane, the native API and the queues. | Refuse calls. |
+| Start the data plane, the native API, the queues and the schema registry. | Refuse calls. |
 | Catch up on revocations, and then accept logins. | Refuse logins. |
 | Listen for Kafka clients. | Close their connections. |
 | Report healthy. | Report unhealthy, and then transfer leaderships. |
@@ -73,6 +73,7 @@ PUBLIC_SERVICES: Final = (
     "streamlog.v1.AccessService",
     "streamlog.v1.QueueService",
     "streamlog.v1.ScheduleService",
+    "streamlog.v1.SchemaService",
 )
 BLANK: Final = 0
 """The cluster id of a data directory that belongs to no cluster yet."""
@@ -305,6 +306,8 @@ class Node:
         parts.native.start()
         undo.push_async_callback(parts.queues.stop)
         await parts.queues.start()
+        undo.push_async_callback(parts.registry.stop)
+        await parts.registry.start()
         undo.push_async_callback(parts.access.stop)
         await parts.access.start()
         if kafka := [each for each in self.settings.now.listeners if each.is_kafka]:

@@ -32,6 +32,7 @@ from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.protocols.native.api import NativeApi
 from streamlog.queues.queues import Queues
+from streamlog.registry.coordinator import Registry
 from streamlog.storage.disk_space import DiskSpace
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.identity import NodeIdentity
@@ -56,6 +57,7 @@ class NodeParts:
     access: Access
     data: DataPlane
     queues: Queues
+    registry: Registry
     native: NativeApi
 
     def services(self) -> Sequence[Service]:
@@ -182,6 +184,7 @@ class NodeParts:
         )
         data = DataPlane(settings, ports, clock, cluster, raft, counters, resources.ordered)
         queues = Queues(settings, ports, clock, cluster, raft, codec, data)
+        registry = Registry(settings, cluster, raft, codec, clock, ports.worker)
         native = NativeApi(
             settings,
             ports,
@@ -192,7 +195,10 @@ class NodeParts:
             data=data,
             consumer_groups=consumer_groups,
             queues=queues,
+            registry=registry,
             login=access.logins.serve,
             problems=problems,
         )
-        return cls(clock, store, raft, cluster, consumer_groups, access, data, queues, native)
+        return cls(
+            clock, store, raft, cluster, consumer_groups, access, data, queues, registry, native
+        )

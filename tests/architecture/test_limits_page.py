@@ -14,9 +14,11 @@ from streamlog.cli.node import dev
 from streamlog.client.produce import record_encoder
 from streamlog.cluster import drain, group_members
 from streamlog.cluster.metadata import access, checks, moves, nodes
+from streamlog.gateways.registry import application as registry_gateway
+from streamlog.gateways.registry import logins as registry_logins
 from streamlog.gateways.sqs import attributes, call, resources, sending
 from streamlog.groups import membership
-from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule
+from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule, subjects
 from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens
 from streamlog.model.settings import address, node, queue, topic
@@ -31,6 +33,7 @@ from streamlog.queues.core import definition, dispatcher, state
 from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule import service as schedule_service
 from streamlog.queues.workers import RECEIVERS_MAX
+from streamlog.registry import service as registry_service
 from streamlog.storage.group import cleaning
 from streamlog.storage.segments import log_state
 from streamlog.tools.outbox import table
@@ -108,6 +111,16 @@ CONSTANTS = {
     "Time that a replica has": cleaning_plan.GRACE_MS_MAX,
     "Time that a leader keeps": cleaner.FOLLOWER_WAIT_MS,
     "The same time if the segments": cleaner.ERASURE_WAIT_MS,
+    "Size of a schema": subjects.SCHEMA_BYTES_MAX,
+    "Schemas that one schema refers to": subjects.REFERENCES_MAX,
+    "Size of the schemas that one": subjects.REFERENCED_BYTES_MAX,
+    "Length of a subject's name": subjects.SUBJECT_CHARACTERS_MAX,
+    "Versions per subject": subjects.VERSIONS_MAX,
+    "Size of the registry": subjects.REGISTRY_BYTES_MAX,
+    "Calls in progress at the registry": registry_service.CALLS_BYTES_MAX,
+    "Connections to a registry gateway": registry_gateway.CONNECTIONS_MAX,
+    "Size of a request to a registry": registry_gateway.BODY_BYTES_MAX,
+    "Logins whose connections a registry": registry_logins.CLIENTS_MAX,
     "Users, API keys": access.ENTRIES_MAX,
     "Denials beyond that limit": access.EXTRA_DENIALS_MAX,
     "Entries per change": access_service.ENTRIES_PER_CALL_MAX,

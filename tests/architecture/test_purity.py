@@ -29,6 +29,7 @@ PURE_PACKAGES = (
 PURE_MODULES = (
     "streamlog/cluster/membership_rules.py",
     *(f"streamlog/queues/schedule/{name}.py" for name in ("decisions", "state")),
+    *(f"streamlog/registry/{name}.py" for name in ("decisions", "lookups", "state")),
 )
 """The same, in packages that are not."""
 
@@ -44,6 +45,7 @@ NODE_PACKAGES = (
     "streamlog/groups",
     "streamlog/protocols",
     "streamlog/queues",
+    "streamlog/registry",
     "streamlog/node",
 )
 """What the simulator runs: asyncio is allowed, the world is not."""

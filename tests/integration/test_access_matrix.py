@@ -47,6 +47,10 @@ DEFINED = {
 }
 DEFINE = f"DELETE group billing, {READ}, WRITE topic spare"
 SCHEDULED, DUE = {"topic": "orders", "id": "m"}, {"due": {"delay_ms": 10**9}}
+SUBJECT, BASE = {"subject": "orders-value"}, {"schema_type": 1, "text": '"string"'}
+PROPOSED = {**SUBJECT, "schema": {**BASE, "references": [{"name": "n", "subject": "base"}]}}
+READ_SUBJECT, SEE_SUBJECT = "READ subject orders-value", "DESCRIBE subject orders-value"
+READ_BASE, REGISTER = "READ subject base", "WRITE subject orders-value"
 ALTER, DESCRIBE = "ALTER cluster", "DESCRIBE cluster"
 ANYBODY, USERS, NODES = "anybody", "", "nodes"
 CASES: dict[str, tuple[str, dict[str, Any]]] = {
@@ -89,6 +93,19 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "ListScheduled": (READ, {"topic": "orders"}),
     "CancelScheduled": (WRITE, {**SCHEDULED, "id": "other"}),
     "Reschedule": (WRITE, {**SCHEDULED, **DUE}),
+    "RegisterSchema": (f"{REGISTER}, {READ_BASE}", PROPOSED),
+    "ImportSchema": (f"WRITE subject *, {READ_BASE}", {**PROPOSED, "schema_id": 2}),
+    "FindSchema": (f"{READ_SUBJECT}, {READ_BASE}", PROPOSED),
+    "CheckCompatibility": (f"{READ_SUBJECT}, {READ_BASE}", PROPOSED),
+    "GetSchema": (READ_SUBJECT, {"schema_id": 2}),
+    "ListSchemaUses": (READ_SUBJECT, {"schema_id": 2}),
+    "ListSubjects": (SEE_SUBJECT, {}),
+    "ListSubjectVersions": (SEE_SUBJECT, SUBJECT),
+    "GetSubjectVersion": (READ_SUBJECT, SUBJECT),
+    "ListReferrers": (SEE_SUBJECT, SUBJECT),
+    "DeleteSubjectVersions": ("DELETE subject orders-value", SUBJECT),
+    "GetSubjectConfig": (SEE_SUBJECT, SUBJECT),
+    "AlterSubjectConfig": ("ALTER_CONFIGS subject orders-value", SUBJECT),
     "CreateTopic": ("CREATE topic new", {"name": "new", "validate_only": True}),
     "AlterTopic": ("ALTER_CONFIGS topic orders", {**NAME, "set": {"retention.ms": "-1"}}),
     "AddPartitions": ("ALTER topic orders", {**NAME, "partition_count": 2, "validate_only": True}),
@@ -135,6 +152,7 @@ OF_THE_HANDLER = {
 LISTED = {
     "ListQueues": '"billing"',
     "ListTopics": '"orders"',
+    "ListSubjects": '"orders-value"',
     "ListGroups": '"billing"',
     "DescribeGroup": "offsets {",
 }
@@ -164,9 +182,11 @@ def outcome_of(method, data):
 class ClosedNode:
     def __init__(self, cluster, admin, channel):
         self._cluster, self._admin, self._channel, self._numbers = cluster, admin, channel, count()
-        self._almighty = self.user("ALL topic *", "ALL group *")
+        self._almighty = self.user("ALL topic *", "ALL group *", "ALL subject *")
         admin.create_topic("orders", partitions=1)
         assert self.call(Method("Publish"), RECORD, self._almighty) == "OK"
+        base, register = {"subject": "base", "schema": BASE}, Method("RegisterSchema")
+        until(lambda: self.call(register, base, self._almighty) == "OK", "a subject")
 
     def restore(self):
         """What methods delete."""
@@ -175,6 +195,7 @@ class ClosedNode:
             lambda: self.call(Method("CommitOffsets"), OFFSETS, self._almighty) == "OK", "a group"
         )
         until(lambda: self.call(Method("CreateQueue"), DEFINED, self._almighty) == "OK", "a queue")
+        assert self.call(Method("RegisterSchema"), PROPOSED, self._almighty) == "OK"
 
     def user(self, *grants, but=None):
         name = f"user-{next(self._numbers)}"
@@ -261,7 +282,10 @@ def test_a_method_is_for_those_of_its_rule_alone(node, service, name):
         assert strangers == ["AUTHENTICATION_REQUIRED", "AUTHENTICATION_FAILED"]
         lacking = [node.user(*everything, but=each) for each in grants]
         if who != USERS:
-            lacking += [node.user(), node.user("ALL topic other", "ALL group other")]
+            lacking += [
+                node.user(),
+                node.user("ALL topic other", "ALL group other", "ALL subject x"),
+            ]
         if who == NODES:
             lacking.append(node.user(*everything))
         assert [node.call(method, fields, token) for token in lacking] == [DENIED] * len(lacking)

@@ -10,13 +10,14 @@ import subprocess
 import sys
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
 
 from streamlog.cli import profiles
+from streamlog.cli.node.dev import serve_registry
 from streamlog.client import TopicUnknown
 from streamlog.client.sync import Client
 from streamlog.tools.local_cluster import LocalCluster, _is_free
@@ -79,6 +80,9 @@ def test_a_cluster_that_is_restarted_keeps_its_data(tmp_path: Path) -> None:
             assert console, greeting
             with urllib.request.urlopen(f"{console[1]}/topics", timeout=TIMEOUT_S) as page:
                 assert (b">kept<" in page.read()) == (round_ == 1)
+            (registry,) = re.findall(r"schema.registry.url=(\S+)", greeting)
+            with urllib.request.urlopen(f"{registry}/health", timeout=TIMEOUT_S) as page:
+                assert page.read() == b"ok\n"
             kafka = re.findall(r"bootstrap.servers=127.0.0.1:(\d+),", greeting)
             socket.create_connection(("127.0.0.1", int(kafka[0])), TIMEOUT_S).close()
             for number in (2, 3):
@@ -93,6 +97,18 @@ def test_a_cluster_that_is_restarted_keeps_its_data(tmp_path: Path) -> None:
             process.send_signal(signal.SIGINT)
             assert process.wait(TIMEOUT_S) == 0
         assert not node.serves()
+
+
+async def test_the_registry_needs_neither_its_port_nor_its_extra(tmp_path, monkeypatch) -> None:
+    cluster = LocalCluster(tmp_path, 1)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        async with AsyncExitStack() as stack:
+            line = await serve_registry(cluster, port, stack)
+            assert re.search(rf"url=http://127.0.0.1:\d+  \(port {port} is not available", line)
+            monkeypatch.setitem(sys.modules, "uvicorn", None)
+            line = await serve_registry(cluster, port, stack)
+            assert line.startswith("No schema registry, because uvicorn is not installed")
 
 
 def test_kafka_takes_other_ports_when_its_own_are_in_use(tmp_path: Path) -> None:

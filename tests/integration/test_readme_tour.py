@@ -60,8 +60,8 @@ class Tour:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        port = int(free_addresses(10)[0].rpartition(":")[2])
-        self.ports = {str(9092 + n): str(port + n) for n in range(10)}
+        port = int(free_addresses(11)[0].rpartition(":")[2])
+        self.ports = {str(9092 + n): str(port + n) for n in range(11)}
         self.environment = {
             **os.environ,
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",

@@ -319,7 +319,7 @@ for module in pkgutil.walk_packages(streamlog.__path__, "streamlog."):
         importlib.import_module(module.name)
     except ModuleNotFoundError as error:
         assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn", "pytest"), error
-        assert {"analytics", "arrow", "spark", "imports", "kafka_import", "outbox", "sqs", "console", "asgi_server", "plugin"} & {*module.name.split(".")}, module.name
+        assert {"analytics", "arrow", "spark", "imports", "kafka_import", "outbox", "sqs", "registry", "console", "asgi_server", "plugin"} & {*module.name.split(".")}, module.name
 assert replication.OWNER == consumer_groups.OWNER == "user"
 """
     done = run(server, "-c", code)

@@ -36,6 +36,14 @@ Groups = Annotated[
         autocompletion=complete_groups,
     ),
 ]
+Subjects = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--subject",
+        metavar="NAME",
+        help="A subject of the schema registry, or '*'; may be repeated.",
+    ),
+]
 Cluster = Annotated[
     bool, typer.Option("--cluster", help="The cluster itself: its nodes, users and ACLs.")
 ]
@@ -63,16 +71,22 @@ def principal_of(text: str) -> str:
 
 
 def resources_of(
-    topics: list[str] | None, groups: list[str] | None, cluster: bool, *, needed: bool = True
+    topics: list[str] | None,
+    groups: list[str] | None,
+    subjects: list[str] | None,
+    cluster: bool,
+    *,
+    needed: bool = True,
 ) -> list[Resource]:
     """Return the named resources. Raises CommandFailed if they are `needed` and there are none."""
     resources = [
         *((ResourceType.TOPIC, name) for name in topics or ()),
         *((ResourceType.GROUP, name) for name in groups or ()),
+        *((ResourceType.SUBJECT, name) for name in subjects or ()),
         *[(ResourceType.CLUSTER, ANY)] * cluster,
     ]
     if needed and not resources:
-        raise CommandFailed("name a resource: --topic, --group or --cluster", EXIT_USAGE)
+        raise CommandFailed("name a resource: --topic, --group, --subject or --cluster", EXIT_USAGE)
     for _, name in resources:
         if name != ANY and name.endswith(ANY):
             raise CommandFailed(

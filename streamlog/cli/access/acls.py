@@ -16,6 +16,7 @@ from streamlog.cli.access.acl_options import (
     Prefix,
     Principal,
     Resource,
+    Subjects,
     Topics,
     acls_of,
     principal_of,
@@ -41,6 +42,7 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         principal: Principal,
         topics: Topics = None,
         groups: Groups = None,
+        subjects: Subjects = None,
         cluster: Cluster = False,
         prefix: Prefix = False,
         words: Operations = None,
@@ -50,7 +52,7 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         dry_run: DryRun = False,
         output: OutputOption = Output.TABLE,
     ) -> None:
-        on = resources_of(topics, groups, cluster)
+        on = resources_of(topics, groups, subjects, cluster)
         acls = acls_of(
             principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
         )
@@ -86,6 +88,7 @@ def delete(
     principal: Principal,
     topics: Topics = None,
     groups: Groups = None,
+    subjects: Subjects = None,
     cluster: Cluster = False,
     prefix: Prefix = False,
     words: Operations = None,
@@ -103,7 +106,7 @@ def delete(
     Give the same options that added them. If one of them does not exist, none is deleted. Another
     ACL may still allow the same operation, which 'streamlog access check' shows.
     """
-    on = resources_of(topics, groups, cluster)
+    on = resources_of(topics, groups, subjects, cluster)
     acls = acls_of(
         principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
     )
@@ -118,11 +121,12 @@ async def list_acls(
     ] = None,
     topics: Topics = None,
     groups: Groups = None,
+    subjects: Subjects = None,
     cluster: Cluster = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """List all ACLs, or those that apply to given resources."""
-    resources = resources_of(topics, groups, cluster, needed=False)
+    resources = resources_of(topics, groups, subjects, cluster, needed=False)
     rows = [
         row_of(acl)
         for acl in only(Acl, await admin.describe_access())
@@ -144,7 +148,7 @@ COMMANDS = Group(
     Command(
         "allow",
         _adding(
-            "Allow operations on topics, groups or the cluster.\n\nRead, write, delete "
+            "Allow operations on topics, groups, subjects or the cluster.\n\nRead, write, delete "
             "and alter include describe. An operation that no ACL allows is denied.",
             deny=False,
         ),

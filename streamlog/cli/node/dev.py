@@ -6,9 +6,10 @@ import asyncio
 import shlex
 import signal
 import tempfile
-from contextlib import AsyncExitStack, suppress
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -18,11 +19,16 @@ from streamlog.cli.http_endpoint import Endpoint, lacking_extra
 from streamlog.cli.node.dev_profile import add_profile, remove_profiles
 from streamlog.cli.options import number_option
 from streamlog.cli.output import counted, note
+from streamlog.cli.schemas.serve import EXTRA as REGISTRY_EXTRA
+from streamlog.cli.schemas.serve import serving_registry
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.hosts import PORT_MAX
 from streamlog.tools.dev_cluster.client_warnings import ClientWarnings
 from streamlog.tools.dev_cluster.kept_cluster import nodes_to_start, starts_secure
 from streamlog.tools.local_cluster import ADMIN, HOST, LocalCluster
+
+if TYPE_CHECKING:
+    from streamlog.client import Security
 
 NODES = 3
 NODES_MAX = 9
@@ -56,7 +62,8 @@ def dev(
             high=PORT_MAX - 2 * NODES_MAX,
             metavar="PORT",
             meaning="The port of the first node. The following ports go to the other nodes, "
-            "then to the metrics endpoints, the Kafka listeners and the console.",
+            "then to the metrics endpoints, the Kafka listeners, the console and the schema "
+            "registry.",
         ),
     ] = 9092,
     secure: Annotated[
@@ -70,7 +77,10 @@ def dev(
         ),
     ] = False,
 ) -> None:
-    """Run a local cluster and its console until Ctrl-C."""
+    """Run a local cluster until Ctrl-C.
+
+    The command also serves the console and the REST API of the schema registry.
+    """
     if data_dir is not None:
         directory = data_dir.resolve()
         count = nodes_to_start(directory, nodes, note) or NODES
@@ -119,7 +129,8 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
                 profile = add_profile(cluster) if secure else None
                 async with AsyncExitStack() as stack:
                     console = await serve_console(cluster, port + 3 * nodes, stack)
-                    typer.echo(f"{console}\n{greeting(cluster, profile)}")
+                    registry = await serve_registry(cluster, port + 3 * nodes + 1, stack)
+                    typer.echo(f"{console}\n{registry}\n{greeting(cluster, profile)}")
                     await watch(cluster, stop, warnings)
                     typer.echo("stopping")
         finally:
@@ -134,23 +145,40 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
 
 
 async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
-    """Serve the console until `stack` closes, and return a line that describes it.
-
-    If `port` is taken, the console uses any free port.
-    """
+    """Serve the console until `stack` closes, and return a line that describes it."""
     if lacking := lacking_extra(*EXTRA):
         return f"No console, because {lacking}"
-
-    async def serve(port: int) -> str:
-        serving = serving_console(Endpoint(HOST, port), cluster.bootstrap, cluster.security)
-        return await stack.enter_async_context(serving)
-
-    try:
-        url = await serve(port if port <= PORT_MAX else 0)
-    except CommandFailed:
-        url = await serve(0)
+    url = await _serve(serving_console, cluster, port, stack)
     login = f"  (log in as {ADMIN}; the password's file is below)" if cluster.secure else ""
     return f"Console: {url}{login}"
+
+
+async def serve_registry(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
+    """Serve the schema registry until `stack` closes, and return a line that describes it."""
+    if lacking := lacking_extra(REGISTRY_EXTRA, "fastavro"):  # The nodes need the parsers.
+        return f"No schema registry, because {lacking}"
+    url = await _serve(serving_registry, cluster, port, stack)
+    taken = "" if url.endswith(f":{port}") else f"  (port {port} is not available)"
+    login = f"  (log in as {ADMIN})" if cluster.secure else ""
+    return f"Schema registry: schema.registry.url={url}{taken}{login}"
+
+
+async def _serve(
+    serving: Callable[[Endpoint, str, Security], AbstractAsyncContextManager[str]],
+    cluster: LocalCluster,
+    port: int,
+    stack: AsyncExitStack,
+) -> str:
+    """Start an HTTP server, and return its URL. If `port` is taken, it uses any free port."""
+
+    async def serve(port: int) -> str:
+        server = serving(Endpoint(HOST, port), cluster.bootstrap, cluster.security)
+        return await stack.enter_async_context(server)
+
+    try:
+        return await serve(port if port <= PORT_MAX else 0)
+    except CommandFailed:
+        return await serve(0)
 
 
 def greeting(cluster: LocalCluster, profile: str | None) -> str:

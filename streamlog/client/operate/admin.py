@@ -40,6 +40,7 @@ from streamlog.client.operate.operations import (
     NodeCondition,
     condition_from_wire,
 )
+from streamlog.client.operate.schemas import SchemaOperations
 from streamlog.client.operate.views import view
 from streamlog.client.queues.admin import QueueOperations
 from streamlog.client.queues.peek import PeekOperations
@@ -423,8 +424,9 @@ class Admin(
     ErasureOperations,
     MetricOperations,
     PeekOperations,
+    SchemaOperations,
 ):
-    """Manages topics, consumer groups, queues, access control and nodes.
+    """Manages topics, consumer groups, queues, schemas, access control and nodes.
 
     Use it as an asynchronous context manager. Every method can raise a ClientError, whose `reason`
     says why the node refused. An invalid argument raises TypeError or ValueError before anything is

@@ -25,6 +25,7 @@ from streamlog.model.access.entries import (
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.redaction import redacted_start
+from streamlog.model.subjects import SUBJECT_CHARACTERS_MAX
 
 TEXT_CHARACTERS_MAX: Final = 255
 EXPIRY_MS_MAX: Final = 253_402_214_400_000
@@ -105,9 +106,10 @@ def _check_acl(acl: Acl) -> None:
         return
     named = acl.resource_type is not ResourceType.CLUSTER
     _require(named, "name", acl.name, f"{ANY} for the cluster, and no prefix")
-    characters = "[^*]" if acl.resource_type is ResourceType.GROUP else "[a-zA-Z0-9._-]"
-    allowed = f"1 to 249 characters of {characters}, or {ANY} alone; a prefix has no {ANY}"
-    _match("name", acl.name, characters + "{1,249}", allowed)
+    characters = "[a-zA-Z0-9._-]" if acl.resource_type is ResourceType.TOPIC else "[^*]"
+    most = SUBJECT_CHARACTERS_MAX if acl.resource_type is ResourceType.SUBJECT else 249
+    allowed = f"1 to {most} characters of {characters}, or {ANY} alone; a prefix has no {ANY}"
+    _match("name", acl.name, f"{characters}{{1,{most}}}", allowed)
 
 
 def _match(field: str, value: str, form: str, allowed: str) -> None:

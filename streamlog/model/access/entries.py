@@ -32,6 +32,7 @@ class ResourceType(IntEnum):
     TOPIC = 2
     GROUP = 3
     CLUSTER = 4
+    SUBJECT = 100
 
 
 class Operation(IntEnum):
@@ -51,8 +52,17 @@ OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
     ResourceType.TOPIC: tuple(each for each in Operation if each is not Operation.ALL),
     ResourceType.GROUP: (Operation.READ, Operation.DELETE, Operation.DESCRIBE),
     ResourceType.CLUSTER: (Operation.ALTER, Operation.DESCRIBE),
+    ResourceType.SUBJECT: (
+        Operation.READ,
+        Operation.WRITE,
+        Operation.DELETE,
+        Operation.DESCRIBE,
+        Operation.ALTER_CONFIGS,
+    ),
 }
 """The operations that each type of resource supports, besides ALL."""
+KAFKA_RESOURCE_TYPES: Final = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER)
+"""The types that Kafka also has, and that every cluster version with ACLs knows."""
 
 
 def resource_text(resource_type: ResourceType, name: str, *, prefixed: bool = False) -> str:

@@ -3,6 +3,9 @@
 A denial overrides any allowance, and an operation that no ACL allows is denied. Allowing READ,
 WRITE, DELETE or ALTER also allows DESCRIBE, but denying one of them denies nothing else.
 
+Whoever may ALTER the cluster, and so could grant any permission, may do everything with a subject
+that no ACL denies. Administrators of clusters that are older than subjects need no new ACL.
+
 A decision takes one lookup per principal of the user and per distinct prefix length, regardless of
 the number of ACLs.
 """
@@ -26,9 +29,10 @@ from streamlog.model.access.entries import (
     RoleMember,
     User,
 )
-from streamlog.model.internal_topics import SCHEDULES
+from streamlog.model.internal_topics import SCHEDULES, SCHEMAS
 
 _IMPLY_DESCRIBE: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)
+_READ_TOPIC: Final = (Operation.READ, ResourceType.TOPIC)
 
 
 class _Acls:
@@ -119,8 +123,8 @@ class Policy:
         `name`.
         """
         allowing = None
-        # __schedules holds records of all topics, so a wildcard would bypass a denial on one topic.
-        by_name_only = (operation, name) == (Operation.READ, SCHEDULES)
+        # These hold records of all topics and all subjects, so a wildcard would bypass their ACLs.
+        by_name_only = name in (SCHEDULES, SCHEMAS) and (operation, resource_type) == _READ_TOPIC
         for principal in principals:
             acls = self._acls.get((principal, resource_type))
             for acl in acls.about(name, prefixed) if acls else ():
@@ -130,4 +134,7 @@ class Policy:
                     return AccessDecision(principals[0], operation, False, acl)
                 if not acl.deny and (named or implied) and (acl.name == name or not by_name_only):
                     allowing = allowing or acl
+        if allowing is None and resource_type is ResourceType.SUBJECT:
+            administers = self.decide(principals, Operation.ALTER, ResourceType.CLUSTER)
+            allowing = administers.acl if administers.allowed else None
         return AccessDecision(principals[0], operation, allowing is not None, allowing)

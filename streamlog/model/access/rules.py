@@ -65,6 +65,7 @@ class Rule:
 
 _topic = partial(Right, ResourceType.TOPIC)
 _group = partial(Right, ResourceType.GROUP)
+_subject = partial(Right, ResourceType.SUBJECT)
 _READ, _DELETE, _DESCRIBE = Operation.READ, Operation.DELETE, Operation.DESCRIBE
 
 
@@ -89,6 +90,9 @@ _DEFINE_QUEUE = (
 """A queue uses the ACLs of the group resource with its name. Defining a queue needs DELETE, because
 a definition can make the queue drop messages.
 """
+_READ_SUBJECT = _subject(_READ, "subject")
+_WRITE_SUBJECT = _subject(Operation.WRITE, "subject")
+_READ_REFERENCES = _subject(_READ, "schema.references.subject")
 
 RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
     "streamlog.v1.RecordService": {
@@ -146,6 +150,22 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "ListScheduled": Rule((_topic(_READ, "topic"),), usage=Usage.FETCH),
         "CancelScheduled": Rule((_topic(Operation.WRITE, "topic"),)),
         "Reschedule": Rule((_topic(Operation.WRITE, "topic"),)),
+    },
+    "streamlog.v1.SchemaService": {
+        "RegisterSchema": _change(_WRITE_SUBJECT, _READ_REFERENCES),
+        # All subjects share the ids, so choosing one needs a permission on all subjects.
+        "ImportSchema": _change(_subject(Operation.WRITE), _WRITE_SUBJECT, _READ_REFERENCES),
+        "FindSchema": Rule((_READ_SUBJECT, _READ_REFERENCES)),
+        "CheckCompatibility": Rule((_READ_SUBJECT, _READ_REFERENCES)),
+        "GetSchema": Rule(each=_subject(_READ)),
+        "ListSchemaUses": Rule(each=_subject(_READ)),
+        "ListSubjects": Rule(each=_subject(_DESCRIBE)),
+        "ListSubjectVersions": Rule((_subject(_DESCRIBE, "subject"),)),
+        "GetSubjectVersion": Rule((_READ_SUBJECT,)),
+        "ListReferrers": Rule((_subject(_DESCRIBE, "subject"),)),
+        "DeleteSubjectVersions": _change(_subject(_DELETE, "subject")),
+        "GetSubjectConfig": Rule((_subject(_DESCRIBE, "subject"),)),
+        "AlterSubjectConfig": _change(_subject(Operation.ALTER_CONFIGS, "subject")),
     },
     "streamlog.v1.AdminService": {
         "CreateTopic": _change(_topic(Operation.CREATE, "name")),

@@ -330,7 +330,8 @@ class NodeConfig:
     groups_replication_factor: int = setting(
         IntegerSetting(3, 1, 7),
         "The number of replicas per partition of the internal topics __consumer_offsets,"
-        " __queues and __schedules. The value applies when this node creates one of those topics."
+        " __queues, __schedules and __schemas. The value applies when this node creates one of"
+        " those topics."
         " A cluster with fewer nodes uses one replica per node.",
     )
     groups_offset_retention_ms: int = setting(

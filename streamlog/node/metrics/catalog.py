@@ -954,6 +954,25 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
         ),
     ),
     (
+        "Schema registry",
+        (
+            MetricInfo(
+                "streamlog_registry_schemas",
+                _G,
+                "Schemas in the registry. Only the leader of __schemas reports it.",
+                "If it keeps growing, a producer probably generates a new schema at each start.",
+            ),
+            MetricInfo(
+                "streamlog_registry_used_ratio",
+                _G,
+                "The size of the registry divided by its limit. Only the leader of __schemas"
+                " reports it.",
+                "At 1, new versions are refused. Before that, permanently delete versions that no"
+                " stored record uses.",
+            ),
+        ),
+    ),
+    (
         "Cluster",
         (
             MetricInfo(

@@ -17,6 +17,7 @@ from streamlog.model.errors import Reason
 from streamlog.model.node_security import NodeSecurity
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import UNLIMITED
+from streamlog.model.subjects import REGISTRY_BYTES_MAX
 from streamlog.model.version import VERSION
 from streamlog.node.calls import CallCounters
 from streamlog.node.metrics.catalog import METADATA_TOPIC, QUEUES_SHOWN
@@ -104,6 +105,7 @@ def sample_member(
     _sample_replication(samples, parts)
     _sample_groups(samples, parts, config, monotonic_ms)
     _sample_queues(samples, parts)
+    _sample_registry(samples, parts)
     _sample_cluster(samples, parts, NodeId(config.node_id))
 
 
@@ -328,6 +330,15 @@ def _sample_queues(samples: Samples, parts: NodeParts) -> None:
             ("streamlog_queue_deleted_total", status.totals.deleted),
         ):
             samples.number(name, value, queue.name)
+
+
+def _sample_registry(samples: Samples, parts: NodeParts) -> None:
+    for coordinator in parts.registry.coordinators():
+        if coordinator.leads:
+            state = coordinator.state
+            used_bytes = sum(state.holdings.values())
+            samples.number("streamlog_registry_schemas", len(state.schemas))
+            samples.number("streamlog_registry_used_ratio", used_bytes / REGISTRY_BYTES_MAX)
 
 
 def _sample_cluster(samples: Samples, parts: NodeParts, node_id: NodeId) -> None:

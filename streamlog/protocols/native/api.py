@@ -31,6 +31,8 @@ from streamlog.protocols.native.log.service import log_service
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.protocols.native.records.service import RecordService
 from streamlog.queues.queues import Queues
+from streamlog.registry.coordinator import Registry
+from streamlog.registry.service import SchemaService
 from streamlog.serving.handlers import Handlers
 from streamlog.storage.store import NodeStore
 
@@ -50,6 +52,7 @@ class NativeApi:
         data: DataPlane,
         consumer_groups: Groups,
         queues: Queues,
+        registry: Registry,
         login: StreamHandler,
         problems: NodeProblems,
     ) -> None:
@@ -90,6 +93,7 @@ class NativeApi:
             AccessService(cluster, settings.now.authentication, login).service(handlers),
             self.records.service(handlers),
             *queues.services(handlers),
+            SchemaService(view, data.leader_calls, registry).service(handlers),
             *data.services(handlers),
         ]
 

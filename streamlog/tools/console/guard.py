@@ -9,12 +9,13 @@
 from __future__ import annotations
 
 import hmac
-import ipaddress
 import secrets
 from collections.abc import Iterable
 from typing import Final
 
 from starlette.datastructures import Headers
+
+from streamlog.model.hosts import is_known_host
 
 HEADERS: Final = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self';"
@@ -38,19 +39,12 @@ class Guard:
 
     def __init__(self, host_names: Iterable[str], public_host: str = "") -> None:
         self._public_host = public_host
-        self._names = {"localhost", *(name.lower() for name in host_names)}
+        self._names = {name.lower() for name in host_names}
         self._secret = secrets.token_bytes(32)
 
     def knows_host(self, headers: Headers) -> bool:
         """Return whether the request is addressed to one of the console's own names."""
-        host = headers.get("host", "").lower()
-        name, colon, port = host.rpartition(":")
-        name = name if colon and port.isdigit() else host
-        try:
-            ipaddress.ip_address(name.removeprefix("[").removesuffix("]"))
-        except ValueError:
-            return name in self._names
-        return True
+        return is_known_host(headers.get("host", ""), self._names)
 
     def token_of(self, cookie: str) -> str:
         """Return the CSRF token for the forms of the visitor with this cookie."""

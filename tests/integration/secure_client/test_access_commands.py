@@ -196,6 +196,7 @@ LEAST = {
     "describe --group %": ["group describe %"],
     "delete --group %": ["group delete % -y"],
     "read,delete --topic % --group %": ["group delete-offsets % --topic % -y"],
+    "alter-configs --subject %": ["schema config % --compatibility FULL"],
     "describe --cluster": ["cluster status", "node list", "user list", "access check --cluster"],
     "alter --cluster": [
         "cluster rebalance -y",

@@ -1,7 +1,7 @@
 """Serves DescribeAcls, CreateAcls and DeleteAcls.
 
 A request is applied atomically, because a grant must not take effect without the denial that came
-with it.
+with it. ACLs on subjects are neither listed nor deleted, because Kafka has no such resource.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import asyncio
 from typing import Final, NamedTuple
 
 from streamlog.cluster.metadata.stored_access import entries_to_proto
-from streamlog.model.access.entries import ANY, Acl, Operation, ResourceType
+from streamlog.model.access.entries import ANY, KAFKA_RESOURCE_TYPES, Acl, Operation, ResourceType
 from streamlog.model.errors import StreamlogError
 from streamlog.protocols.kafka.admin.entries import failed, grouped, invalid
 from streamlog.protocols.kafka.api import Parts, Request
@@ -110,7 +110,7 @@ def _acl(wanted: create.AclCreation) -> Acl:
             "the operation DESCRIBE_CONFIGS is part of DESCRIBE here: use DESCRIBE instead"
         )
     for what, value, known in (
-        ("resource type", wanted.resource_type, {each.value: each.name for each in ResourceType}),
+        ("resource type", wanted.resource_type, {t.value: t.name for t in KAFKA_RESOURCE_TYPES}),
         ("operation", wanted.operation, {each.value: each.name for each in Operation}),
         ("pattern type", wanted.resource_pattern_type, {LITERAL: "LITERAL", PREFIXED: "PREFIXED"}),
         ("permission", wanted.permission_type, {DENY: "DENY", ALLOW: "ALLOW"}),
@@ -142,7 +142,7 @@ def _bindings(parts: Parts) -> dict[_Binding, Acl]:
             DENY if acl.deny else ALLOW,
         ): acl
         for acl in state.access.values()
-        if isinstance(acl, Acl)
+        if isinstance(acl, Acl) and acl.resource_type in KAFKA_RESOURCE_TYPES
     }
 
 

@@ -33,6 +33,7 @@ GROUPS = [name for name, each in APPLICATION.commands.items() if hasattr(each, "
 RUN_UNTIL_STOPPED = {
     ("server",),
     ("dev",),
+    ("schema", "serve"),
     ("console",),
     ("outbox",),
     ("gateway", "sqs"),
@@ -41,6 +42,7 @@ RUN_UNTIL_STOPPED = {
 DESTROY = {
     ("topic", "delete"),
     ("topic", "trim"),
+    ("schema", "delete"),
     ("topic", "erase"),
     ("topic", "add-partitions"),
     ("queue", "delete"),

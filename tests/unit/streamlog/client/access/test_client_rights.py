@@ -27,6 +27,7 @@ from streamlog.client import (
     Worker,
 )
 from streamlog.model.access.rules import RULES, Callers
+from tests.support.avro_schemas import FIRST
 from tests.support.simulated.client_world import ClientWorld, simulated
 from tests.support.tiers import tiered
 
@@ -38,8 +39,28 @@ RULE = {
 }
 PAIR = ("orders", 0)
 ADDRESS, RECEIPT = object(), object()
-NAMES = {ResourceType.TOPIC: "orders", ResourceType.GROUP: "g", ResourceType.CLUSTER: "*"}
+NAMES = {
+    ResourceType.TOPIC: "orders",
+    ResourceType.GROUP: "g",
+    ResourceType.CLUSTER: "*",
+    ResourceType.SUBJECT: "*",
+}
 
+OF_REGISTRY: dict[str, tuple[Any, ...]] = {
+    "alter_subject_config": ("AlterSubjectConfig", "s"),
+    "check_compatibility": ("CheckCompatibility", "s", FIRST),
+    "delete_subject": ("DeleteSubjectVersions", "s"),
+    "find_schema": ("FindSchema", "s", FIRST),
+    "get_schema": ("GetSchema", 1),
+    "get_subject_config": ("GetSubjectConfig", "s"),
+    "get_subject_version": ("GetSubjectVersion", "s"),
+    "import_schema": ("ImportSchema", "s", FIRST, 1),
+    "list_referrers": ("ListReferrers", "s"),
+    "list_schema_uses": ("ListSchemaUses", 1),
+    "list_subject_versions": ("ListSubjectVersions", "s"),
+    "list_subjects": ("ListSubjects",),
+    "register_schema": ("RegisterSchema", "s", FIRST),
+}
 OF_ADMIN: dict[str, tuple[Any, ...]] = {
     "add_partitions": ("AddPartitions", "orders", 2),
     "alter_access": ("AlterAccess",),
@@ -93,6 +114,7 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
     "topic_rates": ("GetMetricHistory",),
     "trim": ("TrimPartitions", {PAIR: 0}),
     "who_am_i": ("WhoAmI",),
+    **OF_REGISTRY,
 }
 """By method: the call whose rule it has, and its arguments."""
 OPTIONS: dict[str, dict[str, Any]] = {
@@ -181,8 +203,11 @@ async def carry_out(name: str, client: Client, address: str, receipt: str) -> An
 async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
     world: ClientWorld, name: str, as_node: bool
 ) -> None:
-    rule, is_list = RULE[CALLS[name][0]], name in {"list_topics", "list_groups", "list_queues"}
+    rule = RULE[CALLS[name][0]]
+    is_list = name in {"list_topics", "list_groups", "list_queues", "list_subjects"}
     rights = [*rule.needs, *filter(None, [rule.each])]
+    if name in OF_REGISTRY:
+        await world.admin.register_schema("s", FIRST)
     if "group" in name:
         await world.admin.reset_group_offsets("g", {PAIR: 1}, create=True)
     if "queue" in name:

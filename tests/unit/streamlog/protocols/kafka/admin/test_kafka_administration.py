@@ -303,6 +303,15 @@ def test_acls_are_found_as_by_kafkas_filters_and_hold_natively(world):
     assert world.publish(token, "t") == ""
 
 
+def test_acls_on_subjects_are_out_of_kafkas_reach(world):
+    token = world.user("ann", "DESCRIBE subject s", "READ group g")
+    found = world.ask(DescribeAclsRequest(*astuple(acl_filter()))).resources
+    assert [each.resource_name for each in found] == ["g"]
+    world.ask(DeleteAclsRequest([acl_filter()]))
+    assert world.outcome("GetSubjectConfig", token, subject="s") == "OK"
+    assert set(errors(world.ask(granting(resource_type=100)))) == {"INVALID_REQUEST"}
+
+
 def test_credentials_set_at_the_same_time_both_log_in_natively(world):
     other = world.kafka(token=world.admin)
     other.send(password(1))

@@ -1,0 +1,189 @@
+"""Copies the subjects, versions, ids and compatibility levels of another registry into a cluster.
+
+The source is only read. Each version is imported after the versions that it refers to, and
+importing a version again changes nothing, so an interrupted import can simply be repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import ssl
+from dataclasses import dataclass, field
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from typing import Any, Final
+from urllib.parse import quote, urlsplit
+
+from streamlog.client import Admin, ClientError, RegisteredSchema
+from streamlog.client.operate.schemas import LEVELS
+from streamlog.gateways.registry import messages
+from streamlog.gateways.registry.errors import Code, RestError, is_refused_login
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.subjects import ALL_SUBJECTS
+
+TIMEOUT_S: Final = 30.0
+RESPONSE_BYTES_MAX: Final = 32 << 20
+_SUPPORTED: Final = ("compatibilityLevel", "normalize")
+
+
+class Source:
+    """Reads another registry over one HTTP connection. It follows no redirect and uses no proxy."""
+
+    def __init__(self, url: str, authorization: str = "", ca_file: str | None = None) -> None:
+        """Validate the arguments without connecting. Raises CommandFailed."""
+        try:
+            parts = urlsplit(url)
+            host, port = parts.hostname, parts.port
+        except ValueError:
+            host = None
+        if not host or parts.scheme not in ("http", "https") or "@" in parts.netloc:
+            why = (
+                "the URL must have the form http://host:port or https://host:port, without a login"
+            )
+            raise CommandFailed(why, EXIT_USAGE)
+        self._url, self._prefix = url, parts.path.rstrip("/")
+        self._headers = {"Accept": "application/vnd.schemaregistry.v1+json, application/json"}
+        if authorization:
+            self._headers["Authorization"] = authorization
+        self._connection = HTTPConnection(host, port, TIMEOUT_S)
+        if parts.scheme == "https":
+            try:
+                context = ssl.create_default_context(cafile=ca_file)
+            except OSError as error:
+                raise CommandFailed(f"cannot use {ca_file} as a CA: {error}", EXIT_USAGE) from None
+            self._connection = HTTPSConnection(host, port, timeout=TIMEOUT_S, context=context)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._connection.close()
+
+    async def get(self, kind: type[Any], *parts: object, deleted: bool = False) -> Any:
+        """Return the list or the dict at a path, or None if it is not found. Raises CommandFailed."""
+        path = "".join(f"/{quote(str(part), safe='')}" for part in parts)
+        status, body = await asyncio.to_thread(self._get, path + "?deleted=true" * deleted)
+        if status == 404:
+            return None
+        try:
+            content = json.loads(body)
+        except (ValueError, RecursionError):
+            content = None
+        if status == 200 and isinstance(content, kind):
+            return content
+        why = content.get("message") if isinstance(content, dict) else None
+        raise CommandFailed(
+            f"{self._url} answered GET {path} with the status {status}:"
+            f" {str(why or 'the response is not that of a schema registry')[:300]}"
+        )
+
+    def _get(self, path: str) -> tuple[int, bytes]:
+        try:
+            self._connection.request("GET", self._prefix + path, headers=self._headers)
+            response = self._connection.getresponse()
+            return response.status, response.read(RESPONSE_BYTES_MAX)
+        except (OSError, HTTPException, ValueError) as error:
+            raise CommandFailed(f"cannot read {self._url}: {error}") from None
+
+
+@dataclass(slots=True)
+class Report:
+    """The result of an import."""
+
+    subjects: int = 0
+    versions: int = 0
+    """The versions of the source that the cluster now has, including those that it had before."""
+    failures: list[str] = field(default_factory=list)
+
+
+class Import:
+    """One run of an import. Its methods raise CommandFailed, or ClientError if the cluster fails."""
+
+    def __init__(self, source: Source, admin: Admin) -> None:
+        self._source, self._admin = source, admin
+        self._report = Report()
+        self._visited: set[tuple[str, int]] = set()
+        self._live: dict[str, list[int]] = {}
+
+    async def run(self, *, force: bool) -> Report:
+        """Put the cluster's registry into the mode IMPORT, and copy everything."""
+        subjects = await self._source.get(list, "subjects", deleted=True)
+        if subjects is None or not all(isinstance(each, str) for each in subjects):
+            raise CommandFailed("the URL has no list of subjects; give that of a schema registry")
+        await self._admin.alter_subject_config(mode="IMPORT", force=force)
+        await self._copy_config(ALL_SUBJECTS)
+        for subject in subjects:
+            for number in await self._numbers(subject, deleted=True):
+                await self._copy_with_references(subject, number)
+            await self._copy_config(subject)
+            self._report.subjects += 1
+        return self._report
+
+    async def _numbers(self, subject: str, *, deleted: bool = False) -> list[int]:
+        numbers = await self._source.get(list, "subjects", subject, "versions", deleted=deleted)
+        if not all(type(each) is int and each > 0 for each in numbers or ()):
+            raise CommandFailed(f"the source's versions of subject {subject!r} are not numbers")
+        return sorted(numbers or ())
+
+    async def _copy_with_references(self, subject: str, number: int) -> None:
+        pending: list[tuple[str, int] | RegisteredSchema] = [(subject, number)]
+        while pending:
+            item = pending.pop()
+            if isinstance(item, RegisteredSchema):
+                await self._store(item)
+            elif item not in self._visited:
+                self._visited.add(item)
+                if (found := await self._read(*item)) is not None:
+                    references = found.schema.references
+                    pending += [found, *((r.subject, r.version) for r in references if r.version)]
+
+    async def _read(self, subject: str, number: int) -> RegisteredSchema | None:
+        fields = await self._source.get(dict, "subjects", subject, "versions", number, deleted=True)
+        try:
+            if fields is None or not (id_ := messages.number(fields, "id", Code.UNPROCESSABLE)):
+                raise RestError(Code.VERSION_NOT_FOUND, "The source does not have this version.")
+            schema = messages.schema_of(fields)
+        except RestError as error:
+            self._failed(f"version {number} of {subject!r}", error)
+            return None
+        if subject not in self._live or number > max(self._live[subject], default=0):
+            self._live[subject] = await self._numbers(subject)
+        return RegisteredSchema(subject, number, id_, number not in self._live[subject], schema)
+
+    async def _store(self, each: RegisteredSchema) -> None:
+        try:
+            await self._admin.import_schema(
+                each.subject,
+                each.schema,
+                each.schema_id,
+                version=each.version,
+                deleted=each.deleted,
+            )
+        except ClientError as error:
+            self._failed(f"version {each.version} of {each.subject!r}", error)
+        else:
+            self._report.versions += 1
+
+    async def _copy_config(self, subject: str) -> None:
+        path = ("config",) if subject == ALL_SUBJECTS else ("config", subject)
+        if not (fields := await self._source.get(dict, *path)):
+            return
+        what = f"the settings of {subject!r}"
+        try:
+            level = messages.choice(fields, "compatibilityLevel", LEVELS, Code.UNPROCESSABLE)
+            normalize = messages.field(fields, "normalize", bool, Code.UNPROCESSABLE)
+            await self._admin.alter_subject_config(
+                subject, compatibility=level, normalize=normalize
+            )
+        except (RestError, ClientError) as error:
+            self._failed(what, error)
+        if rest := [
+            k for k, v in fields.items() if k not in _SUPPORTED and messages.has_content(v)
+        ]:
+            self._report.failures.append(f"{what}: {', '.join(rest)} cannot be copied")
+
+    def _failed(self, what: str, error: RestError | ClientError) -> None:
+        """Record a failure, or raise it if it would also affect everything that follows."""
+        if isinstance(error, ClientError) and (
+            error.retriable or error.indefinite or is_refused_login(error)
+        ):
+            raise error
+        self._report.failures.append(f"{what}: {error.message}")

@@ -1,0 +1,106 @@
+"""Converts between the JSON of Confluent's API and the client's values."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+from streamlog.client import RegisteredSchema, SchemaDefinition, SchemaReference
+from streamlog.client.arguments import is_text
+from streamlog.client.operate.schemas import SCHEMA_TYPES
+from streamlog.gateways.registry.errors import Code, RestError
+from streamlog.model.subjects import NUMBER_MAX
+
+ValueT = TypeVar("ValueT", str, int, bool, list[Any])
+_KINDS: Mapping[type, str] = {
+    str: "a string",
+    int: "a whole number",
+    bool: "true or false",
+    list: "an array",
+}
+
+
+def decode(body: bytes) -> dict[str, Any]:
+    """Parse the body of a request. Raises RestError."""
+    try:
+        fields = json.loads(body)
+    except (ValueError, RecursionError) as error:
+        raise RestError(Code.BAD_REQUEST, f"The body is not valid JSON: {error}.") from None
+    if not isinstance(fields, dict):
+        raise RestError(Code.BAD_REQUEST, "The body must be a JSON object.")
+    return fields
+
+
+def field(fields: Mapping[str, Any], name: str, kind: type[ValueT], code: Code) -> ValueT | None:
+    """Return a field, or None if it is absent or null. Another type raises RestError."""
+    value = fields.get(name)
+    if value is None or (type(value) is kind and (not isinstance(value, str) or is_text(value))):
+        return value
+    raise RestError(code, f'The field "{name}" must be {_KINDS[kind]}.')
+
+
+def choice(fields: Mapping[str, Any], name: str, words: tuple[str, ...], code: Code) -> str | None:
+    """Return a field that holds one of the words in any case, or None if it is absent."""
+    value = field(fields, name, str, code)
+    if value is not None and value.upper() not in words:
+        why = f'The field "{name}" is {value[:50]!r}. Use one of {", ".join(words)}.'
+        raise RestError(code, why)
+    return value and value.upper()
+
+
+def number(fields: Mapping[str, Any], name: str, code: Code) -> int | None:
+    """Return an id or a version number. Clients send -1 or 0 for "none" and for "the latest"."""
+    value = field(fields, name, int, code)
+    if value is not None and not -1 <= value <= NUMBER_MAX:
+        raise RestError(code, f'The field "{name}" must be between 1 and {NUMBER_MAX}.')
+    return value if value and value > 0 else None
+
+
+def schema_of(fields: Mapping[str, Any]) -> SchemaDefinition:
+    """Return the schema in a request. Raises RestError."""
+    # Ignoring a rule could leave fields unencrypted that their producer wants encrypted.
+    for name, code in (("ruleSet", Code.INVALID_RULE_SET), ("metadata", Code.INVALID_SCHEMA)):
+        if has_content(fields.get(name)):
+            raise RestError(code, f'This registry does not support "{name}". Remove the field.')
+    invalid = Code.INVALID_SCHEMA
+    if not (text := field(fields, "schema", str, invalid)):
+        raise RestError(invalid, 'The schema is empty. Give its text in the field "schema".')
+    references = map(_reference_of, field(fields, "references", list, invalid) or ())
+    schema_type = choice(fields, "schemaType", SCHEMA_TYPES, invalid) or "AVRO"
+    return SchemaDefinition(text, schema_type, tuple(references))
+
+
+def has_content(value: object) -> bool:
+    """Return whether an optional field says anything. Clients send objects of empty fields."""
+    return any(value.values()) if isinstance(value, dict) else bool(value)
+
+
+def schema_json(schema: SchemaDefinition) -> dict[str, Any]:
+    """Return a schema's fields. As in Confluent's API, fields with their defaults are left out."""
+    fields: dict[str, Any] = {}
+    if schema.schema_type != "AVRO":
+        fields["schemaType"] = schema.schema_type
+    if schema.references:
+        fields["references"] = [
+            {"name": each.name, "subject": each.subject, "version": each.version}
+            for each in schema.references
+        ]
+    return {**fields, "schema": schema.text}
+
+
+def version_json(found: RegisteredSchema) -> dict[str, Any]:
+    """Return the fields of a version and of its schema."""
+    fields = {"subject": found.subject, "version": found.version, "id": found.schema_id}
+    return {**fields, **schema_json(found.schema), **({"deleted": True} if found.deleted else {})}
+
+
+def _reference_of(fields: object) -> SchemaReference:
+    invalid = Code.INVALID_SCHEMA
+    if isinstance(fields, dict):
+        name, subject = (field(fields, each, str, invalid) for each in ("name", "subject"))
+        if name and subject:
+            return SchemaReference(name, subject, number(fields, "version", invalid))
+    raise RestError(
+        invalid, 'Each reference must be an object with "name", "subject" and "version".'
+    )

@@ -1,0 +1,148 @@
+"""Finds subjects, versions and referenced schemas in a state, or raises the error for a client."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.subjects import (
+    REFERENCE_NAME_CHARACTERS_MAX,
+    REFERENCED_BYTES_MAX,
+    REFERENCES_MAX,
+    SCHEMA_BYTES_MAX,
+    check_subject,
+)
+from streamlog.registry.state import Content, Reference, State, Version
+from streamlog.v1 import schema_service_pb2 as pb
+
+LATEST: Final = 0
+"""The version number that stands for a subject's latest version in a request."""
+
+
+class Source(NamedTuple):
+    """A schema together with everything that it refers to, which is all that a parser needs."""
+
+    content: Content
+    referenced: tuple[tuple[tuple[str, int], Content], ...]
+    """The schemas by subject and version number. Each comes after those that it refers to."""
+
+
+def versions_of(state: State, subject: str, *, include_deleted: bool = False) -> list[Version]:
+    """Return the subject's versions, oldest first. Raises UNKNOWN_SUBJECT if there are none."""
+    if versions := state.versions_of(subject, include_deleted=include_deleted):
+        return versions
+    exists = bool(state.versions_of(subject, include_deleted=True))
+    why = "is soft-deleted" if exists else "does not exist"
+    raise StreamlogError(Reason.UNKNOWN_SUBJECT, f"subject {subject!r} {why}", {"subject": subject})
+
+
+def version_of(
+    state: State, subject: str, number: int, *, include_deleted: bool = False
+) -> Version:
+    """Return a version, or the LATEST one. Raises UNKNOWN_SUBJECT or UNKNOWN_SUBJECT_VERSION."""
+    found = state.versions.get((subject, number))
+    if found is not None and (include_deleted or not found.deleted):
+        return found
+    latest = versions_of(state, subject, include_deleted=include_deleted)[-1]
+    if number == LATEST:
+        return latest
+    why = "is soft-deleted" if found else "does not exist"
+    raise StreamlogError(
+        Reason.UNKNOWN_SUBJECT_VERSION,
+        f"version {number} of subject {subject!r} {why}; its latest version is {latest.number}",
+        {"subject": subject, "version": str(number)},
+    )
+
+
+def stored_source(state: State, schema_id: int) -> Source:
+    """Return the source of an existing schema."""
+    content = state.content(schema_id)
+    return Source(content, _referenced(state, content))
+
+
+def proposed_source(state: State, schema: pb.Schema, *, include_deleted: bool = False) -> Source:
+    """Validate a request's schema without parsing it, and resolve its references.
+
+    With `include_deleted`, it may refer to soft-deleted versions. Raises INVALID_SCHEMA,
+    SCHEMA_TOO_LARGE or INVALID_SUBJECT_NAME.
+    """
+    content = Content.of(schema)
+    if not content.schema_type or content.schema_type not in pb.SchemaType.values():
+        raise invalid_schema(f"its type is {content.schema_type}; give AVRO, PROTOBUF or JSON")
+    check_size(content.text)
+    _check_count(len(content.references))
+    names = [each.name for each in content.references]
+    for name in names:
+        if not 0 < len(name) <= REFERENCE_NAME_CHARACTERS_MAX:
+            raise invalid_schema(
+                f"the name of a reference has {len(name):,} characters;"
+                f" give 1 to {REFERENCE_NAME_CHARACTERS_MAX:,}"
+            )
+        if names.count(name) > 1:
+            raise invalid_schema(f"two of its references are named {name!r}; remove one")
+    references = tuple(_resolved(state, each, include_deleted) for each in content.references)
+    content = content._replace(references=references)
+    source = Source(content, _referenced(state, content))
+    size_bytes = sum(len(each.text.encode()) for _, each in source.referenced)
+    if size_bytes > REFERENCED_BYTES_MAX:
+        raise StreamlogError(
+            Reason.SCHEMA_TOO_LARGE,
+            f"the schemas that this one refers to have {size_bytes:,} bytes, and at most"
+            f" {REFERENCED_BYTES_MAX:,} are allowed; refer to fewer or smaller schemas",
+        )
+    if any(each.schema_type != content.schema_type for _, each in source.referenced):
+        raise invalid_schema("it refers to a schema of another type; give all the same type")
+    return source
+
+
+def check_size(text: str) -> None:
+    """Raise SCHEMA_TOO_LARGE if the text may not be stored."""
+    if (size_bytes := len(text.encode())) > SCHEMA_BYTES_MAX:
+        raise StreamlogError(
+            Reason.SCHEMA_TOO_LARGE,
+            f"the schema has {size_bytes:,} bytes, and at most {SCHEMA_BYTES_MAX:,} are allowed;"
+            " split it into schemas that refer to each other",
+        )
+
+
+def invalid_schema(why: str) -> StreamlogError:
+    """Return the error for a schema that cannot be accepted in any subject."""
+    return StreamlogError(Reason.INVALID_SCHEMA, f"the schema is not valid: {why}")
+
+
+def _resolved(state: State, reference: Reference, include_deleted: bool) -> Reference:
+    check_subject(reference.subject)
+    try:
+        found = version_of(
+            state, reference.subject, reference.version, include_deleted=include_deleted
+        )
+    except StreamlogError as error:
+        raise invalid_schema(
+            f"its reference {reference.name!r} cannot be resolved, because {error.message}."
+            " Register that version first. Schemas cannot refer to each other in a cycle"
+        ) from None
+    return reference._replace(version=found.number)
+
+
+def _referenced(state: State, content: Content) -> tuple[tuple[tuple[str, int], Content], ...]:
+    found: dict[tuple[str, int], Content] = {}
+
+    def visit(referrer: Content) -> None:  # REFERENCES_MAX bounds the depth of stored schemas.
+        for _, subject, number in referrer.references:
+            if (subject, number) not in found:
+                version = state.versions.get((subject, number))
+                assert version is not None
+                visit(each := state.content(version.schema_id))
+                found[subject, number] = each
+                _check_count(len(found))
+
+    visit(content)
+    return tuple(found.items())
+
+
+def _check_count(count: int) -> None:
+    if count > REFERENCES_MAX:
+        raise invalid_schema(
+            f"it refers to more than {REFERENCES_MAX} schemas, directly or through other schemas;"
+            " merge some of them"
+        )

@@ -1,0 +1,110 @@
+"""Implements SchemaService. Any node accepts a call, and the registry's leader answers it.
+
+The accepting node checks the permissions on the subjects that a request names. The leader checks
+those on the subjects that it finds, in a listing or behind an id.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from replication.ports import Call, Service
+from streamlog.access.owners import owner_of
+from streamlog.access.permit import UserPermit
+from streamlog.cluster.view import ClusterView
+from streamlog.coordinators.forwarding import Forwarding
+from streamlog.model.cluster_version import SCHEMA_REGISTRY
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.shares import Shares
+from streamlog.model.subjects import ALL_SUBJECTS, SCHEMA_BYTES_MAX, check_subject
+from streamlog.partitions.leader_calls import LeaderCalls
+from streamlog.partitions.partition import Partition
+from streamlog.queues.v1.owner_pb2 import Owner
+from streamlog.registry import changes, lookups, queries
+from streamlog.registry.context import Context
+from streamlog.registry.coordinator import Registry, RegistryCoordinator
+from streamlog.serving.error_mapping import parse
+from streamlog.serving.handlers import Handlers
+from streamlog.v1 import schema_service_pb2 as pb
+
+SERVICE: Final = "streamlog.v1.SchemaService"
+REQUEST_BYTES_MAX: Final = 2 * SCHEMA_BYTES_MAX
+CALL_BYTES: Final = 64 << 10
+"""What a call counts toward CALLS_BYTES_MAX besides its request."""
+CALLS_BYTES_MAX: Final = 64 << 20
+"""The calls in progress at the leader, which users share. It allows about 1,000 small calls."""
+
+_ANSWERS: Final[dict[str, Callable[[Context, Any], Awaitable[object]]]] = {
+    "RegisterSchema": changes.register,
+    "ImportSchema": changes.import_schema,
+    "DeleteSubjectVersions": changes.delete,
+    "AlterSubjectConfig": changes.configure,
+    "FindSchema": queries.find_schema,
+    "CheckCompatibility": queries.check_compatibility,
+    "GetSchema": queries.get_schema,
+    "ListSchemaUses": queries.list_schema_uses,
+    "ListSubjects": queries.list_subjects,
+    "ListSubjectVersions": queries.list_versions,
+    "GetSubjectVersion": queries.get_version,
+    "ListReferrers": queries.list_referrers,
+    "GetSubjectConfig": queries.get_config,
+}
+
+
+class SchemaService(Forwarding[RegistryCoordinator]):
+    """Forwards calls to the registry's leader, and answers those forwarded to this node."""
+
+    def __init__(self, view: ClusterView, calls: LeaderCalls, registry: Registry) -> None:
+        super().__init__("schemas", view, calls, registry, SCHEMA_REGISTRY)
+        self._parser = registry.parser
+        self._in_progress = Shares(CALLS_BYTES_MAX)
+        for name in _ANSWERS:
+            calls.register_with_owner(name, _class(name, "Request"), partial(self._answer, name))
+
+    def service(self, handlers: Handlers) -> Service:
+        """Return SchemaService for the listeners."""
+        unary = {name: handlers.of_bytes(partial(self._forward, name)) for name in _ANSWERS}
+        return Service(SERVICE, unary, {})
+
+    async def _forward(self, name: str, call: Call, data: bytes) -> bytes:
+        request = parse(_class(name, "Request"), data)
+        request.DiscardUnknownFields()
+        _check(name, request)
+        to = await self._partition_of("")
+        try:
+            response = await self._ask(to, name, request, _class(name, "Response"), owner_of(call))
+        except StreamlogError as error:
+            if error.reason is Reason.PERMISSION_DENIED and isinstance(call.permit, UserPermit):
+                call.permit.audit_denial(error)
+            raise
+        return response.SerializeToString()
+
+    async def _answer(self, name: str, at: Partition, request: Message, owner: Owner | None) -> Any:
+        context = Context(self._coordinator(at), self._parser, self._view, owner)
+        user, size_bytes = context.user, CALL_BYTES + request.ByteSize()
+        if not self._in_progress.fits(user, size_bytes):
+            why = f"the registry has too many calls in progress{self._in_progress.explain(user)}"
+            raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)
+        with self._in_progress.holding(user, size_bytes):
+            return await _ANSWERS[name](context, request)
+
+
+def _class(method: str, suffix: str) -> type[Message]:
+    kind: type[Message] = getattr(pb, method + suffix)
+    return kind
+
+
+def _check(method: str, request: Any) -> None:
+    """Refuse what no state could make valid, before it crosses the network or creates the topic."""
+    subject = getattr(request, "subject", None)
+    if subject is not None and not (subject == ALL_SUBJECTS and method.endswith("Config")):
+        check_subject(subject)
+    if hasattr(request, "schema"):
+        lookups.check_size(request.schema.text)
+    if (size_bytes := request.ByteSize()) > REQUEST_BYTES_MAX:
+        why = f"the request has {size_bytes:,} bytes, and at most {REQUEST_BYTES_MAX:,} are allowed"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)

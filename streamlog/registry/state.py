@@ -1,0 +1,308 @@
+"""The immutable, replicated state of the schema registry, and its state machine."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from itertools import takewhile
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from replication.runtime.machine import Decision, StateMachine
+from replication.types import Position
+from streamlog.model.sorted_items import SortedItems
+from streamlog.model.subjects import ALL_SUBJECTS, ENTRY_BYTES
+from streamlog.registry.v1.registry_pb2 import (
+    RegistryChange,
+    RegistrySnapshot,
+    StoredConfig,
+    StoredSchema,
+    StoredVersion,
+)
+from streamlog.v1 import schema_service_pb2 as pb
+
+
+class Reference(NamedTuple):
+    """The name under which a schema uses a version of a subject."""
+
+    name: str
+    subject: str
+    version: int
+
+
+class Content(NamedTuple):
+    """All that distinguishes one schema from another. Registering equal contents gives one id."""
+
+    schema_type: pb.SchemaType
+    text: str
+    references: tuple[Reference, ...] = ()
+
+    @classmethod
+    def of(cls, schema: pb.Schema) -> Content:
+        """Convert a message."""
+        references = (Reference(ref.name, ref.subject, ref.version) for ref in schema.references)
+        return cls(schema.schema_type, schema.text, tuple(references))
+
+    def message(self) -> pb.Schema:
+        """Convert the content to a message."""
+        references = (pb.SchemaReference(**each._asdict()) for each in self.references)
+        return pb.Schema(schema_type=self.schema_type, text=self.text, references=references)
+
+    def size_bytes(self) -> int:
+        """Return what the schema counts toward the size of the registry."""
+        names = sum(len(each.name.encode()) for each in self.references)
+        return len(self.text.encode()) + names + ENTRY_BYTES * len(self.references)
+
+
+class Entry(NamedTuple):
+    """A schema with its id, and the user whose share of the registry it takes."""
+
+    schema_id: int
+    content: Content
+    user: str
+
+    @classmethod
+    def of(cls, stored: StoredSchema) -> Entry:
+        """Convert a stored schema."""
+        return cls(stored.schema_id, Content.of(stored.schema), stored.user)
+
+    def stored(self) -> StoredSchema:
+        """Return the form in which the schema is stored."""
+        return StoredSchema(schema_id=self.schema_id, schema=self.content.message(), user=self.user)
+
+
+class Version(NamedTuple):
+    """One version of a subject, and the user whose share of the registry it takes."""
+
+    subject: str
+    number: int
+    schema_id: int
+    deleted: bool
+    user: str
+
+    @classmethod
+    def of(cls, stored: StoredVersion) -> Version:
+        """Convert a stored version."""
+        each = stored.version
+        return cls(each.subject, each.version, each.schema_id, each.deleted, stored.user)
+
+    def message(self) -> pb.SubjectVersion:
+        """Return the version as clients see it."""
+        return pb.SubjectVersion(
+            subject=self.subject,
+            version=self.number,
+            schema_id=self.schema_id,
+            deleted=self.deleted,
+        )
+
+    def stored(self) -> StoredVersion:
+        """Return the form in which the version is stored."""
+        return StoredVersion(version=self.message(), user=self.user)
+
+
+class _Link(NamedTuple):
+    """Says that the schema with this id refers to a version."""
+
+    subject: str
+    number: int
+    schema_id: int
+
+
+_BUILT_IN: Final = pb.SubjectConfig(
+    compatibility=pb.COMPATIBILITY_LEVEL_BACKWARD, normalize=False, mode=pb.SUBJECT_MODE_READWRITE
+)
+
+
+class State(NamedTuple):
+    """All schemas, versions and settings. A lookup by id or by version is a binary search.
+
+    Invariant: every version names an existing schema, and every schema has a version.
+    Invariant: every reference names an existing version, which was added before the schema that has
+    the reference. References therefore form no cycle.
+    Invariant: the fields after `configs` follow from those before them.
+    """
+
+    last_schema_id: int
+    schemas: SortedItems[Entry]
+    versions: SortedItems[Version]
+    configs: SortedItems[StoredConfig]
+    by_content: SortedItems[Entry]
+    by_schema: SortedItems[Version]
+    links: SortedItems[_Link]
+    holdings: Mapping[str, int]
+    """The bytes that each user holds of the registry's size."""
+
+    def content(self, schema_id: int) -> Content:
+        """Return the schema with this id, which must exist."""
+        entry = self.schemas.get(schema_id)
+        assert entry is not None
+        return entry.content
+
+    def id_of(self, content: Content) -> int | None:
+        """Return the lowest id with this content. Only an import can give a content a second id."""
+        entry = next(self.by_content.starting_at((content,)), None)
+        return entry.schema_id if entry is not None and entry.content == content else None
+
+    def versions_of(self, subject: str, *, include_deleted: bool = False) -> list[Version]:
+        """Return the subject's versions, oldest first."""
+        own = takewhile(lambda each: each.subject == subject, self.versions.starting_at((subject,)))
+        return [each for each in own if include_deleted or not each.deleted]
+
+    def uses_of(self, schema_id: int, start: tuple[str, int] = ("", 0)) -> Iterator[Version]:
+        """Iterate over the versions that have this schema, from a subject and a number."""
+        following = self.by_schema.starting_at((schema_id, *start))
+        return takewhile(lambda each: each.schema_id == schema_id, following)
+
+    def referrers_of(self, version: Version) -> Iterator[int]:
+        """Iterate over the ids of the schemas that refer to this version directly."""
+        key = version.subject, version.number
+        links = takewhile(lambda each: each[:2] == key, self.links.starting_at(key))
+        return (each.schema_id for each in links)
+
+    def own_config(self, subject: str) -> pb.SubjectConfig:
+        """Return a copy of the settings that were set for this name."""
+        config = pb.SubjectConfig()
+        if (stored := self.configs.get(subject)) is not None:
+            config.CopyFrom(stored.config)
+        return config
+
+    def effective_config(self, subject: str) -> pb.SubjectConfig:
+        """Return the settings that apply to a subject, with every field set."""
+        config, defaults = pb.SubjectConfig(), self.own_config(ALL_SUBJECTS)
+        for each in (_BUILT_IN, defaults, self.own_config(subject)):
+            config.MergeFrom(each)
+        if defaults.mode == pb.SUBJECT_MODE_READONLY_OVERRIDE:
+            config.mode = defaults.mode
+        return config
+
+
+Command = Callable[[State], Decision[RegistryChange]]
+"""A function of `decisions` with all arguments bound except the state."""
+
+
+class RegistryMachine(StateMachine[State, Command, RegistryChange]):
+    """The state machine of `__schemas`."""
+
+    def initial(self) -> State:
+        return self.restore(b"")
+
+    def decide(self, state: State, command: Command) -> Decision[RegistryChange]:
+        return command(state)
+
+    def replay(self, state: State, record: RegistryChange, offset: Position) -> State:
+        match record.WhichOneof("kind"):
+            case "schema_added":
+                return _with_schema(state, Entry.of(record.schema_added))
+            case "schema_removed":
+                return _without_schema(state, record.schema_removed)
+            case "version_stored":
+                return _with_version(state, Version.of(record.version_stored))
+            case "version_removed":
+                removed = record.version_removed
+                return _without_version(state, removed.subject, removed.version)
+            case "config_stored":
+                return _with_config(state, record.config_stored)
+            case _:
+                raise ValueError(f"the change at offset {offset} is of a newer version")
+
+    def encode(self, record: RegistryChange) -> bytes:
+        return record.SerializeToString(deterministic=True)
+
+    def decode(self, data: bytes) -> RegistryChange:
+        return RegistryChange.FromString(data)
+
+    def snapshot(self, state: State) -> bytes:
+        return RegistrySnapshot(
+            last_schema_id=state.last_schema_id,
+            schemas=map(Entry.stored, state.schemas),
+            versions=map(Version.stored, state.versions),
+            configs=state.configs,
+        ).SerializeToString(deterministic=True)
+
+    def restore(self, data: bytes) -> State:
+        snapshot = RegistrySnapshot.FromString(data)
+        schemas = list(map(Entry.of, snapshot.schemas))
+        versions = list(map(Version.of, snapshot.versions))
+        configs = list(map(_detached, snapshot.configs))
+        holdings: dict[str, int] = {}
+        for user, size_bytes in (
+            *((each.user, each.content.size_bytes()) for each in schemas),
+            *((each.user, ENTRY_BYTES) for each in versions),
+            *((each.user, ENTRY_BYTES) for each in configs),
+        ):
+            holdings[user] = holdings.get(user, 0) + size_bytes
+        return State(
+            snapshot.last_schema_id,
+            SortedItems.of(attrgetter("schema_id"), schemas),
+            SortedItems.of(attrgetter("subject", "number"), versions),
+            SortedItems.of(attrgetter("subject"), configs),
+            SortedItems.of(attrgetter("content", "schema_id"), schemas),
+            SortedItems.of(attrgetter("schema_id", "subject", "number"), versions),
+            SortedItems.of(tuple, (link for each in schemas for link in _links_of(each))),
+            holdings,
+        )
+
+
+def _detached(config: StoredConfig) -> StoredConfig:
+    """Copy a part of a message, because the part would keep the whole message in memory."""
+    return StoredConfig.FromString(config.SerializeToString())
+
+
+def _links_of(entry: Entry) -> list[_Link]:
+    """Return the schema's distinct links. It may refer to one version under several names."""
+    links = (_Link(ref.subject, ref.version, entry.schema_id) for ref in entry.content.references)
+    return list(dict.fromkeys(links))
+
+
+def _charged(state: State, user: str, size_bytes: int) -> State:
+    holdings = dict(state.holdings)
+    if held := holdings.pop(user, 0) + size_bytes:
+        holdings[user] = held
+    return state._replace(holdings=holdings)
+
+
+def _with_schema(state: State, entry: Entry) -> State:
+    links = state.links
+    for link in _links_of(entry):
+        links = links.with_item(link)
+    return _charged(state, entry.user, entry.content.size_bytes())._replace(
+        last_schema_id=max(state.last_schema_id, entry.schema_id),
+        schemas=state.schemas.with_item(entry),
+        by_content=state.by_content.with_item(entry),
+        links=links,
+    )
+
+
+def _without_schema(state: State, schema_id: int) -> State:
+    entry, links = state.schemas.get(schema_id), state.links
+    assert entry is not None
+    for link in _links_of(entry):
+        links = links.without(link)
+    return _charged(state, entry.user, -entry.content.size_bytes())._replace(
+        schemas=state.schemas.without(entry),
+        by_content=state.by_content.without(entry),
+        links=links,
+    )
+
+
+def _with_version(state: State, version: Version) -> State:
+    state = _without_version(state, version.subject, version.number)
+    return _charged(state, version.user, ENTRY_BYTES)._replace(
+        versions=state.versions.with_item(version), by_schema=state.by_schema.with_item(version)
+    )
+
+
+def _without_version(state: State, subject: str, number: int) -> State:
+    if (version := state.versions.get((subject, number))) is None:
+        return state
+    return _charged(state, version.user, -ENTRY_BYTES)._replace(
+        versions=state.versions.without(version), by_schema=state.by_schema.without(version)
+    )
+
+
+def _with_config(state: State, stored: StoredConfig) -> State:
+    if (before := state.configs.get(stored.subject)) is not None:
+        state = _charged(state, before.user, -ENTRY_BYTES)
+    if not stored.config.ByteSize():
+        return state._replace(configs=state.configs.without(stored))
+    state = _charged(state, stored.user, ENTRY_BYTES)
+    return state._replace(configs=state.configs.with_item(stored))

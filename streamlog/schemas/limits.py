@@ -18,7 +18,8 @@ CHECK_STEPS_MAX: Final = 500_000
 """The steps of one compatibility check, over all the versions that it compares."""
 PROBLEMS_MAX: Final = 20
 """The incompatibilities that one check reports."""
-ENCODING_STEPS_MAX: Final = 2_000_000
+PAYLOAD_STEPS_MAX: Final = 2_000_000
+"""The steps of reading or writing one payload."""
 PAYLOAD_STEPS_BASE: Final = 256
 PAYLOAD_STEPS_PER_BYTE: Final = 16
 
@@ -53,4 +54,5 @@ def payload_budget(size_bytes: int, extra: int = 0) -> Budget:
 
     It grows with the size, so a batch of many tiny payloads cannot cost much more than its bytes.
     """
-    return Budget(PAYLOAD_STEPS_BASE + PAYLOAD_STEPS_PER_BYTE * size_bytes + extra)
+    steps = PAYLOAD_STEPS_BASE + PAYLOAD_STEPS_PER_BYTE * size_bytes + extra
+    return Budget(min(steps, PAYLOAD_STEPS_MAX))

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from streamlog.schemas.avro.types import Field, Type
+from streamlog.schemas.avro.types import Field, Type, relative
 from streamlog.schemas.json_text import dumps
 
 
@@ -30,7 +30,7 @@ class _Printer:
         if node.kind == "union":
             return [self.type(branch, namespace) for branch in node.children]
         if node.name in self._defined:
-            return _relative(node.name, namespace)
+            return relative(node.name, namespace)
         if node.name:
             return self._definition(node, namespace)
         result: dict[str, Any] = {"type": node.kind}
@@ -58,7 +58,7 @@ class _Printer:
             result["size"] = node.size
         result |= self._value(node.properties)
         if node.aliases:
-            result["aliases"] = self._list(_relative(alias, namespace) for alias in node.aliases)
+            result["aliases"] = self._list(node.aliases)
         return result
 
     def _field(self, field: Field, namespace: str) -> dict[str, Any]:
@@ -83,8 +83,3 @@ class _Printer:
         if self._normalize and isinstance(value, list):
             return [self._value(item) for item in value]
         return value
-
-
-def _relative(full_name: str, namespace: str) -> str:
-    own_namespace, _, name = full_name.rpartition(".")
-    return name if own_namespace == namespace else f"{own_namespace}.{name}"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.schemas.avro.types import Field, Type
+from streamlog.schemas.avro.types import Field, Type, relative
 from streamlog.schemas.errors import shortened
 from streamlog.schemas.limits import PROBLEMS_MAX
 from streamlog.schemas.schema import Comparison
@@ -114,8 +114,10 @@ def _matches(reader: Type, writer: Type) -> bool:
     """Tell whether the kinds and the names agree. Namespaces do not have to."""
     if reader.kind != writer.kind:
         return reader.kind in _PROMOTIONS.get(writer.kind, ())
-    same_name = reader.name.rpartition(".")[2] == writer.name.rpartition(".")[2]
-    return same_name or writer.name in reader.aliases
+    namespace, _, name = reader.name.rpartition(".")
+    return (
+        name == writer.name.rpartition(".")[2] or relative(writer.name, namespace) in reader.aliases
+    )
 
 
 def _written_field(field: Field, writer: Type) -> Field | None:

@@ -18,7 +18,7 @@ from streamlog.schemas.avro.types import Type, invalid, link
 from streamlog.schemas.avro.writing import Converter
 from streamlog.schemas.errors import InvalidPayload, InvalidSchema, shortened, shown
 from streamlog.schemas.json_text import json_scalar, load_schema
-from streamlog.schemas.limits import CHECK_STEPS_MAX, ENCODING_STEPS_MAX, Budget, LimitExceeded
+from streamlog.schemas.limits import CHECK_STEPS_MAX, PAYLOAD_STEPS_MAX, Budget, LimitExceeded
 from streamlog.schemas.schema import Comparison, Schema, SchemaType
 
 _WRAPPER: Final = "__streamlog_payload"
@@ -95,7 +95,7 @@ class AvroSchema(Schema):
 
     def encode(self, value: Any, message: str | None = None) -> bytes:
         try:
-            datum = Converter(Budget(ENCODING_STEPS_MAX)).convert(self._root, value)
+            datum = Converter(Budget(PAYLOAD_STEPS_MAX)).convert(self._root, value)
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
         if self._is_raw:

@@ -16,7 +16,7 @@ from streamlog.schemas.errors import InvalidSchema, shortened, shown
 PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _NAME_RULE: Final = "Use letters, digits and underscores, and do not start with a digit"
-_NAME_CHARACTERS_MAX: Final = 1000
+NAME_CHARACTERS_MAX: Final = 500
 _NAMED_KEYS: Final = ("name", "namespace", "doc", "aliases")
 _KEYS: Final = {
     "record": (*_NAMED_KEYS, "fields"),
@@ -38,7 +38,7 @@ class Type:
     """The full name of a record, an enum or a fixed type."""
     doc: str | None = None
     aliases: dict[str, None] = field(default_factory=dict)
-    """The full names of the aliases, as an ordered set."""
+    """The aliases relative to the type's namespace, as an ordered set."""
     properties: dict[str, Any] = field(default_factory=dict)
     """The attributes that do not affect the encoding, such as `logicalType`."""
     is_error: bool = False
@@ -143,15 +143,17 @@ class _Linker:
         namespace, _, short_name = result.name.rpartition(".")
         # Like Avro's Java library, this accepts any namespace. Connectors put hyphens there.
         _check_name(short_name, where)
-        if len(result.name) > _NAME_CHARACTERS_MAX:
-            raise invalid(where, f"a name exceeds the limit of {_NAME_CHARACTERS_MAX} characters")
+        if len(result.name) > NAME_CHARACTERS_MAX:
+            raise invalid(where, f"a name exceeds the limit of {NAME_CHARACTERS_MAX} characters")
         if result.name in PRIMITIVES or result.name in self.named:
             advice = "Refer to it by its name, or choose another name"
             raise invalid(where, f"the type {shown(result.name)} is already defined. {advice}")
         self.named[result.name] = result
         where = f"the {result.kind} '{result.name}'"
         result.doc = _doc(source)
-        result.aliases = {_qualified(alias, namespace): None for alias in _aliases(source, where)}
+        result.aliases = dict.fromkeys(
+            relative(_qualified(alias, namespace), namespace) for alias in _aliases(source, where)
+        )
         if result.kind == "record":
             for item in _required(source, "fields", list, where):
                 self._add_field(result, item, namespace, where)
@@ -208,9 +210,15 @@ def _required(source: dict[str, Any], key: str, expected: type, where: str) -> A
 def _check_name(name: Any, where: str) -> str:
     if not isinstance(name, str) or not _NAME.fullmatch(name):
         raise invalid(where, f"{shown(name)} is not a valid name. {_NAME_RULE}")
-    if len(name) > _NAME_CHARACTERS_MAX:
-        raise invalid(where, f"a name exceeds the limit of {_NAME_CHARACTERS_MAX} characters")
+    if len(name) > NAME_CHARACTERS_MAX:
+        raise invalid(where, f"a name exceeds the limit of {NAME_CHARACTERS_MAX} characters")
     return name
+
+
+def relative(full_name: str, namespace: str) -> str:
+    """Return the shortest way to write a name within a namespace."""
+    own_namespace, _, name = full_name.rpartition(".")
+    return name if own_namespace == namespace else f"{own_namespace}.{name}"
 
 
 def _qualified(name: str, namespace: str) -> str:

@@ -214,7 +214,7 @@ class _Linker:
 
     def _pattern(self, source: str, subschema: Subschema) -> Pattern:
         if source not in self._patterns:
-            if len(self._patterns) == PATTERNS_MAX:
+            if sum(pattern.expressions for pattern in self._patterns.values()) >= PATTERNS_MAX:
                 raise subschema.invalid(f"there are more than the limit of {PATTERNS_MAX} patterns")
             try:
                 self._patterns[source] = Pattern(source)

@@ -15,6 +15,7 @@ from streamlog.schemas.errors import shortened
 from streamlog.schemas.limits import Budget
 
 PATTERNS_MAX: Final = 250
+LOOKAHEADS_MAX: Final = 16
 PATTERN_CHARACTERS_MAX: Final = 4_000
 PATTERN_MEMORY_BYTES_MAX: Final = 512 * 1024
 _TOKEN: Final = re.compile(
@@ -29,6 +30,7 @@ class Pattern:
     """A compiled regular expression.
 
     Attributes:
+        expressions: The number of its separate matches, which is 1 without lookaheads.
         size: The number of its instructions, which bounds the work for each byte of a text.
     """
 
@@ -37,7 +39,11 @@ class Pattern:
         if len(source) > PATTERN_CHARACTERS_MAX:
             raise ValueError(f"it exceeds the limit of {PATTERN_CHARACTERS_MAX:,} characters")
         self.source = source
-        self._parts = [(_compiled(text), wanted) for text, wanted in _split(_tokens(source))]
+        parts = _split(_tokens(source))
+        if len(parts) - 1 > LOOKAHEADS_MAX:
+            raise ValueError(f"it has more than the limit of {LOOKAHEADS_MAX} lookaheads")
+        self._parts = [(_compiled(text), wanted) for text, wanted in parts]
+        self.expressions = len(parts)
         self.size = sum(int(part.programsize) for part, _ in self._parts)
 
     def matches(self, text: str, budget: Budget) -> bool:

@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from datetime import date, time
 from decimal import Decimal
-from typing import Any, Self
+from typing import Any, Final, Self
 from uuid import UUID
 
 from streamlog.schemas.errors import InvalidPayload, shortened, shown
@@ -17,6 +17,8 @@ from streamlog.schemas.json_schema.validation import Validator
 from streamlog.schemas.json_text import InvalidJson, dumps, json_scalar, load_schema, loads
 from streamlog.schemas.limits import LimitExceeded, payload_budget
 from streamlog.schemas.schema import Comparison, Schema, SchemaType
+
+_STEPS_PER_SUBSCHEMA: Final = 8
 
 
 class JsonSchema(Schema):
@@ -37,7 +39,7 @@ class JsonSchema(Schema):
         try:
             value = loads(payload.decode())
             # Even a short payload may have to be tried against each of many alternatives.
-            Validator(payload_budget(len(payload), extra=4 * self._weight)).check(self._root, value)
+            Validator(payload_budget(len(payload), extra=_STEPS_PER_SUBSCHEMA * self._weight)).check(self._root, value)
         except UnicodeDecodeError:
             raise InvalidPayload("is not valid UTF-8") from None
         except (InvalidJson, LimitExceeded) as error:

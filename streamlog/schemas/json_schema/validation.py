@@ -28,6 +28,7 @@ _NUMBER_BOUNDS: Final = {
 }
 _UNITS: Final = {"string": "characters", "array": "items", "object": "properties"}
 _STEPS_PER_DIVISION: Final = 8
+_STEPS_PER_FAILURE: Final = 5
 
 Evaluated = set[str | int]
 """The properties or items of a value that some keyword has looked at."""
@@ -92,7 +93,7 @@ class Validator:
         try:
             return self.check(node, value, depth)
         except InvalidPayload as error:
-            self._budget.spend(1)
+            self._budget.spend(_STEPS_PER_FAILURE)
             return error.with_traceback(None)
 
     def _child(self, node: Node, parent: Any, step: str | int, depth: int) -> None:

@@ -21,6 +21,8 @@ from streamlog.schemas.protobuf.grammar import NESTING_MAX, NO_GROUPS, SCALARS
 from streamlog.schemas.protobuf.imports import File
 from streamlog.schemas.protobuf.tokens import NAME_CHARACTERS_MAX, invalid
 
+DECLARATIONS_MAX: Final = 20_000
+"""The messages, fields, enum values and other named parts of one file."""
 _CHILDREN: Final = {
     "FileDescriptorProto": ("message_type", "enum_type", "extension", "service"),
     "DescriptorProto": ("field", "oneof_decl", "nested_type", "enum_type", "extension"),
@@ -36,6 +38,7 @@ _FOR_THE_LIBRARY: Final = range(19_000, 20_000)
 def declarations(file: FileDescriptorProto) -> Iterator[tuple[str, Any]]:
     """Yield the file and everything that it declares, each with its full name."""
     pending: list[tuple[str, Any, int]] = [(file.package, file, 0)]
+    count = 0
     while pending:
         name, item, depth = pending.pop()
         if len(name) > NAME_CHARACTERS_MAX:
@@ -46,6 +49,12 @@ def declarations(file: FileDescriptorProto) -> Iterator[tuple[str, Any]]:
             raise invalid(shown(name), problem)
         yield name, item
         for attribute in _CHILDREN.get(type(item).__name__, ()):
+            count += len(getattr(item, attribute))
+            if count > DECLARATIONS_MAX:
+                raise InvalidSchema(
+                    f"The schema has more than the limit of {DECLARATIONS_MAX:,} messages, fields "
+                    "and other declarations. Split it into schemas that refer to each other."
+                )
             children = reversed(getattr(item, attribute))
             pending += [(_joined(name, child.name), child, depth + 1) for child in children]
 

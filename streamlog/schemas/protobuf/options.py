@@ -1,7 +1,8 @@
 """Interprets the options of a .proto file, and turns interpreted options back into text.
 
 An option that no imported file declares stays in the descriptor as it was written. Confluent's
-registry accepts such options, and its converters write them.
+registry accepts such options, and its converters write them. The text format always gets an empty
+pool, so that it does not parse the contents of an `Any`.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from google.protobuf.descriptor_pb2 import (
 )
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError, Message
-from google.protobuf.message_factory import GetMessageClass
 
 from streamlog.schemas.errors import shortened
+from streamlog.schemas.protobuf.fields import message_class
 from streamlog.schemas.protobuf.linking import Names, declarations
 from streamlog.schemas.protobuf.tokens import invalid, quoted
 
@@ -41,7 +42,7 @@ def interpret(file: FileDescriptorProto, names: Names, pool: DescriptorPool | No
                 if text is None:
                     kept.append(UninterpretedOption.FromString(option.SerializeToString()))
                 else:
-                    text_format.Merge(text, interpreted, descriptor_pool=pool)
+                    text_format.Merge(text, interpreted, descriptor_pool=DescriptorPool())
             serialized = interpreted.SerializeToString()
         except (text_format.Error, EncodeError, ValueError, TypeError) as error:
             problem = shortened(str(error).rpartition(" : ")[2].rstrip("."))
@@ -73,10 +74,10 @@ def _is_standard(name: str, options: Message) -> bool:
     return name in options.DESCRIPTOR.fields_by_name and name != "uninterpreted_option"
 
 
-def _in_pool(options: Message, pool: DescriptorPool) -> Message:
+def _in_pool(options: Message, pool: DescriptorPool) -> Any:
     """Return an empty message of the same type, which knows the extensions in the pool."""
     try:
-        return GetMessageClass(pool.FindMessageTypeByName(options.DESCRIPTOR.full_name))()
+        return message_class(pool.FindMessageTypeByName(options.DESCRIPTOR.full_name))()
     except KeyError:
         return type(options)()
 
@@ -105,7 +106,6 @@ def _interpreted_texts(options: Message) -> Iterator[str]:
         is_single = isinstance(values, Message | str | bytes | int | float)
         for value in [values] if is_single else values:
             if isinstance(value, Message):
-                # With an empty pool, the contents of an Any are not parsed.
                 body = text_format.MessageToString(
                     value, as_one_line=True, as_utf8=False, descriptor_pool=DescriptorPool()
                 )

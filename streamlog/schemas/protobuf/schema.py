@@ -15,10 +15,10 @@ from google.protobuf.message import DecodeError, EncodeError
 from streamlog.schemas.errors import InvalidPayload, InvalidSchema, shortened, shown
 from streamlog.schemas.limits import (
     CHECK_STEPS_MAX,
-    ENCODING_STEPS_MAX,
-    PAYLOAD_STEPS_PER_BYTE,
+    PAYLOAD_STEPS_MAX,
     Budget,
     LimitExceeded,
+    payload_budget,
 )
 from streamlog.schemas.protobuf import evolution, linking, options, values, wire
 from streamlog.schemas.protobuf.fields import is_repeated, message_class
@@ -36,6 +36,7 @@ from streamlog.schemas.schema import Comparison, Schema, SchemaType, check_size
 
 _FILE_NAME: Final = "default"
 """The name of a schema's own file. A schema is the same whatever its file was called."""
+_DEFAULT_FIELDS_MAX: Final = 100_000
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/=\r\n]*+")
 
 
@@ -98,7 +99,7 @@ class ProtobufSchema(Schema):
 
     def decode(self, payload: bytes, *, native: bool = False) -> Any:
         # Fields with their default take no bytes, so even a short payload can have many.
-        budget = Budget(CHECK_STEPS_MAX + PAYLOAD_STEPS_PER_BYTE * len(payload))
+        budget = payload_budget(len(payload), extra=_DEFAULT_FIELDS_MAX)
         try:
             return values.to_value(self._parse(payload), budget, native=native)
         except LimitExceeded as error:
@@ -122,7 +123,7 @@ class ProtobufSchema(Schema):
         indexes = (0,) if message is None else self._indexes(message)
         result = self._class(indexes)()
         try:
-            values.fill(result, value, Budget(ENCODING_STEPS_MAX))
+            values.fill(result, value, Budget(PAYLOAD_STEPS_MAX))
             _check_required(result)
             return wire.write_indexes(indexes) + bytes(result.SerializeToString(deterministic=True))
         except LimitExceeded as error:
@@ -186,6 +187,7 @@ def _deserialized(text: str) -> FileDescriptorProto:
     if descriptor.syntax == "editions" and descriptor.edition != EDITION_2023:
         raise invalid("its edition", ONLY_2023)
     descriptor.ClearField("source_code_info")
+    list(linking.declarations(descriptor))  # This checks the limits before the slower pass below.
     _check_text(descriptor)
     return descriptor
 

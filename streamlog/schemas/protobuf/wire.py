@@ -26,7 +26,7 @@ _WIRE_TYPES: Final = {
     **dict.fromkeys(("string", "bytes", "message"), _SIZED),
     "group": _GROUP_START,
 }
-_FIELDS_PER_STEP: Final = 16
+_FIELDS_PER_STEP: Final = 8
 _CUT_OFF: Final = "is cut off before its end"
 
 

@@ -84,7 +84,7 @@ ENUM = {"type": "enum", "name": "E", "symbols": ["A", "B"]}
         (record(a=record()), "the type 'R' is already defined"),
         (record("int"), "the type 'int' is already defined"),
         (record("1st"), "'1st' is not a valid name"),
-        (record("n" * 1001), "limit of 1000 characters"),
+        (record("n" * 501), "limit of 500 characters"),
         (record(**{"a-b": "int"}), "record 'R': 'a-b' is not a valid name"),
         (record() | {"fields": [{"name": "a", "type": "int"}] * 2}, "two fields have the name 'a'"),
         (record() | {"fields": {}}, "'fields' must be a list"),
@@ -303,6 +303,11 @@ def test_a_damaged_payload_is_refused_with_its_field(kind, payload, expected):
     with pytest.raises(InvalidPayload) as refusal:
         schema(record(a=kind)).validate(payload)
     assert expected in str(refusal.value)
+
+
+def test_even_a_large_payload_has_a_limit_of_steps():
+    with pytest.raises(InvalidPayload, match="limit of 2,000,000 steps"):
+        schema({"type": "array", "items": "null"}).validate(long(2_000_001) + bytes(2**20))
 
 
 def test_blocks_with_sizes_are_read():

@@ -126,6 +126,7 @@ def test_nothing_is_read_from_a_file_or_a_server(tmp_path):
         ({"pattern": r"(a)\1"}, "without backreferences or lookaround"),
         ({"pattern": "^(?!a)b|c"}, "without backreferences or lookaround"),
         ({"pattern": r"\pL{1000}"}, "limit of 524,288 bytes"),
+        ({"pattern": "^" + "(?=a)" * 17}, "limit of 16 lookaheads"),
         ({"pattern": "a" * 4001}, "limit of 4,000 characters"),
         ({"allOf": [{"pattern": str(n)} for n in range(251)]}, "limit of 250 patterns"),
         ({"allOf": [{}] * 20_001}, "limit of 20,000 subschemas"),

@@ -129,6 +129,7 @@ def schemas(sources, compiled):
     return parsed
 
 
+@pytest.mark.long
 def test_a_text_and_protocs_descriptor_of_it_are_one_schema(schemas, compiled):
     assert len(schemas) > len(FILES)
     for name, schema in schemas.items():
@@ -242,6 +243,7 @@ def test_an_invalid_file_is_refused_with_the_place(text, expected):
     [
         ("", "neither a .proto file nor a FileDescriptorProto"),
         ("junk", "neither a .proto file nor a FileDescriptorProto"),
+        pytest.param(base64.b64encode(b"\x22\0" * 20_001).decode(), "limit of 20,000", id="large"),
         ('edition = "2024";', "only edition 2023"),
         ("message A { bool a = 1; }", "optional, required or repeated"),
         (base64.b64encode(b"\x12\x01\xff").decode(), "not valid UTF-8"),
@@ -384,6 +386,7 @@ def test_many_empty_messages_with_many_fields_stop_at_the_limit():
         schema.validate(b"\0" + b"\x0a\0" * 1000)
 
 
+@pytest.mark.long
 def test_a_long_chain_of_messages_needs_no_recursion():
     schema = proto(
         PROTO3 + "".join(f"message M{n} {{ M{(n + 1) % 1100} a = 1; }}" for n in range(1100))

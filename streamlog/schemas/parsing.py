@@ -32,7 +32,7 @@ def parse(
     try:
         schema = _format(schema_type)(text, references)
     except ModuleNotFoundError as error:
-        advice = "In a clone of streamlog, run: pip install '.[schemas]'"
+        advice = "It is in the extra `schemas`. In a clone of streamlog, run: pip install '.[all]'"
         raise ModuleNotFoundError(
             f"{error.name} is not installed. {advice}", name=error.name
         ) from error

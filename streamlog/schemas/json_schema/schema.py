@@ -39,7 +39,8 @@ class JsonSchema(Schema):
         try:
             value = loads(payload.decode())
             # Even a short payload may have to be tried against each of many alternatives.
-            Validator(payload_budget(len(payload), extra=_STEPS_PER_SUBSCHEMA * self._weight)).check(self._root, value)
+            budget = payload_budget(len(payload), extra=_STEPS_PER_SUBSCHEMA * self._weight)
+            Validator(budget).check(self._root, value)
         except UnicodeDecodeError:
             raise InvalidPayload("is not valid UTF-8") from None
         except (InvalidJson, LimitExceeded) as error:

@@ -116,7 +116,7 @@ def test_libraries_load_on_first_use_and_a_missing_one_names_the_extra():
                 print(error)
     """
     output = subprocess.check_output([sys.executable, "-c", program], text=True)
-    assert output.count("pip install '.[schemas]'") == 3
+    assert output.count("It is in the extra `schemas`.") == 3
 
 
 CONTEXT = SerializationContext("topic", MessageField.VALUE)

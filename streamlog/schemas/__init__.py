@@ -15,6 +15,7 @@ changes, and threads may share it.
 - `json_text` reads JSON within the limits.
 - Each format has a package of its own.
 
+docs/reference/schema-formats.md states the rules for users.
 """
 
 from streamlog.schemas.compatibility import Compatibility, incompatibilities

@@ -34,6 +34,11 @@ from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule import service as schedule_service
 from streamlog.queues.workers import RECEIVERS_MAX
 from streamlog.registry import service as registry_service
+from streamlog.schemas import limits as formats
+from streamlog.schemas.avro import types as avro_types
+from streamlog.schemas.json_schema import documents, patterns
+from streamlog.schemas.protobuf import grammar, linking
+from streamlog.schemas.protobuf import tokens as proto_tokens
 from streamlog.storage.group import cleaning
 from streamlog.storage.segments import log_state
 from streamlog.tools.outbox import table
@@ -150,6 +155,21 @@ CONSTANTS = {
     "Delay of an SQS message": attributes.DELAY_S_MAX * SECOND,
     "Duration of a long poll": attributes.WAIT_S_MAX * SECOND,
     "Tags per queue or topic": resources.TAGS_MAX,
+    "Levels of nesting in a schema's JSON": formats.DEPTH_MAX,
+    "Length of a full name in Avro": avro_types.NAME_CHARACTERS_MAX,
+    "Length of a full name in Protobuf": proto_tokens.NAME_CHARACTERS_MAX,
+    "Messages, fields and other declarations": linking.DECLARATIONS_MAX,
+    "Levels of nested Protobuf messages": grammar.NESTING_MAX,
+    "Subschemas of a JSON schema": documents.SUBSCHEMAS_MAX,
+    "Length of a URI in a JSON schema": documents.URI_CHARACTERS_MAX,
+    "Different patterns and lookaheads in a JSON schema": patterns.PATTERNS_MAX,
+    "Lookaheads in one such pattern": patterns.LOOKAHEADS_MAX,
+    "Length of one such pattern": patterns.PATTERN_CHARACTERS_MAX,
+    "Memory of one such pattern": patterns.PATTERN_MEMORY_BYTES_MAX,
+    "Steps of a compatibility check": formats.CHECK_STEPS_MAX,
+    "Problems that a compatibility check reports": formats.PROBLEMS_MAX,
+    "Steps of reading or writing one payload": formats.PAYLOAD_STEPS_MAX,
+    "Steps of reading for each byte of a payload": formats.PAYLOAD_STEPS_PER_BYTE,
     "Size of a line": input_lines.LINE_BYTES_MAX,
     "Size of a row": table.ROW_BYTES_MAX,
     "Nodes of `streamlog dev`": dev.NODES_MAX,

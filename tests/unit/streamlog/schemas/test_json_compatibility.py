@@ -79,6 +79,11 @@ CASES = {
     ),
     "close the content model": (opened(a=STRING), closed(a=STRING), FORWARD),
     "require a property": (opened(a=STRING), opened(a=STRING) | {"required": ["a"]}, FORWARD),
+    "require a property that has a default": (
+        opened(a=STRING),
+        opened(a=STRING | {"default": ""}) | {"required": ["a"]},
+        BOTH,
+    ),
     "widen a property": (opened(a=INTEGER), opened(a=NUMBER), BACKWARD),
     "add maxProperties": (opened(), opened() | {"maxProperties": 3}, FORWARD),
     "limit names": (opened(), opened() | {"propertyNames": {"maxLength": 3}}, FORWARD),

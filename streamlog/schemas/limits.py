@@ -1,19 +1,15 @@
 """Bounds the work that a schema or a payload can cause.
 
 Work is counted in steps and not in time, so every node gives the same verdict for the same input.
+The limits on the size and the references of a schema are in `streamlog.model.subjects`.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-SCHEMA_BYTES_MAX: Final = 1024 * 1024
 DEPTH_MAX: Final = 100
 """The levels of nesting in a schema, in a comparison of two schemas, and in a payload."""
-REFERENCES_MAX: Final = 100
-"""The schemas that one schema refers to, directly or through others."""
-REFERENCED_BYTES_MAX: Final = 4 * 1024 * 1024
-"""The total size of those schemas."""
 CHECK_STEPS_MAX: Final = 500_000
 """The steps of one compatibility check, over all the versions that it compares."""
 PROBLEMS_MAX: Final = 20

@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
 
+from streamlog.model.subjects import REFERENCED_BYTES_MAX, REFERENCES_MAX
 from streamlog.schemas.errors import InvalidSchema, shown
-from streamlog.schemas.limits import REFERENCED_BYTES_MAX, REFERENCES_MAX
 from streamlog.schemas.schema import Schema, SchemaType, check_size
 
 

@@ -10,8 +10,9 @@ from enum import StrEnum
 from functools import cached_property
 from typing import Any, ClassVar, Self, TypeVar
 
+from streamlog.model.subjects import SCHEMA_BYTES_MAX
 from streamlog.schemas.errors import InvalidSchema
-from streamlog.schemas.limits import SCHEMA_BYTES_MAX, Budget
+from streamlog.schemas.limits import Budget
 
 T = TypeVar("T")
 

@@ -439,6 +439,8 @@ class SchemaOperations:
         named_mode = None if mode is None else _MODE + _one_of("mode", mode, MODES)
         request.set.CopyFrom(pb.SubjectConfig(compatibility=level, mode=named_mode))
         if normalize is not None:
+            if not isinstance(normalize, bool):
+                raise TypeError(f"normalize is {normalize!r:.100}; give True, False or None")
             request.set.normalize = normalize
         return _config(await self._call_registry(request, pb.AlterSubjectConfigResponse))
 

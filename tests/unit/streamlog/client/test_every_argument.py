@@ -13,7 +13,15 @@ from typing import Any
 
 import pytest
 
-from streamlog.client import Admin, Client, Consumer, Producer, ResourceType, Worker
+from streamlog.client import (
+    Admin,
+    Client,
+    Consumer,
+    Producer,
+    ResourceType,
+    SchemaDefinition,
+    Worker,
+)
 from tests.support.fakes.fake_group_source import FakeGroupSource
 from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
@@ -21,7 +29,11 @@ PAIR = (TOPIC, 0)
 NEEDED: dict[str, Any] = {
     "keys": [b"k"],
     "receipt": "e1-",
+    "schema": SchemaDefinition('"int"'),
+    "schema_id": 1,
     "splits": [],
+    "subject": "s",
+    "version": 1,
     "address": "one:1",
     "assignments": [],
     "before": {},

@@ -141,12 +141,10 @@ Members that use Kafka's classic protocol assign partitions themselves (see `coo
 They use the same groups, committed offsets and timers as other members. A group never has classic
 and other members at the same time.
 
-## Transactions (planned)
-Offsets that belong to a transaction will be pending. One record will name the producer id, epoch
-and offsets, and be fenced by member epoch like a commit. Another will end the transaction, which
-commits or discards them. A group will keep them next to `commits`. A query must report that an
-offset is pending, and deletion and expiry must wait for it. The records and the snapshot reserve
-fields for this.
+## Transactions
+Offsets that belong to a transaction are staged in their group, and are fenced like a commit (see
+`coordinator.staging`). The transaction's marker commits or discards them. Until then, their group
+does not expire, and they can be neither reset nor deleted.
 
 Sources: KIP-848 (the protocol), KIP-211 (offset expiry), KIP-345 (static members), KIP-1251
 (validating commits against the epoch of each partition's grant).

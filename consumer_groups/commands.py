@@ -268,6 +268,32 @@ class ClassicCommit:
     now_ms: int
 
 
+@dataclass(frozen=True, slots=True)
+class StageOffsets:
+    """A producer commits offsets in a transaction. They count once an EndStaging commits them."""
+
+    caller: ClassicCaller
+    """The member of any kind that has read up to the offsets. Its epoch is negative if there is none."""
+    offsets: tuple[OffsetToCommit, ...]
+    catalog: TopicCatalog
+    now_ms: int
+    user: str = ""
+    producer_id: int = 0
+    serial: int = 0
+    """The number of the transaction among those of its producer."""
+
+
+@dataclass(frozen=True, slots=True)
+class EndStaging:
+    """A transaction has ended, so its staged offsets are committed or discarded."""
+
+    group: GroupName
+    producer_id: int
+    serial: int
+    commit: bool
+    now_ms: int
+
+
 MemberCommit = CommitOffsets | ClassicCommit
 
 
@@ -299,4 +325,6 @@ Command = (
     | ClassicLeave
     | ClassicCommit
     | GatheredCommits
+    | StageOffsets
+    | EndStaging
 )

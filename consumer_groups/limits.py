@@ -6,6 +6,8 @@ from typing import Final
 
 GROUPS_MAX: Final = 10_000
 """The most groups per coordinator, that is, per partition of `__consumer_offsets`."""
+STAGED_MAX: Final = 20_000
+"""The offsets of one group that open transactions may hold."""
 COMMITS_MAX: Final = 500_000
 """The most committed offsets of all groups of one coordinator."""
 MEMBERS_PER_GROUP_MAX: Final = 1_000

@@ -190,6 +190,32 @@ class OffsetsCommitted:
 
 
 @dataclass(frozen=True, slots=True)
+class StagedOffsets:
+    """The offsets that one open transaction will commit, sorted by partition."""
+
+    producer_id: int
+    serial: int
+    offsets: tuple[OffsetToCommit, ...]
+    catalog_version: int
+
+
+@dataclass(frozen=True, slots=True)
+class OffsetsStaged:
+    """A transaction has staged offsets. They replace any that its producer had staged."""
+
+    group: GroupName
+    staged: StagedOffsets
+
+
+@dataclass(frozen=True, slots=True)
+class StagingEnded:
+    """A producer's staged offsets are gone. If they count, an OffsetsCommitted follows."""
+
+    group: GroupName
+    producer_id: int
+
+
+@dataclass(frozen=True, slots=True)
 class OffsetsForgotten:
     """The committed offsets of these partitions were deleted."""
 
@@ -257,4 +283,6 @@ Record = (
     | ProtocolsOffered
     | GenerationBegan
     | AssignmentsSent
+    | OffsetsStaged
+    | StagingEnded
 )

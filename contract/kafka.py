@@ -1,7 +1,7 @@
 """Writes `streamlog/protocols/kafka/messages` from the schemas in Kafka's client library: `make kafka-protocol`.
 
 Only what the wire needs is taken: names, types, versions and defaults. Tagged fields are optional by
-the protocol, and none is used here.
+the protocol, so only those in `_TAGGED` are taken.
 """
 
 from __future__ import annotations
@@ -42,6 +42,11 @@ VERSIONS: Final = {
     "DeleteTopics": "0-6",
     "DeleteRecords": "0-2",
     "InitProducerId": "0-5",
+    "AddPartitionsToTxn": "0-3",
+    "AddOffsetsToTxn": "0-4",
+    "EndTxn": "0-5",
+    "WriteTxnMarkers": "0-1",
+    "TxnOffsetCommit": "0-5",
     "DescribeAcls": "0-3",
     "CreateAcls": "0-3",
     "DeleteAcls": "0-3",
@@ -61,6 +66,9 @@ VERSIONS: Final = {
     "AlterUserScramCredentials": "0",
     "DescribeQuorum": "0-2",
     "DescribeCluster": "0-2",
+    "DescribeProducers": "0",
+    "DescribeTransactions": "0",
+    "ListTransactions": "0-1",
     "ConsumerGroupHeartbeat": "0-1",
     "ConsumerGroupDescribe": "0-1",
     "DescribeTopicPartitions": "0",
@@ -73,7 +81,8 @@ VERSIONS: Final = {
     "ConsumerProtocolSubscription": "0-3",
     "ConsumerProtocolAssignment": "0-3",
 }
-"""The versions that are served: all that Kafka 3.9 or this release serves. The last two messages
+"""The versions that are served: all that Kafka 3.9 or this release serves, except those of
+AddPartitionsToTxn that only brokers send, and that of ListTransactions with a pattern. The last two messages
 travel within the messages of groups."""
 
 _REMOVED: Final = {
@@ -91,6 +100,8 @@ _LAST_IN_CLASS: Final = {
 }
 """Fields that few versions have, with the field before each on the wire. They come last in their
 classes, so that the usual fields can be given by position."""
+_TAGGED: Final = frozenset({"SupportedFeatures", "FinalizedFeaturesEpoch", "FinalizedFeatures"})
+"""The tagged fields that responses carry."""
 
 _TYPES: Final = {
     **dict.fromkeys(("int8", "int16", "uint16", "int32", "int64"), ("int", "0")),
@@ -127,10 +138,15 @@ def module(schemas: list[dict[str, Any]], served: range) -> str:
         head.append(f"VERSIONS = {served}")
         if flexible := _versions(schema["flexibleVersions"], served):
             head.append(f"FLEXIBLE = {flexible}")
-        for common in schema.get("commonStructs", ()):
+        for common in sorted(schema.get("commonStructs", ()), key=_has_structures):
             lines += _classes(common["name"], [], common["fields"], served)
         lines += _classes(f"{schema['name']}(Message)", head, schema["fields"], served)
     return "\n".join(dict.fromkeys(lines)) + "\n"
+
+
+def _has_structures(structure: dict[str, Any]) -> bool:
+    """Return whether the structure refers to others, whose classes must then be written first."""
+    return any(each["type"].removeprefix("[]") not in _TYPES for each in structure["fields"])
 
 
 def _rename_clashes(request: dict[str, Any], response: dict[str, Any]) -> None:
@@ -157,7 +173,8 @@ def _classes(
     """Yield the source of a class, after the classes of its fields."""
     body, last = list(head), list[str]()
     for field in _with_removed(name, fields):
-        if "tag" not in field and (versions := _versions(field["versions"], served)):
+        is_wanted = "tag" not in field or field["name"] in _TAGGED
+        if is_wanted and (versions := _versions(field["versions"], served)):
             if "fields" in field:
                 yield from _classes(field["type"].removeprefix("[]"), [], field["fields"], versions)
             after = _LAST_IN_CLASS.get((name, field["name"]), "")
@@ -195,6 +212,8 @@ def _field(field: dict[str, Any], versions: range, served: range, after: str) ->
     if nullable:
         annotation += " | None"
         arguments.append(f"null_since={nullable.start}")
+    if "tag" in field:
+        arguments.append(f"tag={field['tag']}")
     if after:
         arguments.append(f"after={snake_case(after)!r}")
     return f"{snake_case(field['name'])}: {annotation} = wire({', '.join(arguments)})"

@@ -30,6 +30,7 @@ from streamlog.groups.findings import Finding
 from streamlog.model.access.entries import AccessDecision, AccessEntry
 from streamlog.model.cluster_version import FIRST
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
+from streamlog.transactions import state as transactions
 
 
 @dataclass(frozen=True)
@@ -102,6 +103,10 @@ MAPPED: Final = {
         Mapped(groups.Record, "CoordinatorRecord"),
         Mapped(Rebalance, "EpochBumped"),
         Mapped(Group, "GroupSnapshot", "instances wanted_by owners commit_count"),
+    ),
+    "streamlog/transactions/v1/transactions.proto": (
+        Mapped(transactions.Record, "TransactionRecord"),
+        Mapped(transactions.Entry),
     ),
     "streamlog/storage/v1/storage.proto": (
         Mapped(LogPosition, "Position"),

@@ -11,6 +11,8 @@
 | GatheredCommits | one OffsetsCommitted for each group | nothing; the response has each commit's refusal |
 | StoreOffsets | GroupCreated, OffsetsCommitted | GROUP_NOT_EMPTY, UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
 | ResetOffsets | PartitionsFenced, OffsetsCommitted, EpochBumped, TargetAssigned, MembersReconciled | UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
+| StageOffsets | GroupCreated, OffsetsStaged | as the commit of its kind of caller |
+| EndStaging | StagingEnded, OffsetsCommitted | nothing |
 | DeleteOffsets, ExpireOffsets | OffsetsForgotten, GroupDeleted | UNKNOWN_GROUP, GROUP_SUBSCRIBED |
 | DeleteGroup | GroupDeleted | UNKNOWN_GROUP, GROUP_NOT_EMPTY |
 | ClassicJoin, ClassicSync, ClassicLeave, ClassicCommit | RebalanceBegan, ProtocolsOffered, GenerationBegan, AssignmentsSent, and some of the above | see `classic` |
@@ -38,6 +40,7 @@ from consumer_groups.commands import (
     CommitOffsets,
     DeleteGroup,
     DeleteOffsets,
+    EndStaging,
     ExpireMember,
     ExpireOffsets,
     GatheredCommits,
@@ -45,10 +48,11 @@ from consumer_groups.commands import (
     Leave,
     Poll,
     ResetOffsets,
+    StageOffsets,
     StoreOffsets,
     TopicsChanged,
 )
-from consumer_groups.coordinator import classic, codec, membership, offsets, polling
+from consumer_groups.coordinator import classic, codec, membership, offsets, polling, staging
 from consumer_groups.coordinator.replay import replay
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.records import Record
@@ -140,5 +144,9 @@ def _decided(state: CoordinatorState, command: Command) -> tuple[Sequence[Record
             return offsets.commit_classic(state, command)
         case GatheredCommits():
             return offsets.commit_gathered(state, command)
+        case StageOffsets():
+            return staging.stage(state, command)
+        case EndStaging():
+            return staging.end(state, command)
         case _:
             assert_never(command)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from consumer_groups.commands import (
@@ -62,7 +62,7 @@ def commit(
     fenced = tuple(p for p, *_ in offsets if not _may_commit(member, p, command.member_epoch))
     if fenced:
         raise _fenced(group, command, fenced)
-    _check_room(state, group, offsets)
+    check_room(state, group, offsets)
     record = OffsetsCommitted(command.group, command.now_ms, offsets)
     return [record], OffsetsStored(command.group, len(offsets))
 
@@ -112,7 +112,7 @@ def commit_classic(
         raise rebalancing(group)
     check_catalog(group, command.catalog)
     check_in_catalog([p for p, *_ in offsets], command.catalog)
-    _check_room(state, group, offsets)
+    check_room(state, group, offsets)
     record = OffsetsCommitted(group.name, command.now_ms, offsets, command.catalog.version)
     return [record], OffsetsStored(group.name, len(offsets))
 
@@ -175,7 +175,7 @@ def store(state: CoordinatorState, command: StoreOffsets) -> tuple[list[Record],
     _check_empty(draft.group)
     check_catalog(draft.group, command.catalog)
     check_in_catalog([p for p, *_ in offsets], command.catalog)
-    _check_room(state, draft.group, offsets)
+    check_room(state, draft.group, offsets)
     draft.emit(OffsetsCommitted(command.group, command.now_ms, offsets, command.catalog.version))
     return draft.records, OffsetsStored(command.group, len(offsets))
 
@@ -196,9 +196,10 @@ def reset(state: CoordinatorState, command: ResetOffsets) -> tuple[list[Record],
     draft = Draft.of_existing(state, command.group)
     if draft.group.protocol_type:
         _check_empty(draft.group)
+    _check_not_staged(draft.group, partitions)
     check_catalog(draft.group, command.catalog)
     check_in_catalog(partitions, command.catalog)
-    _check_room(state, draft.group, offsets)
+    check_room(state, draft.group, offsets)
     topics_changed = bool(draft.group.members) and take_catalog(draft, command.catalog)
     fenced = tuple(p for p in partitions if p in draft.group.owners)
     if fenced:
@@ -230,6 +231,7 @@ def delete_offsets(
     group = draft.group
     if group.protocol_type and not all(m.info.subscription.topics for m in group.members.values()):
         _check_empty(group)
+    _check_not_staged(group, partitions)
     in_use = tuple(p for p in partitions if p.topic_id in group.topics or p in group.owners)
     if in_use:
         raise GroupError(
@@ -252,7 +254,7 @@ def expire_offsets(
     draft = Draft.of_existing(state, command.group)
     group = draft.group
     due_ms = command.now_ms - command.retention_ms
-    if group.members or group.empty_since_ms > due_ms:
+    if group.members or group.staged or group.empty_since_ms > due_ms:
         return [], OffsetsRemoved(group.name, 0)
     expired = tuple(
         TopicPartition(topic_id, PartitionNumber(number))
@@ -274,6 +276,7 @@ def delete_group(
     """Decide a DeleteGroup. Raises UNKNOWN_GROUP or GROUP_NOT_EMPTY."""
     group = known_group(state, command.group)
     _check_empty(group)
+    _check_not_staged(group, group.unstable())
     removed = OffsetsRemoved(group.name, group.commit_count, group_deleted=True)
     return [GroupDeleted(group.name)], removed
 
@@ -287,7 +290,19 @@ def _check_empty(group: Group) -> None:
         )
 
 
-def _check_room(state: CoordinatorState, group: Group, offsets: Sequence[OffsetToCommit]) -> None:
+def _check_not_staged(group: Group, partitions: Iterable[TopicPartition]) -> None:
+    """Raise GROUP_NOT_EMPTY if the commit of a transaction could undo an operator's change."""
+    if staged := tuple(sorted(group.unstable().intersection(partitions))):
+        raise GroupError(
+            Reason.GROUP_NOT_EMPTY,
+            f"an open transaction has offsets of group {group.name} for {list_of(staged)}: stop its"
+            " producer, and wait until it has ended",
+            partitions=staged,
+        )
+
+
+def check_room(state: CoordinatorState, group: Group, offsets: Sequence[OffsetToCommit]) -> None:
+    """Raise TOO_MANY_COMMITS unless the coordinator has room for the new ones among the offsets."""
     if state.commit_count + len(offsets) <= COMMITS_MAX:
         return
     more = sum(group.commit_of(p) is None for p, *_ in offsets)

@@ -31,10 +31,13 @@ from consumer_groups.records import (
     MembersReconciled,
     OffsetsCommitted,
     OffsetsForgotten,
+    OffsetsStaged,
     PartitionsFenced,
     ProtocolsOffered,
     RebalanceBegan,
     Record,
+    StagedOffsets,
+    StagingEnded,
     TargetAssigned,
     TopicsResolved,
 )
@@ -132,6 +135,11 @@ def changed(group: Group, record: Record) -> Group:
     match record:
         case OffsetsCommitted():
             return _committed(group, [record])
+        case OffsetsStaged():
+            others = _staged_by_others(group, record.staged.producer_id)
+            return replace(group, staged=(*others, record.staged))
+        case StagingEnded():
+            return replace(group, staged=_staged_by_others(group, record.producer_id))
         case MemberJoined():
             return _joined(group, record)
         case MemberPolled():
@@ -167,6 +175,10 @@ def changed(group: Group, record: Record) -> Group:
             return group
         case _:
             assert_never(record)
+
+
+def _staged_by_others(group: Group, producer_id: int) -> tuple[StagedOffsets, ...]:
+    return tuple(each for each in group.staged if each.producer_id != producer_id)
 
 
 def _classic(

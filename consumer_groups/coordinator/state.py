@@ -25,7 +25,7 @@ from itertools import chain
 from operator import add
 from typing import Final, NamedTuple
 
-from consumer_groups.records import Cause
+from consumer_groups.records import Cause, StagedOffsets
 from consumer_groups.types import (
     FROM_START,
     NO_EPOCH,
@@ -138,6 +138,8 @@ class Group:
     creator: str = ""
     """The user whose call created the group. The group counts against that user's share of the
     coordinator's limits. It is empty without a login, and for groups of an older release."""
+    staged: tuple[StagedOffsets, ...] = ()
+    """The offsets of open transactions, with one entry for each producer."""
 
     @property
     def classic_bytes(self) -> int:
@@ -149,6 +151,10 @@ class Group:
         """Return the partition's last commit, or None."""
         commits = self.commits.get(partition[0])
         return commits.get(partition[1]) if commits is not None else None
+
+    def unstable(self) -> frozenset[TopicPartition]:
+        """Return the partitions whose committed offset an open transaction may still change."""
+        return frozenset(offset.partition for each in self.staged for offset in each.offsets)
 
     def position_of(self, partition: TopicPartition) -> Commit | None:
         """Return the last commit, unless it is a negative offset."""

@@ -34,11 +34,14 @@ from consumer_groups.records import (
     MemberTarget,
     OffsetsCommitted,
     OffsetsForgotten,
+    OffsetsStaged,
     PartitionsFenced,
     PatternMatches,
     ProtocolsOffered,
     RebalanceBegan,
     Record,
+    StagedOffsets,
+    StagingEnded,
     TargetAssigned,
     TopicsResolved,
 )
@@ -163,6 +166,7 @@ def group_from_proto(message: pb.GroupSnapshot) -> Group:
         protocol_type=message.protocol_type,
         leader=MemberId(message.leader),
         creator=message.creator,
+        staged=tuple(map(staged_offsets_from_proto, message.staged)),
     )
 
 
@@ -191,6 +195,8 @@ def group_to_proto(value: Group, message: pb.GroupSnapshot | None = None) -> pb.
     message.protocol_type = value.protocol_type
     message.leader = value.leader
     message.creator = value.creator
+    for staged_offsets in value.staged:
+        staged_offsets_to_proto(staged_offsets, message.staged.add())
     return message
 
 
@@ -375,6 +381,16 @@ def offsets_forgotten_to_proto(value: OffsetsForgotten, message: pb.OffsetsForgo
     message.why = cast("pb.Forgotten", value.why.value)
 
 
+def offsets_staged_from_proto(message: pb.OffsetsStaged, group: GroupName) -> OffsetsStaged:
+    """The inverse."""
+    return OffsetsStaged(group, staged_offsets_from_proto(message.staged))
+
+
+def offsets_staged_to_proto(value: OffsetsStaged, message: pb.OffsetsStaged) -> None:
+    """Fills the message."""
+    staged_offsets_to_proto(value.staged, message.staged)
+
+
 def partitions_fenced_from_proto(
     message: pb.PartitionsFenced, group: GroupName
 ) -> PartitionsFenced:
@@ -512,6 +528,10 @@ def record_from_proto(message: pb.CoordinatorRecord) -> Record | None:
             return generation_began_from_proto(message.generation_began, GroupName(message.group))
         case "assignments_sent":
             return assignments_sent_from_proto(message.assignments_sent, GroupName(message.group))
+        case "offsets_staged":
+            return offsets_staged_from_proto(message.offsets_staged, GroupName(message.group))
+        case "staging_ended":
+            return staging_ended_from_proto(message.staging_ended, GroupName(message.group))
         case _:
             return None
 
@@ -556,9 +576,41 @@ def record_to_proto(
             generation_began_to_proto(value, message.generation_began)
         case AssignmentsSent():
             assignments_sent_to_proto(value, message.assignments_sent)
+        case OffsetsStaged():
+            offsets_staged_to_proto(value, message.offsets_staged)
+        case StagingEnded():
+            staging_ended_to_proto(value, message.staging_ended)
         case _:
             assert_never(value)
     return message
+
+
+def staged_offsets_from_proto(message: pb.StagedOffsets) -> StagedOffsets:
+    """The inverse."""
+    return StagedOffsets(
+        message.producer_id,
+        message.serial,
+        offsets_from_proto(message.positions),
+        message.catalog_version,
+    )
+
+
+def staged_offsets_to_proto(value: StagedOffsets, message: pb.StagedOffsets) -> None:
+    """Fills the message."""
+    message.producer_id = value.producer_id
+    message.serial = value.serial
+    message.positions.extend(offsets_to_proto(value.offsets))
+    message.catalog_version = value.catalog_version
+
+
+def staging_ended_from_proto(message: pb.StagingEnded, group: GroupName) -> StagingEnded:
+    """The inverse."""
+    return StagingEnded(group, message.producer_id)
+
+
+def staging_ended_to_proto(value: StagingEnded, message: pb.StagingEnded) -> None:
+    """Fills the message."""
+    message.producer_id = value.producer_id
 
 
 def target_assigned_from_proto(message: pb.TargetAssigned, group: GroupName) -> TargetAssigned:

@@ -256,6 +256,30 @@ class OffsetsCommitted(_message.Message):
     catalog_version: int
     def __init__(self, at_ms: _Optional[int] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., catalog_version: _Optional[int] = ...) -> None: ...
 
+class StagedOffsets(_message.Message):
+    __slots__ = ("producer_id", "serial", "positions", "catalog_version")
+    PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
+    POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    CATALOG_VERSION_FIELD_NUMBER: _ClassVar[int]
+    producer_id: int
+    serial: int
+    positions: _containers.RepeatedCompositeFieldContainer[TopicPositions]
+    catalog_version: int
+    def __init__(self, producer_id: _Optional[int] = ..., serial: _Optional[int] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., catalog_version: _Optional[int] = ...) -> None: ...
+
+class OffsetsStaged(_message.Message):
+    __slots__ = ("staged",)
+    STAGED_FIELD_NUMBER: _ClassVar[int]
+    staged: StagedOffsets
+    def __init__(self, staged: _Optional[_Union[StagedOffsets, _Mapping]] = ...) -> None: ...
+
+class StagingEnded(_message.Message):
+    __slots__ = ("producer_id",)
+    PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
+    producer_id: int
+    def __init__(self, producer_id: _Optional[int] = ...) -> None: ...
+
 class OffsetsForgotten(_message.Message):
     __slots__ = ("partitions", "why")
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -309,7 +333,7 @@ class AssignmentsSent(_message.Message):
     def __init__(self, assignments: _Optional[_Iterable[_Union[ClassicAssignment, _Mapping]]] = ...) -> None: ...
 
 class CoordinatorRecord(_message.Message):
-    __slots__ = ("group", "group_created", "member_joined", "member_polled", "member_removed", "epoch_bumped", "topics_resolved", "target_assigned", "members_reconciled", "partitions_fenced", "offsets_committed", "offsets_forgotten", "group_deleted", "rebalance_began", "protocols_offered", "generation_began", "assignments_sent")
+    __slots__ = ("group", "group_created", "member_joined", "member_polled", "member_removed", "epoch_bumped", "topics_resolved", "target_assigned", "members_reconciled", "partitions_fenced", "offsets_committed", "offsets_forgotten", "group_deleted", "rebalance_began", "protocols_offered", "generation_began", "assignments_sent", "offsets_staged", "staging_ended")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     GROUP_CREATED_FIELD_NUMBER: _ClassVar[int]
     MEMBER_JOINED_FIELD_NUMBER: _ClassVar[int]
@@ -327,6 +351,8 @@ class CoordinatorRecord(_message.Message):
     PROTOCOLS_OFFERED_FIELD_NUMBER: _ClassVar[int]
     GENERATION_BEGAN_FIELD_NUMBER: _ClassVar[int]
     ASSIGNMENTS_SENT_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_STAGED_FIELD_NUMBER: _ClassVar[int]
+    STAGING_ENDED_FIELD_NUMBER: _ClassVar[int]
     group: str
     group_created: GroupCreated
     member_joined: MemberJoined
@@ -344,7 +370,9 @@ class CoordinatorRecord(_message.Message):
     protocols_offered: ProtocolsOffered
     generation_began: GenerationBegan
     assignments_sent: AssignmentsSent
-    def __init__(self, group: _Optional[str] = ..., group_created: _Optional[_Union[GroupCreated, _Mapping]] = ..., member_joined: _Optional[_Union[MemberJoined, _Mapping]] = ..., member_polled: _Optional[_Union[MemberPolled, _Mapping]] = ..., member_removed: _Optional[_Union[MemberRemoved, _Mapping]] = ..., epoch_bumped: _Optional[_Union[EpochBumped, _Mapping]] = ..., topics_resolved: _Optional[_Union[TopicsResolved, _Mapping]] = ..., target_assigned: _Optional[_Union[TargetAssigned, _Mapping]] = ..., members_reconciled: _Optional[_Union[MembersReconciled, _Mapping]] = ..., partitions_fenced: _Optional[_Union[PartitionsFenced, _Mapping]] = ..., offsets_committed: _Optional[_Union[OffsetsCommitted, _Mapping]] = ..., offsets_forgotten: _Optional[_Union[OffsetsForgotten, _Mapping]] = ..., group_deleted: _Optional[_Union[GroupDeleted, _Mapping]] = ..., rebalance_began: _Optional[_Union[RebalanceBegan, _Mapping]] = ..., protocols_offered: _Optional[_Union[ProtocolsOffered, _Mapping]] = ..., generation_began: _Optional[_Union[GenerationBegan, _Mapping]] = ..., assignments_sent: _Optional[_Union[AssignmentsSent, _Mapping]] = ...) -> None: ...
+    offsets_staged: OffsetsStaged
+    staging_ended: StagingEnded
+    def __init__(self, group: _Optional[str] = ..., group_created: _Optional[_Union[GroupCreated, _Mapping]] = ..., member_joined: _Optional[_Union[MemberJoined, _Mapping]] = ..., member_polled: _Optional[_Union[MemberPolled, _Mapping]] = ..., member_removed: _Optional[_Union[MemberRemoved, _Mapping]] = ..., epoch_bumped: _Optional[_Union[EpochBumped, _Mapping]] = ..., topics_resolved: _Optional[_Union[TopicsResolved, _Mapping]] = ..., target_assigned: _Optional[_Union[TargetAssigned, _Mapping]] = ..., members_reconciled: _Optional[_Union[MembersReconciled, _Mapping]] = ..., partitions_fenced: _Optional[_Union[PartitionsFenced, _Mapping]] = ..., offsets_committed: _Optional[_Union[OffsetsCommitted, _Mapping]] = ..., offsets_forgotten: _Optional[_Union[OffsetsForgotten, _Mapping]] = ..., group_deleted: _Optional[_Union[GroupDeleted, _Mapping]] = ..., rebalance_began: _Optional[_Union[RebalanceBegan, _Mapping]] = ..., protocols_offered: _Optional[_Union[ProtocolsOffered, _Mapping]] = ..., generation_began: _Optional[_Union[GenerationBegan, _Mapping]] = ..., assignments_sent: _Optional[_Union[AssignmentsSent, _Mapping]] = ..., offsets_staged: _Optional[_Union[OffsetsStaged, _Mapping]] = ..., staging_ended: _Optional[_Union[StagingEnded, _Mapping]] = ...) -> None: ...
 
 class MemberSnapshot(_message.Message):
     __slots__ = ("info", "joined_epoch", "joined_at_ms", "epoch", "target", "owned", "revoking", "protocols", "metadata", "assignment", "assigned", "awaited", "poller")
@@ -377,7 +405,7 @@ class MemberSnapshot(_message.Message):
     def __init__(self, info: _Optional[_Union[MemberInfo, _Mapping]] = ..., joined_epoch: _Optional[int] = ..., joined_at_ms: _Optional[int] = ..., epoch: _Optional[int] = ..., target: _Optional[_Iterable[_Union[TopicPartitions, _Mapping]]] = ..., owned: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., revoking: _Optional[_Iterable[_Union[GrantedPartitions, _Mapping]]] = ..., protocols: _Optional[_Iterable[str]] = ..., metadata: _Optional[_Iterable[bytes]] = ..., assignment: _Optional[bytes] = ..., assigned: _Optional[_Iterable[_Union[TopicPartitions, _Mapping]]] = ..., awaited: bool = ..., poller: _Optional[_Union[Poller, _Mapping]] = ...) -> None: ...
 
 class GroupSnapshot(_message.Message):
-    __slots__ = ("name", "epoch", "target_epoch", "assignor", "catalog_version", "topics", "patterns", "members", "positions", "rebalances", "empty_since_ms", "younger_from", "protocol_type", "leader", "creator")
+    __slots__ = ("name", "epoch", "target_epoch", "assignor", "catalog_version", "topics", "patterns", "members", "positions", "rebalances", "empty_since_ms", "younger_from", "protocol_type", "leader", "creator", "staged")
     NAME_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     TARGET_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -393,6 +421,7 @@ class GroupSnapshot(_message.Message):
     PROTOCOL_TYPE_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
     CREATOR_FIELD_NUMBER: _ClassVar[int]
+    STAGED_FIELD_NUMBER: _ClassVar[int]
     name: str
     epoch: int
     target_epoch: int
@@ -408,7 +437,8 @@ class GroupSnapshot(_message.Message):
     protocol_type: str
     leader: str
     creator: str
-    def __init__(self, name: _Optional[str] = ..., epoch: _Optional[int] = ..., target_epoch: _Optional[int] = ..., assignor: _Optional[str] = ..., catalog_version: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ..., patterns: _Optional[_Iterable[_Union[PatternMatches, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[MemberSnapshot, _Mapping]]] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., rebalances: _Optional[_Iterable[_Union[EpochBumped, _Mapping]]] = ..., empty_since_ms: _Optional[int] = ..., younger_from: _Optional[int] = ..., protocol_type: _Optional[str] = ..., leader: _Optional[str] = ..., creator: _Optional[str] = ...) -> None: ...
+    staged: _containers.RepeatedCompositeFieldContainer[StagedOffsets]
+    def __init__(self, name: _Optional[str] = ..., epoch: _Optional[int] = ..., target_epoch: _Optional[int] = ..., assignor: _Optional[str] = ..., catalog_version: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ..., patterns: _Optional[_Iterable[_Union[PatternMatches, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[MemberSnapshot, _Mapping]]] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., rebalances: _Optional[_Iterable[_Union[EpochBumped, _Mapping]]] = ..., empty_since_ms: _Optional[int] = ..., younger_from: _Optional[int] = ..., protocol_type: _Optional[str] = ..., leader: _Optional[str] = ..., creator: _Optional[str] = ..., staged: _Optional[_Iterable[_Union[StagedOffsets, _Mapping]]] = ...) -> None: ...
 
 class CoordinatorSnapshot(_message.Message):
     __slots__ = ("format_version", "epoch_floor", "groups")

@@ -21,7 +21,7 @@ from streamlog.access.session import Session
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.records import AlterAccess
 from streamlog.model.access.entries import (
-    KAFKA_RESOURCE_TYPES,
+    FIRST_RESOURCE_TYPES,
     ROLE,
     Acl,
     Operation,
@@ -98,7 +98,7 @@ class Access:
         A restart must not restore a user or a permission that was revoked.
         """
         user = User(ADMIN, self._ports.admin_credentials)
-        rights = (Acl(ROLE + ADMIN, Operation.ALL, each) for each in KAFKA_RESOURCE_TYPES)
+        rights = (Acl(ROLE + ADMIN, Operation.ALL, each) for each in FIRST_RESOURCE_TYPES)
         command = AlterAccess((user, RoleMember(ADMIN, ADMIN), *rights), only_first=True)
         while (state := self._cluster.view.state) is None or not state.decoy_key:
             try:

@@ -156,6 +156,12 @@ class UserPermit(Permit):
         )
 
 
+def require(call: Call, right: Right, name: str) -> None:
+    """Raise PERMISSION_DENIED unless the caller has a permission that only some requests need."""
+    if isinstance(call.permit, UserPermit):
+        call.permit.check(right, (name,))
+
+
 def _resources(right: Right, request: object) -> list[str | int]:
     """Return the distinct resources of the request that need this permission."""
     if not right.field:

@@ -16,6 +16,7 @@ from consumer_groups.commands import (
     CommitOffsets,
     DeleteGroup,
     DeleteOffsets,
+    EndStaging,
     ExpireOffsets,
     GatheredCommits,
     Join,
@@ -24,6 +25,7 @@ from consumer_groups.commands import (
     OffsetToCommit,
     Poll,
     ResetOffsets,
+    StageOffsets,
     StoreOffsets,
 )
 from consumer_groups.coordinator import queries
@@ -36,6 +38,7 @@ from consumer_groups.responses import (
     CommitsDecided,
     MemberAssignment,
     OffsetsRemoved,
+    OffsetsStored,
     Polled,
     Response,
 )
@@ -199,6 +202,16 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         now_ms = self._clock.wall_ms()
         await self._execute(StoreOffsets(name, tuple(offsets), catalog, now_ms, user))
         self.refresh_if_changed(name, catalog)
+
+    async def stage(self, command: StageOffsets) -> None:
+        """Store the offsets of a transaction. The command is queued before this first waits."""
+        await self._execute(command)
+        self.refresh_if_changed(command.caller.group, command.catalog)
+
+    async def end_staging(self, command: EndStaging) -> None:
+        """Commit or discard the offsets of a transaction, if it has any."""
+        if not cast("OffsetsStored", await self._execute(command)).count:
+            await self.read(lambda _: None)  # A deposed coordinator would not know of them.
 
     async def reset(self, name: GroupName, offsets: Sequence[OffsetToCommit]) -> Epoch:
         """Set committed offsets, and return the group's resulting epoch."""

@@ -17,6 +17,7 @@ previous release.
 | 8 | dense offsets in new topics (ADR 56) |
 | 9 | compaction, merging of batches, erasure, and trims inside a batch (ADR 57) |
 | 10 | the schema registry, and ACLs on subjects (ADR 59) |
+| 11 | transactions, and ACLs on transactional ids (ADR 58) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -33,7 +34,8 @@ QUEUE_RUNS: Final = 7
 DENSE_OFFSETS: Final = 8
 COMPACTION: Final = 9
 SCHEMA_REGISTRY: Final = 10
-NEWEST: Final = 10
+TRANSACTIONS: Final = 11
+NEWEST: Final = 11
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

@@ -300,6 +300,41 @@ class Reason(Enum):
         "Resend the batch after an earlier one has been answered.",
         retriable=True,
     )
+    # Transactions.
+    UNKNOWN_TRANSACTIONAL_ID = ReasonInfo(
+        NOT_FOUND,
+        "The transactional id was never initialized, or was unused for"
+        " `transactional.id.expiration.ms`.",
+        "Initialize the producer again.",
+    )
+    INVALID_TRANSACTION_TIMEOUT = ReasonInfo(
+        INVALID_ARGUMENT,
+        "The transaction timeout is below 1 ms or above `transaction.max.timeout.ms`.",
+        "Change the producer's timeout, or raise the nodes' limit.",
+    )
+    INVALID_TRANSACTION_STATE = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The request needs a running transaction, and the producer's has ended or has not begun.",
+        "Abort the transaction, and begin another.",
+    )
+    TRANSACTION_TIMED_OUT = ReasonInfo(
+        ABORTED,
+        "The coordinator has aborted the transaction, because of its timeout or for an operator."
+        " None of its records or offsets count.",
+        "Get a new epoch, and repeat the work in another transaction. Use shorter transactions or a"
+        " longer timeout.",
+    )
+    CONCURRENT_TRANSACTIONS = ReasonInfo(
+        UNAVAILABLE,
+        "The producer's last transaction is decided, but not all of its partitions know that yet.",
+        "Retry. If it lasts, one of those partitions has no leader.",
+        retriable=True,
+    )
+    TOO_MANY_TRANSACTIONAL_IDS = ReasonInfo(
+        RESOURCE_EXHAUSTED,
+        "The coordinator has as many transactional ids as it may keep.",
+        "Reuse ids, or lower `transactional.id.expiration.ms`.",
+    )
     # Reading.
     OFFSET_OUT_OF_RANGE = ReasonInfo(
         OUT_OF_RANGE,

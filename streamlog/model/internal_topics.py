@@ -19,6 +19,8 @@ SCHEDULES: Final = "__schedules"
 """The topic that holds the logs of the scheduled messages' coordinators."""
 SCHEMAS: Final = "__schemas"
 """The topic that holds the log of the schema registry."""
+TRANSACTIONS: Final = "__transactions"
+"""The topic that holds the logs of the transactions' coordinators."""
 
 
 def is_internal(name: str) -> bool:

@@ -11,7 +11,7 @@ parts do any I/O except through those ports.
 | Listen, answering UNAVAILABLE. | Close the listeners. |
 | Join the cluster, and apply the metadata known before the restart. | Stop the cluster's tasks. |
 | Replay the consumer groups stored here. | End their members' streams. |
-| Start the data plane, the native API, the queues and the schema registry. | Refuse calls. |
+| Start the data plane, the native API, the queues, the schema registry and the transactions. | Refuse calls. |
 | Catch up on revocations, and then accept logins. | Refuse logins. |
 | Listen for Kafka clients. | Close their connections. |
 | Report healthy. | Report unhealthy, and then transfer leaderships. |
@@ -308,6 +308,8 @@ class Node:
         await parts.queues.start()
         undo.push_async_callback(parts.registry.stop)
         await parts.registry.start()
+        undo.push_async_callback(parts.transactions.stop)
+        await parts.transactions.start()
         undo.push_async_callback(parts.access.stop)
         await parts.access.start()
         if kafka := [each for each in self.settings.now.listeners if each.is_kafka]:
@@ -328,6 +330,7 @@ class Node:
             parts.consumer_groups,
             parts.data,
             parts.queues,
+            parts.transactions,
             parts.native,
             parts.clock,
             ports.random,

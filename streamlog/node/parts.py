@@ -39,6 +39,7 @@ from streamlog.storage.identity import NodeIdentity
 from streamlog.storage.segments.segment_resources import SegmentResources, SegmentSettings
 from streamlog.storage.store import NodeStore
 from streamlog.storage.store_settings import StoreSettings
+from streamlog.transactions.transactions import Transactions
 
 DISTINCT_SETTINGS_MAX: Final = 1_000
 """The size of the cache of segment settings, which spares each append from building them."""
@@ -58,6 +59,7 @@ class NodeParts:
     data: DataPlane
     queues: Queues
     registry: Registry
+    transactions: Transactions
     native: NativeApi
 
     def services(self) -> Sequence[Service]:
@@ -184,6 +186,7 @@ class NodeParts:
         )
         data = DataPlane(settings, ports, clock, cluster, raft, counters, resources.ordered)
         queues = Queues(settings, ports, clock, cluster, raft, codec, data)
+        transactions = Transactions(settings, cluster, raft, codec, clock, data, consumer_groups)
         registry = Registry(settings, cluster, raft, codec, clock, ports.worker)
         native = NativeApi(
             settings,
@@ -200,5 +203,15 @@ class NodeParts:
             problems=problems,
         )
         return cls(
-            clock, store, raft, cluster, consumer_groups, access, data, queues, registry, native
+            clock,
+            store,
+            raft,
+            cluster,
+            consumer_groups,
+            access,
+            data,
+            queues,
+            registry,
+            transactions,
+            native,
         )

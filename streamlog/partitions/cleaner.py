@@ -32,7 +32,7 @@ from streamlog.storage.history.history import HistoryClosed
 from streamlog.storage.segments.orders import Order, OrderedLogs, committed_order
 
 PAUSE_MS: Final = 250
-"""How often the cleaner looks at replicas that wait for a commit, a follower or a reader."""
+"""How often the cleaner looks at replicas that wait for a commit, a follower, a reader or a transaction."""
 FOLLOWER_WAIT_MS: Final = 300_000
 """The longest time for which a leader keeps cleaned entries for a follower."""
 ERASURE_WAIT_MS: Final = 5_000
@@ -137,7 +137,11 @@ class Cleaner:
         records = log.records
         order = committed_order(records.orders, group.commit_end)
         await drop_deleted(records, order)
-        if is_due(records, order):
+        # An open transaction's records may yet be aborted, so the pass waits for its end.
+        if (
+            is_due(records, order)
+            and records.stable_end(order.rewrite_below) == order.rewrite_below
+        ):
             await self._run_pass(group, order)
             backlog.partial_passes += is_due(records, order)
         if log.records is not records or is_due(records, order):

@@ -19,7 +19,7 @@ read until they have the record before the end offset, and would otherwise wait 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import pairwise, zip_longest
 from typing import Final
@@ -106,6 +106,17 @@ def next_order(
     return replace(
         order, compact_below=offset, marks=_thinned((*order.marks, Mark(offset, now_ms)))
     )
+
+
+def without_aborted(markers: Iterable[Position], last: Order) -> Order | None:
+    """Return an order that rewrites the older half of the aborted transactions, or None.
+
+    Replicas can then forget those. No order is due until this one has forgotten what the last covered.
+    """
+    ordered = sorted(markers)
+    if ordered[0] <= last.rewrite_below:
+        return None
+    return replace(last, rewrite_below=ordered[len(ordered) // 2])
 
 
 def _aged(order: Order, data_end: int, retention_ms: int, now_ms: int) -> Order:

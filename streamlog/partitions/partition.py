@@ -3,11 +3,12 @@
 | purpose | methods |
 |---|---|
 | append | `append` checks a batch and has it proposed. Its result is due after the commit. |
-| read | `read_nowait` and `read` return stored batches up to `readable_end`. |
+| read | `read_nowait` and `read` return stored batches up to `readable_end`, and for committed readers up to `held_at`. |
 | wait for more | `watch` |
 | look up | `first_offset`, `last_offset`, `offset_for_timestamp`, `newest_record`, `record_at` |
 | bounds without control entries | `data_start`, `data_end` |
 | remove records | `trim`, `orders` |
+| begin and end transactions | `transactions` |
 
 An append checks leadership, duplicates, its condition and the producer's window, and passes the
 batch to the `Proposer` without waiting in between. The checks see the whole log, including
@@ -44,6 +45,7 @@ from replication.raft.effects import Role
 from replication.types import Membership, NodeId, Offset, Position, Term
 from streamlog.model.batch import (
     FORMAT_VERSION,
+    TRANSACTIONAL,
     VERSION_AT,
     BatchDraft,
     read_place,
@@ -52,9 +54,11 @@ from streamlog.model.batch import (
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.orders import Orders, start_offset
 from streamlog.partitions.proposer import Append, Proposer
+from streamlog.partitions.transactions import PartitionTransactions
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.group.records import StoredRecords
 from streamlog.storage.segments.log_state import Duplicate
+from streamlog.storage.segments.transactions import Transactions
 from streamlog.storage.validation import TIMESTAMP_MS_MAX
 
 UNCOMMITTED_BATCHES_PER_PRODUCER = 5
@@ -103,6 +107,7 @@ class Partition:
         self.removed = False
         self.proposer = Proposer(group)
         self.orders = Orders(group)
+        self.transactions = PartitionTransactions(self)
         self._watchers: dict[Watcher, None] = {}
         self._waiters: list[tuple[int, int, Future[None]]] = []
         self._waiter_count = 0
@@ -142,6 +147,8 @@ class Partition:
                         base_offset=seen.base_offset,
                         duplicate=True,
                     )
+                if draft.format_and_flags & TRANSACTIONAL:
+                    self.transactions.check_open(draft.producer_id, draft.producer_epoch)
             if expected_end_offset is not None and expected_end_offset != self.log.data_end:
                 raise StreamlogError(
                     Reason.CONDITION_FAILED,
@@ -214,13 +221,17 @@ class Partition:
 
     @property
     def readable_end(self) -> Offset:
-        """The exclusive end of what readers may receive, which is the high watermark.
-
-        With transactions, it will depend on the reader's isolation level.
-        """
+        """The exclusive end of what readers may receive, which is the high watermark."""
         return self.creation.offset_at(self.group.commit_end)
 
-    def has_more(self, offset: Offset) -> bool:
+    @property
+    def held_at(self) -> Offset | None:
+        """The offset at which an open transaction holds committed readers up, or None."""
+        if (stable := self.log.records.stable_end(end := self.group.commit_end)) == end:
+            return None
+        return max(self.start, self.creation.offset_at(stable))
+
+    def has_more(self, offset: Offset, *, uncommitted: bool = False) -> bool:
         """Return whether there is something to read at the offset. Raises OffsetOutOfRange.
 
         An offset beyond the readable end is not always an error, because a new leader may not know
@@ -230,35 +241,56 @@ class Partition:
         beyond = self.group.established and offset > self.creation.offset_at(self.log.end.end)
         if offset < self.start or beyond:
             raise OffsetOutOfRange(offset, self.start, end)
-        return offset < end
+        if offset >= end or uncommitted:
+            return offset < end
+        return (held_at := self.held_at) is None or offset < held_at
 
-    def read_nowait(self, offset: Offset, max_bytes: int) -> bytes | None:
+    def read_nowait(
+        self, offset: Offset, max_bytes: int, *, uncommitted: bool = False
+    ) -> bytes | None:
         """Return readable batches from memory, beginning with the one that contains the offset.
 
-        Returns at least one whole batch, or None if the caller must use `read`.
+        Returns at least one whole batch, or None if the caller must use `read`. Unless `uncommitted`
+        is set, the batches end at `held_at`, and aborted ones have no records.
         """
         try:
-            return self._records_at(offset).read_nowait(offset, self.group.commit_end, max_bytes)
+            records, end, hiding = self._view_at(offset, uncommitted)
+            return records.read_nowait(offset, end, max_bytes, hiding)
         except OffsetOutOfRange:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
 
-    async def read(self, offset: Offset, max_bytes: int) -> bytes:
+    async def read(self, offset: Offset, max_bytes: int, *, uncommitted: bool = False) -> bytes:
         """Read like `read_nowait`, from disk if necessary. Raises LogCorrupt, OffsetOutOfRange."""
         try:
-            return await self._records_at(offset).read(offset, self.group.commit_end, max_bytes)
+            records, end, hiding = self._view_at(offset, uncommitted)
+            return await records.read(offset, end, max_bytes, hiding)
         except OffsetOutOfRange:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
 
-    def _records_at(self, offset: Offset) -> StoredRecords:
-        """Return the records for a reader at the offset. Raises OFFSET_NOT_AVAILABLE or LogCorrupt."""
-        records = self.log.records
+    def _view_at(
+        self, offset: Offset, uncommitted: bool
+    ) -> tuple[StoredRecords, Position, Transactions | None]:
+        """Return what a reader at the offset reads, up to where, and which transactions it heeds.
+
+        Raises OFFSET_NOT_AVAILABLE or LogCorrupt.
+        """
+        records, end = self.log.records, self.group.commit_end
         if records.orders and not records.serves(offset, self.group.commit_end):
             raise StreamlogError(
                 Reason.OFFSET_NOT_AVAILABLE,
                 f"this replica of partition {self.number} must catch up with its compaction first",
                 retry_after_ms=200,
             )
-        return records
+        if uncommitted or (transactions := records.transactions) is None:
+            return records, end, None
+        stable = records.stable_end(end)
+        if stable < end and offset >= self.creation.offset_at(stable):
+            raise StreamlogError(  # A truncation has removed a marker since `has_more`.
+                Reason.OFFSET_NOT_AVAILABLE,
+                f"a transaction is open in partition {self.number}",
+                retry_after_ms=50,
+            )
+        return records, stable, transactions
 
     @property
     def data_end(self) -> Offset:

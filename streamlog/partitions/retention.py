@@ -27,7 +27,8 @@ from replication.types import GroupId, Offset, Position
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import StreamlogError
-from streamlog.partitions.cleaning_plan import cleanable_end, next_order
+from streamlog.partitions import transactions
+from streamlog.partitions.cleaning_plan import cleanable_end, next_order, without_aborted
 from streamlog.partitions.orders import start_offset
 from streamlog.partitions.partitions import Partitions
 from streamlog.storage.group.cleaning import is_due
@@ -141,6 +142,10 @@ class Retention:
             await self._order_cleaning(group, topic, holds, now_ms)
         elif config.compacts or config.merge_batches:
             self._postpone(group, Obstacle.CLOCK)
+        table = log.records.transactions
+        if table is not None and table.aborted_count >= transactions.ABORTED_TO_CLEAN:
+            orders = self._partitions.leader_in(topic, group.creation.partition).orders
+            await orders.give(partial(without_aborted, table.aborted_ends()))
 
     def _postpone(self, group: ReplicatedGroup, cause: Obstacle) -> None:
         before = self.postponed.get(group_id := group.creation.group_id)

@@ -9,7 +9,7 @@ checksum, identity and position of each are checked. Only control frames are par
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, assert_never
 
 from google.protobuf.message import DecodeError
@@ -45,6 +45,12 @@ from streamlog.v1 import batch_pb2
 
 CONTROL_VERSION: Final = 1
 """The newest version of a known control record's body that this code understands."""
+_READ_LATER: Final[Mapping[int, Callable[[bytes], object]]] = {
+    batch_pb2.CONTROL_TYPE_CLEANING_ORDER: Order.decode,
+    batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN: batch_pb2.TransactionBegin.FromString,
+    batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER: batch_pb2.TransactionMarker.FromString,
+}
+"""The parsers of the bodies that the log state reads, where they must not fail."""
 
 
 def topic_identity(group: GroupCreation) -> int:
@@ -167,6 +173,22 @@ def order_draft(group: GroupCreation, order: Order, wall_ms: int) -> BatchDraft:
     return _control_draft(group, record, wall_ms)
 
 
+def transaction_draft(
+    group: GroupCreation,
+    body: batch_pb2.TransactionBegin | batch_pb2.TransactionMarker,
+    wall_ms: int,
+) -> BatchDraft:
+    """Build the control entry that begins or ends a transaction."""
+    record = batch_pb2.ControlRecord(version=CONTROL_VERSION, body=body.SerializeToString())
+    is_begin = isinstance(body, batch_pb2.TransactionBegin)
+    record.type = (
+        batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN
+        if is_begin
+        else batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER
+    )
+    return _control_draft(group, record, wall_ms)
+
+
 def _control_draft(
     group: GroupCreation, record: batch_pb2.ControlRecord, wall_ms: int
 ) -> BatchDraft:
@@ -221,8 +243,7 @@ def _read_control(
             batch_pb2.CONTROL_TYPE_LEADER_NO_OP,
             batch_pb2.CONTROL_TYPE_MEMBERSHIP,
             batch_pb2.CONTROL_TYPE_LOG_START,
-            batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER,
-            batch_pb2.CONTROL_TYPE_CLEANING_ORDER,
+            *_READ_LATER,
         }
         if known and record.version > CONTROL_VERSION:
             raise LogCorrupt(
@@ -236,8 +257,8 @@ def _read_control(
             return membership_from_proto(message), None
         if record.type == batch_pb2.CONTROL_TYPE_LOG_START:
             return None, Position(batch_pb2.LogStart.FromString(record.body).start_offset)
-        if record.type == batch_pb2.CONTROL_TYPE_CLEANING_ORDER:
-            Order.decode(record.body)  # The log state reads it later, and must not fail then.
+        if record.type in _READ_LATER:
+            _READ_LATER[record.type](record.body)
     except DecodeError as error:
         raise LogCorrupt(group_id, where, f"malformed control record: {error}") from error
     return None, None

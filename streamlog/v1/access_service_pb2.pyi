@@ -12,6 +12,7 @@ class ResourceType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RESOURCE_TYPE_TOPIC: _ClassVar[ResourceType]
     RESOURCE_TYPE_GROUP: _ClassVar[ResourceType]
     RESOURCE_TYPE_CLUSTER: _ClassVar[ResourceType]
+    RESOURCE_TYPE_TRANSACTIONAL_ID: _ClassVar[ResourceType]
     RESOURCE_TYPE_SUBJECT: _ClassVar[ResourceType]
 
 class Operation(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
@@ -29,6 +30,7 @@ RESOURCE_TYPE_UNSPECIFIED: ResourceType
 RESOURCE_TYPE_TOPIC: ResourceType
 RESOURCE_TYPE_GROUP: ResourceType
 RESOURCE_TYPE_CLUSTER: ResourceType
+RESOURCE_TYPE_TRANSACTIONAL_ID: ResourceType
 RESOURCE_TYPE_SUBJECT: ResourceType
 OPERATION_UNSPECIFIED: Operation
 OPERATION_ALL: Operation

@@ -23,6 +23,7 @@ class ControlType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CONTROL_TYPE_REMOTE_MANIFEST: _ClassVar[ControlType]
     CONTROL_TYPE_SPLIT: _ClassVar[ControlType]
     CONTROL_TYPE_CLEANING_ORDER: _ClassVar[ControlType]
+    CONTROL_TYPE_TRANSACTION_BEGIN: _ClassVar[ControlType]
 CODEC_UNSPECIFIED: Codec
 CODEC_NONE: Codec
 CODEC_ZSTD: Codec
@@ -35,6 +36,7 @@ CONTROL_TYPE_SEGMENT_REWRITTEN: ControlType
 CONTROL_TYPE_REMOTE_MANIFEST: ControlType
 CONTROL_TYPE_SPLIT: ControlType
 CONTROL_TYPE_CLEANING_ORDER: ControlType
+CONTROL_TYPE_TRANSACTION_BEGIN: ControlType
 
 class RecordBatch(_message.Message):
     __slots__ = ("frame_crc32c", "format_and_flags", "topic_id", "partition", "base_offset", "term", "last_offset_delta", "record_count", "first_timestamp_ms", "max_timestamp_ms", "producer_id", "producer_epoch", "base_sequence", "schema_id", "routing_epoch", "encryption_key_id", "delete_horizon_ms", "payload_crc32c", "uncompressed_bytes", "payload")
@@ -147,7 +149,7 @@ class ProducerEntry(_message.Message):
     def __init__(self, producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., batches: _Optional[_Iterable[_Union[ProducerBatch, _Mapping]]] = ..., transaction_first_offset: _Optional[int] = ...) -> None: ...
 
 class LogStateSnapshot(_message.Message):
-    __slots__ = ("format_version", "end_offset", "terms", "producers", "aborted", "data_end_offset", "cleaning_orders")
+    __slots__ = ("format_version", "end_offset", "terms", "producers", "aborted", "data_end_offset", "cleaning_orders", "transactions")
     FORMAT_VERSION_FIELD_NUMBER: _ClassVar[int]
     END_OFFSET_FIELD_NUMBER: _ClassVar[int]
     TERMS_FIELD_NUMBER: _ClassVar[int]
@@ -155,6 +157,7 @@ class LogStateSnapshot(_message.Message):
     ABORTED_FIELD_NUMBER: _ClassVar[int]
     DATA_END_OFFSET_FIELD_NUMBER: _ClassVar[int]
     CLEANING_ORDERS_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
     format_version: int
     end_offset: int
     terms: _containers.RepeatedCompositeFieldContainer[TermStart]
@@ -162,7 +165,26 @@ class LogStateSnapshot(_message.Message):
     aborted: _containers.RepeatedCompositeFieldContainer[AbortedTransaction]
     data_end_offset: int
     cleaning_orders: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, format_version: _Optional[int] = ..., end_offset: _Optional[int] = ..., terms: _Optional[_Iterable[_Union[TermStart, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerEntry, _Mapping]]] = ..., aborted: _Optional[_Iterable[_Union[AbortedTransaction, _Mapping]]] = ..., data_end_offset: _Optional[int] = ..., cleaning_orders: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    transactions: TransactionTable
+    def __init__(self, format_version: _Optional[int] = ..., end_offset: _Optional[int] = ..., terms: _Optional[_Iterable[_Union[TermStart, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerEntry, _Mapping]]] = ..., aborted: _Optional[_Iterable[_Union[AbortedTransaction, _Mapping]]] = ..., data_end_offset: _Optional[int] = ..., cleaning_orders: _Optional[_Iterable[bytes]] = ..., transactions: _Optional[_Union[TransactionTable, _Mapping]] = ...) -> None: ...
+
+class TransactionTable(_message.Message):
+    __slots__ = ("open", "aborted")
+    OPEN_FIELD_NUMBER: _ClassVar[int]
+    ABORTED_FIELD_NUMBER: _ClassVar[int]
+    open: _containers.RepeatedCompositeFieldContainer[OpenTransaction]
+    aborted: _containers.RepeatedCompositeFieldContainer[AbortedTransaction]
+    def __init__(self, open: _Optional[_Iterable[_Union[OpenTransaction, _Mapping]]] = ..., aborted: _Optional[_Iterable[_Union[AbortedTransaction, _Mapping]]] = ...) -> None: ...
+
+class OpenTransaction(_message.Message):
+    __slots__ = ("begin", "position", "began_at_ms")
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    BEGAN_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    begin: TransactionBegin
+    position: int
+    began_at_ms: int
+    def __init__(self, begin: _Optional[_Union[TransactionBegin, _Mapping]] = ..., position: _Optional[int] = ..., began_at_ms: _Optional[int] = ...) -> None: ...
 
 class AbortedTransaction(_message.Message):
     __slots__ = ("producer_id", "first_offset", "last_offset")
@@ -197,6 +219,18 @@ class LogStart(_message.Message):
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     start_offset: int
     def __init__(self, start_offset: _Optional[int] = ...) -> None: ...
+
+class TransactionBegin(_message.Message):
+    __slots__ = ("producer_id", "producer_epoch", "serial", "transactional_id")
+    PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
+    PRODUCER_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
+    producer_id: int
+    producer_epoch: int
+    serial: int
+    transactional_id: str
+    def __init__(self, producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., serial: _Optional[int] = ..., transactional_id: _Optional[str] = ...) -> None: ...
 
 class TransactionMarker(_message.Message):
     __slots__ = ("committed", "producer_id", "producer_epoch", "coordinator_term")

@@ -23,6 +23,7 @@ from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens
 from streamlog.model.settings import address, node, queue, topic
 from streamlog.partitions import cleaner, cleaning_plan, record_ids
+from streamlog.partitions import transactions as partition_transactions
 from streamlog.protocols.kafka import connection as kafka_connection
 from streamlog.protocols.kafka import service as kafka_service
 from streamlog.protocols.native import access as access_service
@@ -43,6 +44,8 @@ from streamlog.storage.group import cleaning
 from streamlog.storage.segments import log_state
 from streamlog.tools.outbox import table
 from streamlog.tools.record_formats import input_lines
+from streamlog.transactions import machine as transaction_machine
+from streamlog.transactions import transactions
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "limits.md"
 SETTINGS = {**node.NODE_SETTINGS, **topic.TOPIC_SETTINGS, **queue.QUEUE_SETTINGS}
@@ -128,6 +131,13 @@ CONSTANTS = {
     "Logins whose connections a registry": registry_logins.CLIENTS_MAX,
     "Users, API keys": access.ENTRIES_MAX,
     "Denials beyond that limit": access.EXTRA_DENIALS_MAX,
+    "Length of a transactional id": transactions.ID_CHARACTERS_MAX,
+    "Transactional ids per coordinator": transaction_machine.IDS_MAX,
+    "Partitions per transaction": transaction_machine.PARTITIONS_MAX,
+    "Consumer groups per transaction": transaction_machine.GROUPS_MAX,
+    "Offsets of one consumer group in open": groups.STAGED_MAX,
+    "Open transactions per partition": partition_transactions.OPEN_MAX,
+    "Aborted transactions per partition": partition_transactions.ABORTED_MAX,
     "Entries per change": access_service.ENTRIES_PER_CALL_MAX,
     "Length of a role's name": access_checks.ROLE_CHARACTERS_MAX,
     "Length of a token": tokens.TOKEN_CHARACTERS_MAX,

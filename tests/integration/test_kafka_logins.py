@@ -10,7 +10,7 @@ from http.server import HTTPServer, SimpleHTTPRequestHandler
 
 import jwt
 import pytest
-from confluent_kafka import KafkaError, KafkaException, Producer
+from confluent_kafka import KafkaError, Producer
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from streamlog.adapters.identity.jwt_keys import LEEWAY_MS
@@ -118,10 +118,3 @@ def test_jwts_are_renewed_on_the_connection(node, capfd):
         return bool(re.search(r"REAUTH( AUTH\w*)+ UP", " ".join(told)))
 
     until(renewed, "it logs in again")
-
-
-def test_transactions_are_refused_with_the_reason(kafka_node):
-    producer = Producer({"bootstrap.servers": kafka_node.kafka_bootstrap, "transactional.id": "t"})
-    with pytest.raises(KafkaException, match="not supported yet") as refusal:
-        producer.init_transactions(PATIENCE_S)
-    assert refusal.value.args[0].fatal()

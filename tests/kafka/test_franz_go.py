@@ -15,7 +15,6 @@ HERE = Path(__file__).parent
 ALONE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
 """Nothing but loopback, and no process outlives the first."""
 EXCLUDED = {
-    "TestTxnEtl": "transactions",
     "TestShareGroup": "ShareFetch 2 and the settings of groups, of Kafka 4.2",
     "TestShareGroupETL": "ShareFetch 2 and the settings of groups, of Kafka 4.2",
     "TestShareGroupAckOnClose": "ShareFetch 2 and the settings of groups, of Kafka 4.2",

@@ -28,9 +28,13 @@ from streamlog.model.access.entries import (
     without_secrets,
 )
 from streamlog.model.access.policy import Policy
-from streamlog.model.cluster_version import ACCESS, SCHEMA_REGISTRY, version_needed
+from streamlog.model.cluster_version import ACCESS, SCHEMA_REGISTRY, TRANSACTIONS, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 
+_LATER_RESOURCE_TYPES: Final = (
+    (ResourceType.SUBJECT, "ACLs on subjects", SCHEMA_REGISTRY),
+    (ResourceType.TRANSACTIONAL_ID, "ACLs on transactional ids", TRANSACTIONS),
+)
 ENTRIES_MAX: Final = 20_000
 """The limit per cluster. Every node re-indexes all entries at each change: about 30 ms at the
 limit.
@@ -51,11 +55,12 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
             Reason.UNSUPPORTED_VERSION,
             version_needed("users and ACLs", ACCESS, state.cluster_version),
         )
-    if state.cluster_version < SCHEMA_REGISTRY and any(map(_is_on_subject, command.put)):
-        raise StreamlogError(
-            Reason.UNSUPPORTED_VERSION,
-            version_needed("ACLs on subjects", SCHEMA_REGISTRY, state.cluster_version),
-        )
+    used = {entry.resource_type for entry in command.put if isinstance(entry, Acl)}
+    for resource_type, what, needed in _LATER_RESOURCE_TYPES:
+        if resource_type in used and state.cluster_version < needed:
+            raise StreamlogError(
+                Reason.UNSUPPORTED_VERSION, version_needed(what, needed, state.cluster_version)
+            )
     if was_done(state, command.request_id):
         return Decision((), AccessChanged(command.put, command.remove))
     if command.only_first and state.decoy_key:
@@ -73,10 +78,6 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
     decoy_key = b"" if state.decoy_key else command.decoy_key
     record = replace(change, decoy_key=decoy_key, request_id=command.request_id)
     return Decision(() if command.validate_only else (record,), change)
-
-
-def _is_on_subject(entry: AccessEntry) -> bool:
-    return isinstance(entry, Acl) and entry.resource_type is ResourceType.SUBJECT
 
 
 def _merged(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> AccessEntry:

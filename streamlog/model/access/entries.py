@@ -32,6 +32,7 @@ class ResourceType(IntEnum):
     TOPIC = 2
     GROUP = 3
     CLUSTER = 4
+    TRANSACTIONAL_ID = 5
     SUBJECT = 100
 
 
@@ -52,6 +53,7 @@ OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
     ResourceType.TOPIC: tuple(each for each in Operation if each is not Operation.ALL),
     ResourceType.GROUP: (Operation.READ, Operation.DELETE, Operation.DESCRIBE),
     ResourceType.CLUSTER: (Operation.ALTER, Operation.DESCRIBE),
+    ResourceType.TRANSACTIONAL_ID: (Operation.WRITE, Operation.DESCRIBE),
     ResourceType.SUBJECT: (
         Operation.READ,
         Operation.WRITE,
@@ -61,8 +63,10 @@ OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
     ),
 }
 """The operations that each type of resource supports, besides ALL."""
-KAFKA_RESOURCE_TYPES: Final = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER)
-"""The types that Kafka also has, and that every cluster version with ACLs knows."""
+FIRST_RESOURCE_TYPES: Final = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER)
+"""The types that every cluster version with ACLs knows."""
+KAFKA_RESOURCE_TYPES: Final = (*FIRST_RESOURCE_TYPES, ResourceType.TRANSACTIONAL_ID)
+"""The types that Kafka also has."""
 
 
 def resource_text(resource_type: ResourceType, name: str, *, prefixed: bool = False) -> str:

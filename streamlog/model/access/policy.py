@@ -3,8 +3,9 @@
 A denial overrides any allowance, and an operation that no ACL allows is denied. Allowing READ,
 WRITE, DELETE or ALTER also allows DESCRIBE, but denying one of them denies nothing else.
 
-Whoever may ALTER the cluster, and so could grant any permission, may do everything with a subject
-that no ACL denies. Administrators of clusters that are older than subjects need no new ACL.
+Whoever may ALTER the cluster, and so could grant any permission, may do everything with a subject or
+a transactional id that no ACL denies. Administrators of clusters that are older than those types of
+resource therefore need no new ACL.
 
 A decision takes one lookup per principal of the user and per distinct prefix length, regardless of
 the number of ACLs.
@@ -17,6 +18,7 @@ from typing import Final, assert_never
 
 from streamlog.model.access.entries import (
     ANY,
+    FIRST_RESOURCE_TYPES,
     ROLE,
     USER,
     AccessDecision,
@@ -134,7 +136,7 @@ class Policy:
                     return AccessDecision(principals[0], operation, False, acl)
                 if not acl.deny and (named or implied) and (acl.name == name or not by_name_only):
                     allowing = allowing or acl
-        if allowing is None and resource_type is ResourceType.SUBJECT:
+        if allowing is None and resource_type not in FIRST_RESOURCE_TYPES:
             administers = self.decide(principals, Operation.ALTER, ResourceType.CLUSTER)
             allowing = administers.acl if administers.allowed else None
         return AccessDecision(principals[0], operation, allowing is not None, allowing)

@@ -66,6 +66,7 @@ class Rule:
 _topic = partial(Right, ResourceType.TOPIC)
 _group = partial(Right, ResourceType.GROUP)
 _subject = partial(Right, ResourceType.SUBJECT)
+_transactions = partial(Right, ResourceType.TRANSACTIONAL_ID)
 _READ, _DELETE, _DESCRIBE = Operation.READ, Operation.DELETE, Operation.DESCRIBE
 
 
@@ -261,6 +262,11 @@ _ADMINISTRATOR = Rule(_ALTER_CLUSTER.needs)
 _NATIVE = Rule()
 """The handler calls native methods as the user, so their entries in `RULES` apply."""
 _MEMBER = Rule((_group(_READ, "group_id"),))
+WRITE_TRANSACTIONS: Final = _transactions(Operation.WRITE, "transactional_id")
+"""InitProducerId and Produce need this too, if the request has a transactional id."""
+DESCRIBE_TRANSACTIONS: Final = _transactions(_DESCRIBE)
+"""FindCoordinator needs this for a transactional id."""
+DESCRIBE_GROUP: Final = _group(_DESCRIBE)
 
 KAFKA_RULES: Final[Mapping[str, Rule]] = {
     "ApiVersions": _ANYBODY,
@@ -270,6 +276,17 @@ KAFKA_RULES: Final[Mapping[str, Rule]] = {
     "Fetch": Rule(each=_topic(_READ), usage=Usage.FETCH),
     "ListOffsets": Rule(each=_topic(_DESCRIBE)),
     "InitProducerId": _NATIVE,
+    "AddPartitionsToTxn": Rule(
+        (_transactions(Operation.WRITE, "v3_and_below_transactional_id"),),
+        each=_topic(Operation.WRITE),
+    ),
+    "AddOffsetsToTxn": Rule((WRITE_TRANSACTIONS, *_MEMBER.needs)),
+    "TxnOffsetCommit": Rule((WRITE_TRANSACTIONS, *_MEMBER.needs), each=_topic(_READ)),
+    "EndTxn": Rule((WRITE_TRANSACTIONS,)),
+    "ListTransactions": Rule(each=DESCRIBE_TRANSACTIONS),
+    "DescribeTransactions": Rule(each=DESCRIBE_TRANSACTIONS),
+    "DescribeProducers": Rule(each=_topic(_READ)),
+    "WriteTxnMarkers": _ADMINISTRATOR,
     "DeleteRecords": Rule(each=_topic(_DELETE)),
     "FindCoordinator": _NATIVE,
     "JoinGroup": Rule(_MEMBER.needs, each=_topic(_READ)),

@@ -340,6 +340,19 @@ class NodeConfig:
         " if consumers may be stopped for longer than this.",
         live=True,
     )
+    transaction_max_timeout_ms: int = setting(
+        IntegerSetting(3_600_000, 1_000, 86_400_000),
+        "The longest timeout that a producer may choose for its transactions. An open transaction"
+        " holds up the committed readers of its partitions, so a producer that crashes can stall"
+        " them for this long. The default is the timeout that Flink asks for.",
+        live=True,
+    )
+    transactional_id_expiration_ms: int = setting(
+        IntegerSetting(604_800_000, 60_000, 365 * 86_400_000),
+        "How long an unused transactional id is remembered. Its producer must then be initialized"
+        " again.",
+        live=True,
+    )
     groups_consumer_session_timeout_ms: int = setting(
         IntegerSetting(45_000, 1_000, 1_800_000),
         "How long a Kafka consumer with group.protocol=consumer may send no heartbeat before it"

@@ -27,6 +27,7 @@ from streamlog.protocols.kafka.groups.reset_audit import ResetAudit
 from streamlog.protocols.kafka.share.state import ShareConsumer
 from streamlog.protocols.native.api import NativeApi
 from streamlog.queues.queues import Queues
+from streamlog.transactions.transactions import Transactions
 
 ProtobufT = TypeVar("ProtobufT", bound=Protobuf)
 
@@ -45,6 +46,7 @@ class Parts:
     consumer_groups: Groups
     data: DataPlane
     queues: Queues
+    transactions: Transactions
     native: NativeApi
     clock: ClusterClock
     random: Random
@@ -74,6 +76,8 @@ class Request(Generic[MessageT]):
     """For Produce: the reason why none of its batches may be stored."""
     record_bytes_max: int | None = None
     """For Fetch and ShareFetch: a quota's limit. With 0 the answer must have no records."""
+    connection: int = 0
+    """The number of the connection. A node numbers them in the order in which they were opened."""
     pause_ms: int = 0
     """How long the client should pause, because a quota refused one of the native calls."""
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from dataclasses import field, fields
+from dataclasses import Field, field, fields
 from functools import cache
 from itertools import groupby
 from operator import attrgetter
@@ -70,11 +70,13 @@ def wire(
     before: int = _NEVER,
     null_since: int = _NEVER,
     after: str = "",
+    tag: int | None = None,
 ) -> Any:
     """Declare a field of a message.
 
     `kind` is a name from the table above, a dataclass, or a list of one of those for an array.
     `after` names the preceding field on the wire, if that differs from the order in the class.
+    A field with a `tag` is written only if it differs from its default.
     Fields of bytes are left out of the repr, because they carry records and secrets.
     """
     metadata = {
@@ -82,6 +84,7 @@ def wire(
         "versions": range(since, before),
         "null_since": null_since,
         "after": after,
+        "tag": tag,
     }
     if isinstance(default, type):
         return field(default_factory=default, metadata=metadata)
@@ -183,6 +186,8 @@ def _structure(kind: type, version: int, flexible: bool) -> _Codec:
         if after := each.metadata["after"]:
             in_order.insert([other.name for other in in_order].index(after) + 1, each)
     present = [each for each in in_order if version in each.metadata["versions"]]
+    tagged = [each for each in present if each.metadata["tag"] is not None]
+    present = [each for each in present if each not in tagged]
     # Consecutive fields of fixed size are one step, with one `struct` call.
     reads: list[tuple[Any, struct.Struct | None, Any]] = []
     writes: list[tuple[Callable[[object], Any], struct.Struct | None, Any]] = []
@@ -198,7 +203,39 @@ def _structure(kind: type, version: int, flexible: bool) -> _Codec:
             codec = _codec(spec["kind"], version, flexible, version >= spec["null_since"])
             reads.append((each.name, None, codec[0]))
             writes.append((attrgetter(each.name), None, codec[1]))
-    return _structure_reader(kind, reads, flexible), _structure_writer(writes, flexible)
+    if not tagged:
+        return _structure_reader(kind, reads, flexible), _structure_writer(writes, flexible)
+    untagged = _structure_reader(kind, reads, False), _structure_writer(writes, False)
+    return _with_tagged(untagged, tagged, version)
+
+
+def _with_tagged(untagged: _Codec, tagged: list[Field[Any]], version: int) -> _Codec:
+    """Add the section that ends a flexible structure. The fields are in the order of their tags."""
+    known = {
+        each.metadata["tag"]: (each, _codec(each.metadata["kind"], version, True))
+        for each in tagged
+    }
+
+    def read(reader: Reader) -> object:
+        value = untagged[0](reader)
+        for _ in reader.counted(reader.varint()):
+            tag, data = reader.varint(), reader.take(reader.varint())
+            if tag in known:
+                each, codec = known[tag]
+                setattr(value, each.name, codec[0](Reader(data)))
+        return value
+
+    def write(put: _Put, value: object) -> None:
+        untagged[1](put, value)
+        sections = []
+        for tag, (each, codec) in known.items():
+            if (given := getattr(value, each.name)) != each.default:
+                parts: list[bytes] = []
+                codec[1](parts.append, given)
+                sections.append(varint(tag) + varint(sum(map(len, parts))) + b"".join(parts))
+        put(varint(len(sections)) + b"".join(sections))
+
+    return read, write
 
 
 def _is_fixed(kind: object) -> bool:

@@ -61,8 +61,13 @@ class ErrorCode(IntEnum):
     OUT_OF_ORDER_SEQUENCE_NUMBER = 45
     DUPLICATE_SEQUENCE_NUMBER = 46
     INVALID_PRODUCER_EPOCH = 47
+    INVALID_TXN_STATE = 48
+    INVALID_PRODUCER_ID_MAPPING = 49
+    INVALID_TRANSACTION_TIMEOUT = 50
+    CONCURRENT_TRANSACTIONS = 51
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53
     SECURITY_DISABLED = 54
+    OPERATION_NOT_ATTEMPTED = 55
     KAFKA_STORAGE_ERROR = 56
     SASL_AUTHENTICATION_FAILED = 58
     UNKNOWN_PRODUCER_ID = 59
@@ -80,11 +85,14 @@ class ErrorCode(IntEnum):
     ELECTION_NOT_NEEDED = 84
     GROUP_SUBSCRIBED_TO_TOPIC = 86
     INVALID_RECORD = 87
+    UNSTABLE_OFFSET_COMMIT = 88
     THROTTLING_QUOTA_EXCEEDED = 89
+    PRODUCER_FENCED = 90
     RESOURCE_NOT_FOUND = 91
     DUPLICATE_RESOURCE = 92
     UNACCEPTABLE_CREDENTIAL = 93
     UNKNOWN_TOPIC_ID = 100
+    TRANSACTIONAL_ID_NOT_FOUND = 105
     FENCED_MEMBER_EPOCH = 110
     UNRELEASED_INSTANCE_ID = 111
     UNSUPPORTED_ASSIGNOR = 112
@@ -120,6 +128,11 @@ _CODES: Final = {
     Reason.OUT_OF_ORDER_SEQUENCE: ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
     Reason.DUPLICATE_SEQUENCE: ErrorCode.DUPLICATE_SEQUENCE_NUMBER,
     Reason.PRODUCER_FENCED: ErrorCode.INVALID_PRODUCER_EPOCH,
+    Reason.TRANSACTION_TIMED_OUT: ErrorCode.INVALID_PRODUCER_EPOCH,
+    Reason.UNKNOWN_TRANSACTIONAL_ID: ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+    Reason.INVALID_TRANSACTION_TIMEOUT: ErrorCode.INVALID_TRANSACTION_TIMEOUT,
+    Reason.INVALID_TRANSACTION_STATE: ErrorCode.INVALID_TXN_STATE,
+    Reason.CONCURRENT_TRANSACTIONS: ErrorCode.CONCURRENT_TRANSACTIONS,
     Reason.OFFSET_OUT_OF_RANGE: ErrorCode.OFFSET_OUT_OF_RANGE,
     Reason.OFFSET_NOT_AVAILABLE: ErrorCode.OFFSET_NOT_AVAILABLE,
     Reason.CORRUPT_LOG: ErrorCode.KAFKA_STORAGE_ERROR,
@@ -157,15 +170,3 @@ def code_of(error: StreamlogError, *, coordinator: bool = False) -> ErrorCode:
     other = ErrorCode.REQUEST_TIMED_OUT if reason.info.retriable else ErrorCode.INVALID_REQUEST
     code = _CODES.get(reason, other)
     return _AT_COORDINATORS.get(code, code) if coordinator else code
-
-
-def no_transactions(software: str) -> tuple[ErrorCode, str]:
-    """Return the code and text that make this client library give up at once and show the text.
-
-    The Java client drops the text of an authorization error, and librdkafka retries any other
-    error.
-    """
-    text = "transactions are not supported yet: leave transactional.id unset"
-    if software == "apache-kafka-java":
-        return ErrorCode.UNSUPPORTED_VERSION, text
-    return ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, text

@@ -23,6 +23,7 @@ from streamlog.access.ports import Claims
 from streamlog.access.session import Session
 from streamlog.model.access import scram
 from streamlog.model.access.entries import API_KEY
+from streamlog.model.cluster_version import TRANSACTIONS
 from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
 from streamlog.protocols.kafka.api import AnyApi, Api, Request
 from streamlog.protocols.kafka.errors import ErrorCode
@@ -31,6 +32,8 @@ from streamlog.protocols.kafka.messages.api_versions import (
     ApiVersion,
     ApiVersionsRequest,
     ApiVersionsResponse,
+    FinalizedFeatureKey,
+    SupportedFeatureKey,
 )
 from streamlog.protocols.kafka.messages.sasl_authenticate import (
     SaslAuthenticateRequest,
@@ -63,7 +66,9 @@ class Handshake:
         refused: Callable[[str, str], None],
         *,
         tls: bool,
+        cluster_version: Callable[[], int],
     ) -> None:
+        self._cluster_version = cluster_version
         self._refused = refused
         self._session, self._logins, self._clock = session, logins, clock
         self._offered = [*scram.MECHANISMS, OAUTHBEARER, *([PLAIN] if tls else [])]
@@ -97,6 +102,12 @@ class Handshake:
         response = ApiVersionsResponse(
             api_keys=[_shown(self.apis[key]) for key in sorted(self.apis)]
         )
+        if (version := self._cluster_version()) >= TRANSACTIONS:
+            # With this feature, clients use the flow of KIP-890 for their transactions.
+            name, level = "transaction.version", 2
+            response.supported_features = [SupportedFeatureKey(name, 1, level)]
+            response.finalized_features = [FinalizedFeatureKey(name, level, level)]
+            response.finalized_features_epoch = version
         if request.version not in ApiVersionsRequest.VERSIONS:
             response.error_code = ErrorCode.UNSUPPORTED_VERSION
         return response

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable
+from itertools import count
 from typing import Final
 
 from replication.errors import invariant
@@ -24,6 +25,7 @@ from streamlog.protocols.kafka.handshake import Handshake
 from streamlog.protocols.kafka.records.apis import apis as record_apis
 from streamlog.protocols.kafka.share.administration import ShareGroups
 from streamlog.protocols.kafka.share.apis import apis as share_apis
+from streamlog.protocols.kafka.transactions.apis import apis as transaction_apis
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.call_counters import CountedCall
 
@@ -49,10 +51,11 @@ class KafkaService:
         counted: Callable[..., CountedCall],
     ) -> None:
         """Take `counted`, with which the node's gate counts each connection and request."""
-        self._access, self._counted = access, counted
+        self._access, self._counted, self._view = access, counted, parts.cluster.view
         share_groups = ShareGroups(parts)
         self._apis = [
             *record_apis(parts),
+            *transaction_apis(parts),
             *group_apis(parts, share_groups),
             *share_apis(parts, share_groups),
             *admin_apis(parts, access),
@@ -75,6 +78,7 @@ class KafkaService:
             each.name: each.protocol not in CLEAR_TEXT for each in settings.now.listeners
         }
         self._connections: dict[Connection, None] = {}
+        self._numbers = count(1)
         self._before_login: dict[Connection, str] = {}
         """Connections and their addresses, oldest first. Some may have logged in since."""
         self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
@@ -89,14 +93,24 @@ class KafkaService:
         """Close overdue connections periodically, until cancelled."""
         await run_rounds(self._close_overdue, lambda: WATCH_MS)
 
+    def _cluster_version(self) -> int:
+        return 0 if self._view.state is None else self._view.state.cluster_version
+
     async def _serve(self, stream: ServerStream) -> None:
         call, access, shared = stream.call, self._access, self._shared
         session, tls = access.session(call), self._has_tls[call.listener]
         handshake = Handshake(
-            self._apis, session, access.logins, shared.clock, self._refused, tls=tls
+            self._apis,
+            session,
+            access.logins,
+            shared.clock,
+            self._refused,
+            tls=tls,
+            cluster_version=self._cluster_version,
         )
         framed = stream if isinstance(stream, FramedStream) else _WholeFrames(stream)
         connection = Connection(framed, session, handshake, shared)
+        connection.number = next(self._numbers)
         self._connections[connection] = None
         if session.must_log_in:
             self._make_room()

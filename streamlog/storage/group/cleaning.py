@@ -29,6 +29,7 @@ from streamlog.storage.history.rewriter import Rewriter
 from streamlog.storage.history.sieve import KeyMap, Rules, cost_bytes
 from streamlog.storage.segments.orders import Order
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
+from streamlog.storage.segments.transactions import Transactions
 
 READ_BYTES: Final = 256 << 10
 TOUCH_BYTES: Final = 2 << 20
@@ -106,12 +107,18 @@ class CleaningPass:
         settings: CleaningSettings,
         host: LogHost,
         pace: Pace,
+        transactions: Transactions | None,
     ) -> None:
-        """`order` is committed, and a checkpoint covers the log up to its `rewrite_below`."""
+        """`order` is committed, and a checkpoint covers the log up to its `rewrite_below`.
+
+        `transactions` has none open below that position. The pass does not see aborted records, so
+        they replace no others, and never reach the history.
+        """
         self._records, self._history, self._order = records, records.history, order
         self._settings, self._host, self._pace = settings, host, pace
         self._worker = host.segment_logs.resources.worker
         self._start = max(order.start, self._history.manifest.start)
+        self._transactions = transactions
         self.removed = 0
         """The number of records that the pass has removed so far."""
 
@@ -245,7 +252,7 @@ class CleaningPass:
 
     async def _read(self, offset: Offset, end: Offset) -> bytes:
         position = self._records.creation.first_position(end)
-        frames = await self._records.read(offset, position, READ_BYTES)
+        frames = await self._records.read(offset, position, READ_BYTES, self._transactions)
         await self._pace(cost_bytes(frames))
         return frames
 

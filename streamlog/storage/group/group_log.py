@@ -436,15 +436,16 @@ class GroupLog:
     async def begin_cleaning(
         self, order: Order, settings: CleaningSettings, pace: Pace
     ) -> CleaningPass:
-        """Prepare a pass for a committed order. Raises StorageFailed.
+        """Prepare a pass for a committed order below the stable end. Raises StorageFailed.
 
         A checkpoint must cover the entries first. Otherwise the log could end below its history
         after a crash that damages the journal.
         """
         records = self.records
+        transactions = records.transactions
         if self._start.checkpointed_end < order.rewrite_below:
             await self._host.checkpoint_now()
-        return CleaningPass(records, order, settings, self._host, pace)
+        return CleaningPass(records, order, settings, self._host, pace, transactions)
 
     def release_cleaned(self) -> None:
         """Move the log's start to the end of its history."""

@@ -25,6 +25,7 @@ from streamlog.storage.segments.orders import NO_ORDER, Order, committed_order
 from streamlog.storage.segments.retention import RetentionPolicy, SegmentExtent
 from streamlog.storage.segments.segment_log import SegmentLog
 from streamlog.storage.segments.time_lookup import find_record, find_timestamp
+from streamlog.storage.segments.transactions import Transactions
 
 
 class StoredRecords:
@@ -124,31 +125,54 @@ class StoredRecords:
 
     # Reading. Control entries that take no offset are left out.
 
-    def read_nowait(self, offset: Offset, end: Position, max_bytes: int) -> bytes | None:
+    @property
+    def transactions(self) -> Transactions | None:
+        """The log's transactions, or None if it has never had one. They count below `stable_end`."""
+        return self.segments.state.transactions
+
+    def stable_end(self, end: Position) -> Position:
+        """Return `end`, or the position of the first open transaction if that is lower."""
+        state = self.segments.state
+        if state.transactions is None:
+            return end
+        if not state.exact:
+            return Position(0)
+        return end if (oldest := state.transactions.oldest) is None else min(end, oldest.position)
+
+    def read_nowait(
+        self, offset: Offset, end: Position, max_bytes: int, hiding: Transactions | None = None
+    ) -> bytes | None:
         """Read like `read`, or return None if that would have to wait for the disk."""
         if offset < self.history.end_offset:
             self._check_retained(offset)
             file = self.history.file_of(offset)
             return file.log.read_nowait(Position(offset), Position(file.info.end), max_bytes)
         frames = self.segments.read_nowait(self._within(offset, end), end, max_bytes)
-        return frames and with_offsets(frames, self.creation.slot_bits)
+        return frames and self._shown(frames, hiding)
 
-    async def read(self, offset: Offset, end: Position, max_bytes: int) -> bytes:
+    async def read(
+        self, offset: Offset, end: Position, max_bytes: int, hiding: Transactions | None = None
+    ) -> bytes:
         """Return frames up to about `max_bytes`, beginning with the one that holds the offset.
 
-        `end` bounds what is read from the Raft log. Raises LogCorrupt, OffsetOutOfRange or OSError.
+        `end` bounds what is read from the Raft log, and the batches that `hiding` has as aborted lose
+        their records. The history has only committed records. Raises LogCorrupt, OffsetOutOfRange or OSError.
         """
         history = self.history
         if offset >= history.end_offset:
             try:
                 frames = await self.segments.read(self._within(offset, end), end, max_bytes)
-                return with_offsets(frames, self.creation.slot_bits)
+                return self._shown(frames, hiding)
             except OffsetOutOfRange:
                 if offset >= history.end_offset:  # Otherwise it has just moved to the history.
                     raise
         self._check_retained(offset)
         with history.using(file := history.file_of(offset)):
             return await file.read(offset, max_bytes)
+
+    def _shown(self, frames: bytes, hiding: Transactions | None) -> bytes:
+        frames = with_offsets(frames, self.creation.slot_bits)
+        return frames if hiding is None else hiding.hide_aborted(frames)
 
     async def find(
         self, offset: Offset, end: Position, timestamp_ms: int | None = None

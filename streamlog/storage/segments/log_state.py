@@ -2,8 +2,8 @@
 
 The state has two tables. The term table holds the first offset of each term. The producer table
 holds each idempotent producer's newest epoch and last five batches, by which a retry is recognised.
-The state also has the offset after the last data record, for conditional appends, and the log's
-cleaning orders (`orders`), which are the only thing that is read from a payload.
+The state also has the offset after the last data record, for conditional appends, the log's
+cleaning orders (`orders`) and its transactions (`transactions`). Only those two are read from payloads.
 
     apply(...)            add an appended batch, and return its undo record
     undo(...)             remove a truncated batch, newest first
@@ -14,8 +14,8 @@ Invariants:
 - The state depends only on the log's prefix, so all replicas have the same state at the same
   offset.
 - The tables are bounded. Terms and orders below the log's start are forgotten, except the last of
-  each. At PRODUCERS_MAX, the producer whose last batch has the lowest offset is forgotten, and its
-  next batch is refused unless it starts again at sequence 0.
+  each. At PRODUCERS_MAX, the producer whose last batch has the lowest offset is forgotten, unless
+  it has an open transaction. Its next batch is refused unless it starts again at sequence 0.
 
 If a truncation reaches below the undo records, everything but the terms and orders is unknown until
 the state has been rebuilt from a saved state (see `exact`).
@@ -37,11 +37,13 @@ from replication.errors import invariant
 from streamlog.model.batch import CONTROL, HAS_PRODUCER, BatchHeader
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
-from streamlog.storage.segments.orders import Order, order_in
+from streamlog.storage.segments.orders import Order
+from streamlog.storage.segments.transactions import NO_TRANSACTIONS, Transactions
 from streamlog.v1 import batch_pb2
 
-STATE_VERSION: Final = 2
-"""A state without orders is written as version 1, which releases without a cleaner can read."""
+STATE_VERSION: Final = 3
+"""A state is written in the oldest version that can hold it, so that earlier releases can read it.
+Version 2 added orders, and version 3 transactions."""
 PRODUCER_BATCHES_MAX: Final = 5
 PRODUCERS_MAX: Final = 2_000
 """The number of idempotent producers that a log remembers."""
@@ -69,7 +71,6 @@ class ProducerState(NamedTuple):
 
     epoch: int
     batches: tuple[ProducerBatch, ...]
-    transaction_first_offset: int | None = None
 
 
 class ProducerUndo(NamedTuple):
@@ -85,6 +86,7 @@ class StateUndo(NamedTuple):
 
     data_end: int
     producer: ProducerUndo | None
+    transactions: Transactions | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,22 +112,23 @@ class FrozenLogState:
     producers: dict[int, ProducerState]
     data_end: int
     orders: tuple[Order, ...] = ()
+    transactions: Transactions | None = None
 
     def serialize(self) -> bytes:
         """Return a deterministically serialized LogStateSnapshot."""
         message = batch_pb2.LogStateSnapshot(
-            format_version=STATE_VERSION if self.orders else 1,
+            format_version=STATE_VERSION if self.transactions else 2 if self.orders else 1,
             cleaning_orders=[order.encode() for order in self.orders],
             end_offset=self.end_offset,
             data_end_offset=self.data_end,
         )
+        if self.transactions is not None:
+            self.transactions.save(message.transactions)
         for term, start_offset in self.terms:
             message.terms.add(term=term, start_offset=start_offset)
         for producer_id in sorted(self.producers):
             state = self.producers[producer_id]
             entry = message.producers.add(producer_id=producer_id, producer_epoch=state.epoch)
-            if state.transaction_first_offset is not None:
-                entry.transaction_first_offset = state.transaction_first_offset
             for batch in state.batches:
                 entry.batches.add(
                     base_sequence=batch.base_sequence,
@@ -148,6 +151,7 @@ class LogState:
         "_terms",
         "exact",
         "orders",
+        "transactions",
     )
 
     def __init__(
@@ -156,7 +160,10 @@ class LogState:
         producers: Mapping[int, ProducerState] | None = None,
         data_end: int = 0,
         orders: Sequence[Order] = (),
+        transactions: Transactions | None = None,
     ) -> None:
+        self.transactions = transactions
+        """None if the log has never had a transaction. Anything else counts only if `exact`."""
         self.orders = list(orders)
         """The cleaning orders, oldest first. The list is changed in place, and is always exact."""
         self._terms = [term for term, _ in terms]
@@ -188,6 +195,16 @@ class LogState:
             raise _rebuilding_error()
         return self._data_end
 
+    def known_transactions(self) -> Transactions | None:
+        """Return `transactions`. Raises StreamlogError(OVERLOADED) while they are being rebuilt."""
+        if self.transactions is not None and not self.exact:
+            raise _rebuilding_error()
+        return self.transactions
+
+    def producers(self) -> Mapping[int, ProducerState]:
+        """Return the producer table, which the caller must not keep."""
+        return self._producers
+
     def producer(self, producer_id: int) -> ProducerState | None:
         return self._producers.get(producer_id)
 
@@ -205,9 +222,9 @@ class LogState:
             invariant(header.term > self.last_term, "terms ascend", term=header.term)
             self._terms.append(header.term)
             self._term_starts.append(header.positions()[0])
-        flags = header.format_and_flags
-        if flags & CONTROL and (order := order_in(header, buffer, at)) is not None:
-            self.orders.append(order)
+        flags, transactions = header.format_and_flags, self.transactions
+        if flags & CONTROL:
+            self._apply_control(header, buffer, at)
         if not self.exact:
             return None
         data_end, producer = self._data_end, None
@@ -215,7 +232,17 @@ class LogState:
             self._data_end = header.base_offset + header.last_offset_delta + 1
             if flags & HAS_PRODUCER:
                 producer = self._apply_producer(header)
-        return _new(StateUndo, (data_end, producer))
+        return _new(StateUndo, (data_end, producer, transactions))
+
+    def _apply_control(self, header: BatchHeader, buffer: bytes, at: int) -> None:
+        record = batch_pb2.ControlRecord.FromString(header.payload(buffer, at))
+        match record.type:
+            case batch_pb2.CONTROL_TYPE_CLEANING_ORDER:
+                self.orders.append(Order.decode(record.body))
+            case (
+                batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN | batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER
+            ):
+                self.transactions = (self.transactions or NO_TRANSACTIONS).after(record, header)
 
     def _apply_producer(self, header: BatchHeader) -> ProducerUndo:
         producer_id = header.producer_id
@@ -237,7 +264,7 @@ class LogState:
             batches = (batch,)
         else:
             batches = (*before.batches[1 - PRODUCER_BATCHES_MAX :], batch)
-        self._producers[producer_id] = _new(ProducerState, (header.producer_epoch, batches, None))
+        self._producers[producer_id] = _new(ProducerState, (header.producer_epoch, batches))
         return _new(ProducerUndo, (producer_id, before, evicted))
 
     def undo(self, undo: StateUndo | None) -> None:
@@ -251,7 +278,7 @@ class LogState:
             # The batch was applied while the state was being rebuilt, so its effect is unknown.
             self.forget()
             return
-        self._data_end = undo.data_end
+        self._data_end, self.transactions = undo.data_end, undo.transactions
         change = undo.producer
         if change is None:
             return
@@ -270,7 +297,9 @@ class LogState:
         del self._terms[keep:], self._term_starts[keep:]
 
     def forget_below(self, start: int) -> None:
-        """Forget the terms and the orders that later ones had replaced by the log's new start."""
+        """Forget the terms, orders and aborted transactions that ended before the new start."""
+        if self.transactions is not None:
+            self.transactions = self.transactions.without_aborted_below(start)
         del self.orders[: max(0, self._orders_below(start) - 1)]
         first = max(0, bisect_right(self._term_starts, start - 1) - 1)
         del self._terms[:first], self._term_starts[:first]
@@ -287,7 +316,7 @@ class LogState:
         """Take everything but the terms and orders from a state that was rebuilt up to the same end."""
         self._producers = rebuilt._producers
         self._order_lost = rebuilt._order_lost
-        self._data_end = rebuilt._data_end
+        self._data_end, self.transactions = rebuilt._data_end, rebuilt.transactions
         self.exact = True
 
     def check_sequence(
@@ -333,7 +362,9 @@ class LogState:
         if not self.exact:
             return None
         producers, orders = dict(self._producers), tuple(self.orders)
-        return FrozenLogState(end_offset, tuple(self.terms), producers, self._data_end, orders)
+        return FrozenLogState(
+            end_offset, tuple(self.terms), producers, self._data_end, orders, self.transactions
+        )
 
     def _evict(self) -> tuple[int, ProducerState]:
         if self._order_lost:
@@ -342,13 +373,17 @@ class LogState:
             )
             self._producers = dict(by_age)
             self._order_lost = False
-        oldest = next(iter(self._producers))
+        in_transaction = (self.transactions or NO_TRANSACTIONS).open
+        first = next(iter(self._producers))
+        oldest = next((each for each in self._producers if each not in in_transaction), first)
         return oldest, self._producers.pop(oldest)
 
 
 def thaw(frozen: FrozenLogState) -> LogState:
     """Return a mutable state that continues from a frozen one."""
-    return LogState(frozen.terms, frozen.producers, frozen.data_end, frozen.orders)
+    return LogState(
+        frozen.terms, frozen.producers, frozen.data_end, frozen.orders, frozen.transactions
+    )
 
 
 def _rebuilding_error() -> StreamlogError:
@@ -391,9 +426,9 @@ def restore_log_state(data: bytes, where: str) -> tuple[LogState, int]:
         )
         if not 1 <= len(batches) <= PRODUCER_BATCHES_MAX:
             raise DamagedFile(where, f"{len(batches)} batches of producer {entry.producer_id}")
-        first = (
-            entry.transaction_first_offset if entry.HasField("transaction_first_offset") else None
-        )
-        producers[entry.producer_id] = ProducerState(entry.producer_epoch, batches, first)
+        producers[entry.producer_id] = ProducerState(entry.producer_epoch, batches)
     terms = [(term.term, term.start_offset) for term in message.terms]
-    return LogState(terms, producers, message.data_end_offset, orders), message.end_offset
+    state = LogState(terms, producers, message.data_end_offset, orders)
+    if message.HasField("transactions"):
+        state.transactions = Transactions.restore(message.transactions)
+    return state, message.end_offset

@@ -40,6 +40,7 @@ from streamlog.storage.segments.segment_index import (
     SegmentIndex,
     decode_index,
 )
+from streamlog.storage.segments.transactions import NO_TRANSACTIONS
 from streamlog.tools.log_inspection.finding import (
     INDEX_ADVICE,
     NEWER_ADVICE,
@@ -350,6 +351,8 @@ class LogFiles:
             self._states[end] = (
                 found.producers == expected.producers
                 and found.data_end == expected.data_end
+                and (found.transactions or NO_TRANSACTIONS).open
+                == (expected.transactions or NO_TRANSACTIONS).open
                 and (
                     saved.last_term == computed.last_term
                     or 0 in {saved.last_term, computed.last_term}

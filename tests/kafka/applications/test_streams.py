@@ -53,3 +53,41 @@ def test_a_stateful_application_restores_its_state_from_cleaned_changelogs(site)
     assert "ALL-RECORDS-DELIVERED" in driver.output
     counts = {each.key: int.from_bytes(each.value) for each in site.records("cnt")}
     assert list(counts.values()) == [PER_KEY] * KEYS
+
+
+def test_exactly_once_processing_survives_the_death_of_a_node_and_of_the_application(site):
+    """This is Kafka's `StreamsEosTest`, whose driver compares every result with the input."""
+    for topic in ["data", "echo", "min", "sum", "repartition", "max", "cnt"]:
+        site.admin.create_topic(topic, partitions=5)
+    settings = {
+        "bootstrap.servers": site.bootstrap,
+        "processing.guarantee": "exactly_once_v2",
+        "group.instance.id": "only",
+        **{f"topic.{key}": value for key, value in site.cleaning.items()},
+    }
+
+    def start(name, command):
+        properties = site.properties(name, settings | {"state.dir": site.directory / name})
+        return site.start(
+            name, "org.apache.kafka.streams.tests.StreamsEosTest", properties, command
+        )
+
+    def await_progress():
+        count = len(site.records("cnt")) + STAGE
+        site.until(lambda: len(site.records("cnt")) >= count, f"{count} results are committed")
+
+    first, driver = start("first", "process-complex"), start("driver", "run")
+    await_progress()
+    killed = site.kill_leader_of("cnt")
+    await_progress()
+    first.kill()
+    site.restart(killed)
+    second = start("second", "process-complex")
+    await_progress()
+    driver.stop()
+    total = len(site.records("data"))
+    site.until(lambda: len(site.records("cnt")) >= total, "all results are committed")
+    second.stop()
+    verifier = start("verifier", "verify-complex")
+    site.until(lambda: verifier.process.poll() == 0, "the driver has verified the results")
+    assert "ALL-RECORDS-DELIVERED" in verifier.output

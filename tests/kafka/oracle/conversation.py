@@ -17,7 +17,7 @@ TEXTS = {"error_message", "batch_index_error_message", "documentation"}
 CHOSEN = {
     *("cluster_id", "topic_id", "producer_id", "member_id", "leader", "auth_bytes"),
     *("host", "port", "client_host", "log_dir", "partition_size", "total_bytes", "usable_bytes"),
-    *("log_append_time_ms", "heartbeat_interval_ms"),
+    *("log_append_time_ms", "heartbeat_interval_ms", "transaction_start_time_ms"),
     *("replica_directory_id", "last_fetch_timestamp", "last_caught_up_timestamp"),
     *("member_epoch", "group_epoch", "assignment_epoch"),
 }
@@ -39,6 +39,7 @@ _OLDEST_COMPARED = {
     "OffsetCommit": 2,
     "CreateTopics": 2,
     "SaslHandshake": 1,
+    "WriteTxnMarkers": 1,
     **dict.fromkeys(("ListOffsets", "OffsetFetch", "DeleteTopics", "DescribeConfigs"), 1),
     **dict.fromkeys(("DescribeAcls", "CreateAcls", "DeleteAcls", "DescribeLogDirs"), 1),
 }
@@ -129,6 +130,7 @@ class Conversation:
                 if (found := getattr(value, field.name)) != field.default
                 and (found, field.default) != ([], ())
                 and field.name not in TEXTS
+                and field.metadata["tag"] is None
                 and (plain := self._plain(field.name, found, first_offset)) != field.default
             }
         if isinstance(value, list):

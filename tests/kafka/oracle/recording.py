@@ -5,12 +5,12 @@ import uuid
 from pathlib import Path
 
 from streamlog.protocols.kafka.errors import ErrorCode
-from tests.kafka.oracle import access, admin, groups, records, share
+from tests.kafka.oracle import access, admin, groups, records, share, transactions
 from tests.kafka.oracle.conversation import NEWEST, OLDEST, Conversation
 
 CONVERSATIONS = {
     each.__name__: each
-    for part in (records, admin, groups, share, access)
+    for part in (records, admin, groups, share, access, transactions)
     for each in part.CONVERSATIONS
 }
 CODES = {code.value: code.name for code in ErrorCode}

@@ -89,6 +89,24 @@ class MemoryCodec:
         return found
 
 
+class MemoryRecords:
+    """Stands in for the StoredRecords of a log without a history, slots or transactions."""
+
+    orders, transactions = (), None
+
+    def __init__(self, log: MemoryLog) -> None:
+        self._log = log
+
+    def stable_end(self, end: Position) -> Position:
+        return end
+
+    def read_nowait(self, start: Position, end: Position, max_bytes: int, _: None) -> bytes | None:
+        return self._log.read_nowait(start, end, max_bytes)
+
+    async def read(self, start: Position, end: Position, max_bytes: int, _: None) -> bytes:
+        return await self._log.read(start, end, max_bytes)
+
+
 class MemoryLog:
     """Implements replication.log.ReplicaLog as far as a runtime uses it."""
 
@@ -198,9 +216,8 @@ class MemoryLog:
     orders = ()
 
     @property
-    def records(self) -> MemoryLog:
-        """The log has no history and no slots, so it can stand in for its StoredRecords."""
-        return self
+    def records(self) -> MemoryRecords:
+        return MemoryRecords(self)
 
     def log_state(self, end: Position) -> bytes:
         return b""

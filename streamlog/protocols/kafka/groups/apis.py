@@ -41,7 +41,7 @@ def apis(parts: Parts, share_groups: ShareGroups) -> list[AnyApi]:
     return [
         Api(ConsumerGroupHeartbeatRequest, consumers.handle, consumers.refused),
         Api(ConsumerGroupDescribeRequest, partial(consumer_describe, parts)),
-        Api(FindCoordinatorRequest, find_coordinator),
+        Api(FindCoordinatorRequest, partial(find_coordinator, parts)),
         Api(JoinGroupRequest, members.join, members.join_refused),
         Api(SyncGroupRequest, members.sync, members.sync_refused),
         Api(HeartbeatRequest, members.heartbeat, _code_in(HeartbeatResponse)),

@@ -12,7 +12,9 @@ from typing import Any
 
 from consumer_groups.coordinator.state import Group
 from consumer_groups.types import GroupName, TopicPartition
+from streamlog.access.permit import require
 from streamlog.groups.codec import to_partitions
+from streamlog.model.access.rules import DESCRIBE_GROUP
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.protocols.kafka.api import Parts, Request
 from streamlog.protocols.kafka.errors import ErrorCode, code_of
@@ -54,6 +56,8 @@ async def _group(
 
     code = ErrorCode.NONE
     try:
+        # A transaction that ends after this moment has its offsets in what is fetched next.
+        unstable = await _unstable(parts, request, name) if request.body.require_stable else ()
         if group.topics is None:
             found = await _all(parts, request, name)
         else:
@@ -63,6 +67,7 @@ async def _group(
             if known.catalog_version > version:
                 raise StreamlogError(Reason.STALE_CATALOG, "the group knows newer topics")
             _add_negative(parts, request, known, found, of_all=group.topics is None)
+        _mark_unstable(parts, request, unstable, found, of_all=group.topics is None)
     except StreamlogError as error:
         parts.counters.refuse("Kafka/OffsetFetch", error.reason.name)
         code = code_of(error, coordinator=True)
@@ -73,6 +78,47 @@ async def _group(
         found = {topic: [_no_offset(n, code) for n in each] for topic, each in reported.items()}
     topics = [OffsetFetchResponseTopics(*each) for each in found.items()]
     return OffsetFetchResponseGroup(name, topics, code)
+
+
+async def _unstable(
+    parts: Parts, request: Request[OffsetFetchRequest], name: GroupName
+) -> list[TopicPartition]:
+    """Return the partitions whose offset an open transaction may still change."""
+    require(request.call, DESCRIBE_GROUP, name)
+    routing = parts.native.group_coordinators
+    group = await routing.call(name, lambda at: at.read(lambda state: state.groups.get(name)))
+    return sorted(group.unstable()) if group is not None else []
+
+
+def _mark_unstable(
+    parts: Parts,
+    request: Request[OffsetFetchRequest],
+    unstable: Sequence[TopicPartition],
+    found: _Partitions,
+    *,
+    of_all: bool,
+) -> None:
+    """Replace the answers for these partitions by the code that makes a consumer ask again."""
+    waiting: dict[str, dict[int, OffsetFetchResponsePartitions]] = {}
+    for topic_id, number in unstable:
+        topic = parts.cluster.view.topic_by_id(topic_id)
+        if topic and (of_all or topic.name in found) and request.call.permit.allows(topic.name):
+            answer = _no_offset(number, ErrorCode.UNSTABLE_OFFSET_COMMIT)
+            waiting.setdefault(topic.name, {})[number] = answer
+    for name, answers in waiting.items():
+        _override(found, name, answers, of_all=of_all)
+
+
+def _override(
+    found: _Partitions,
+    topic: str,
+    answers: dict[int, OffsetFetchResponsePartitions],
+    *,
+    of_all: bool,
+) -> None:
+    reported = {each.partition_index: each for each in found.get(topic, ())}
+    merged = reported | answers
+    found[topic] = [merged[number] for number in (merged if of_all else reported)]
 
 
 def _add_negative(
@@ -94,9 +140,7 @@ def _add_negative(
             if (offset := each.negative_offset)
         }
         if negative and request.call.permit.allows(topic.name):
-            reported = {each.partition_index: each for each in found.get(topic.name, ())}
-            merged = reported | negative
-            found[topic.name] = [merged[number] for number in (merged if of_all else reported)]
+            _override(found, topic.name, negative, of_all=of_all)
 
 
 async def _all(parts: Parts, request: Request[OffsetFetchRequest], name: str) -> _Partitions:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import Final
 
 from consumer_groups.commands import ClassicCommit, CommitOffsets, OffsetToCommit
@@ -26,6 +27,7 @@ from streamlog.protocols.kafka.errors import ErrorCode, code_of
 from streamlog.protocols.kafka.groups.classic import caller_of
 from streamlog.protocols.kafka.messages.offset_commit import (
     OffsetCommitRequest,
+    OffsetCommitRequestTopic,
     OffsetCommitResponse,
     OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
@@ -36,6 +38,7 @@ from streamlog.protocols.kafka.messages.offset_delete import (
     OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 )
+from streamlog.protocols.kafka.messages.txn_offset_commit import TxnOffsetCommitRequestTopic
 from streamlog.v1 import group_service_pb2 as pb
 
 LOAD_WAIT_MS: Final = 5_000
@@ -61,13 +64,37 @@ def find_partitions(
 
 async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetCommitResponse:
     """Commit offsets of any value. If a partition is named twice, its last offset counts."""
-    routed = await _loaded_coordinator(parts, request.body.group_id)
+    routed = await loaded_coordinator(parts, request.body.group_id)
+    offsets, refused = offsets_in(parts, request.call, request.body.topics)
+    if not offsets:
+        return _answer(request.body, ErrorCode.NONE, refused)
+    user = request.call.principal.user
+    outcome = "UNKNOWN"  # A cancelled request may still take effect.
+    try:
+        code, outcome = await _commit(parts, routed, request.body, tuple(offsets), user)
+    finally:
+        if request.body.generation_id_or_member_epoch < 0:
+            given = {
+                (topic.name, each.partition_index): each.committed_offset
+                for topic in request.body.topics
+                for each in topic.partitions
+                if (topic.name, each.partition_index) not in refused
+            }
+            request.reset_audit.committed(request.call, request.body.group_id, given, outcome)
+    return _answer(request.body, code, refused)
+
+
+def offsets_in(
+    parts: Parts,
+    call: Call,
+    topics: Sequence[OffsetCommitRequestTopic] | Sequence[TxnOffsetCommitRequestTopic],
+) -> tuple[list[OffsetToCommit], dict[tuple[str, int], ErrorCode]]:
+    """Return a request's offsets, and the codes of the partitions that are refused."""
     offsets: dict[TopicPartition, OffsetToCommit] = {}
-    given: dict[tuple[str, int], int] = {}
     refused: dict[tuple[str, int], ErrorCode] = {}
-    for topic in request.body.topics:
+    for topic in topics:
         named = {each.partition_index: each for each in topic.partitions}
-        for number, found in find_partitions(parts, request.call, topic.name, [*named]).items():
+        for number, found in find_partitions(parts, call, topic.name, [*named]).items():
             offset = named[number].committed_offset
             metadata = named[number].committed_metadata or ""
             if isinstance(found, ErrorCode):
@@ -78,20 +105,10 @@ async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetC
                 term = min(NO_POSITION_TERM - offset, POSITION_MAX) if offset < 0 else 0
                 position = CommittedOffset(max(offset, 0))
                 offsets[found] = OffsetToCommit(found, position, term, metadata)
-                given[topic.name, number] = offset
-    if not offsets:
-        return _answer(request.body, ErrorCode.NONE, refused)
-    user = request.call.principal.user
-    outcome = "UNKNOWN"  # A cancelled request may still take effect.
-    try:
-        code, outcome = await _commit(parts, routed, request.body, (*offsets.values(),), user)
-    finally:
-        if request.body.generation_id_or_member_epoch < 0:
-            request.reset_audit.committed(request.call, request.body.group_id, given, outcome)
-    return _answer(request.body, code, refused)
+    return list(offsets.values()), refused
 
 
-async def _loaded_coordinator(parts: Parts, name: str) -> Coordination[GroupCoordinator]:
+async def loaded_coordinator(parts: Parts, name: str) -> Coordination[GroupCoordinator]:
     """Find the coordinator, and let a new one load its state. Raises as `CoordinatorRouting.of` does.
 
     Clients learn of a coordinator as soon as it is elected, and librdkafka's admin client asks it

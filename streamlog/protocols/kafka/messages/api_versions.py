@@ -23,6 +23,20 @@ class ApiVersion:
 
 
 @dataclass(slots=True)
+class SupportedFeatureKey:
+    name: str = wire("string", "")
+    min_version: int = wire("int16", 0)
+    max_version: int = wire("int16", 0)
+
+
+@dataclass(slots=True)
+class FinalizedFeatureKey:
+    name: str = wire("string", "")
+    max_version_level: int = wire("int16", 0)
+    min_version_level: int = wire("int16", 0)
+
+
+@dataclass(slots=True)
 class ApiVersionsResponse(Message):
     KEY = 18
     VERSIONS = range(5)
@@ -30,3 +44,10 @@ class ApiVersionsResponse(Message):
     error_code: int = wire("int16", 0)
     api_keys: Sequence[ApiVersion] = wire([ApiVersion], ())
     throttle_time_ms: int = wire("int32", 0, since=1)
+    supported_features: Sequence[SupportedFeatureKey] = wire(
+        [SupportedFeatureKey], (), since=3, tag=0
+    )
+    finalized_features_epoch: int = wire("int64", -1, since=3, tag=1)
+    finalized_features: Sequence[FinalizedFeatureKey] = wire(
+        [FinalizedFeatureKey], (), since=3, tag=2
+    )

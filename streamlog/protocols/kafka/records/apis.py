@@ -6,12 +6,11 @@ from functools import partial
 
 from streamlog.protocols.kafka.api import AnyApi, Api, Parts
 from streamlog.protocols.kafka.messages.fetch import FetchRequest
-from streamlog.protocols.kafka.messages.init_producer_id import InitProducerIdRequest
 from streamlog.protocols.kafka.messages.list_offsets import ListOffsetsRequest
 from streamlog.protocols.kafka.messages.produce import ProduceRequest
 from streamlog.protocols.kafka.records.fetch import fetch
 from streamlog.protocols.kafka.records.offsets import list_offsets
-from streamlog.protocols.kafka.records.produce import Producers, init_producer_id
+from streamlog.protocols.kafka.records.produce import Producers
 from streamlog.protocols.kafka.records.versions import fetch_any_version
 
 
@@ -20,5 +19,4 @@ def apis(parts: Parts) -> list[AnyApi]:
         Api(ProduceRequest, Producers(parts).produce),
         Api(FetchRequest, partial(fetch_any_version, parts, partial(fetch, parts))),
         Api(ListOffsetsRequest, partial(list_offsets, parts)),
-        Api(InitProducerIdRequest, init_producer_id),
     ]

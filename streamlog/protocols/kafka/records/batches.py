@@ -30,6 +30,7 @@ from streamlog.model.batch import (
     KAFKA_FORMAT_VERSION,
     KAFKA_RECORDS_PER_BATCH_MAX,
     PREFIX_BYTES,
+    TRANSACTIONAL,
     VERSION_MASK,
     BatchDraft,
     BatchHeader,
@@ -41,6 +42,10 @@ from streamlog.storage.validation import invalid
 CODECS: Final = (CODEC_NONE, CODEC_GZIP, CODEC_SNAPPY, CODEC_LZ4, CODEC_ZSTD)
 """The stored codecs, indexed by Kafka's codec numbers."""
 _LOG_APPEND_TIME: Final = 1 << 3
+_TRANSACTIONAL: Final = 1 << 4
+_CONTROL: Final = 1 << 5
+_ABORT_RECORD: Final = bytes.fromhex("20 00 00 00 08 00000000 0c 000000000000 00")
+"""The one record of Kafka's abort marker, whose key and value are all zeros."""
 _MAGIC: Final = 2
 _UNCOUNTED_BYTES: Final = 12
 """The size of the base offset and the length, which a batch's length does not include."""
@@ -195,14 +200,16 @@ def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
     attributes, last_delta, first_ms, _, producer_id, epoch, sequence, count = _CHECKED.unpack(
         checked
     )
-    if attributes >= len(CODECS):
-        allowed = "0 to 4, a compression: no append time, transactional or control batches"
+    if (codec := attributes & ~_TRANSACTIONAL) >= len(CODECS):
+        allowed = (
+            "0 to 4, a compression, plus 16 in a transaction: no append time or control batches"
+        )
         raise invalid("attributes", attributes, allowed)
     if not 1 <= count <= KAFKA_RECORDS_PER_BATCH_MAX:
         raise invalid("the record count", count, f"1 to {KAFKA_RECORDS_PER_BATCH_MAX}")
     if last_delta != count - 1:
         raise invalid("the last offset delta", last_delta, f"{count - 1}")
-    flags = KAFKA_FORMAT_VERSION | CODECS[attributes] << CODEC_SHIFT
+    flags = KAFKA_FORMAT_VERSION | CODECS[codec] << CODEC_SHIFT
     # The zeros are filled in when the records are checked. Keywords would double the cost.
     draft = BatchDraft(topic_id, partition, flags, last_delta, count, first_ms, 0, 0, payload, 0)
     if producer_id >= 0:
@@ -210,7 +217,39 @@ def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
             raise invalid("the producer's epoch or sequence", min(epoch, sequence), "0 or more")
         draft.format_and_flags |= HAS_PRODUCER
         draft.producer_id, draft.producer_epoch, draft.base_sequence = producer_id, epoch, sequence
+    if attributes & _TRANSACTIONAL:
+        if producer_id < 0:
+            raise invalid("a transactional batch's producer id", producer_id, "0 or more")
+        draft.format_and_flags |= TRANSACTIONAL
     return draft
+
+
+def transaction_of(batch: bytes) -> tuple[int, int] | None:
+    """Return the producer id and the epoch of a transactional batch. Nothing else is checked."""
+    if len(batch) < HEADER_BYTES:
+        return None
+    fields = _Checked._make(_CHECKED.unpack_from(batch, _UNCHECKED.size))
+    producer = fields.producer_id, fields.producer_epoch
+    return producer if fields.attributes & _TRANSACTIONAL and min(producer) >= 0 else None
+
+
+def with_visible_end(batches: bytes) -> bytes:
+    """Replace a last batch that has no records by a control batch at its last offset.
+
+    librdkafka's position passes a control batch but not an empty one, and programs such as Quix
+    Streams read until their position is the partition's end.
+    """
+    if not batches.endswith(bytes(4)):
+        return batches
+    at = 0
+    while (end := at + _UNCOUNTED_BYTES + _UNCHECKED.unpack_from(batches, at)[1]) < len(batches):
+        at = end
+    fields = _Checked._make(_CHECKED.unpack_from(batches, at + _UNCHECKED.size))
+    if fields.record_count:
+        return batches
+    offset = _UNCHECKED.unpack_from(batches, at)[0] + fields.last_offset_delta
+    checked = _CHECKED.pack(_TRANSACTIONAL | _CONTROL, 0, -1, -1, 0, 0, -1, 1)
+    return b"".join((batches[:at], _header(offset, checked, _ABORT_RECORD), _ABORT_RECORD))
 
 
 def _crc(checked: bytes, payload: bytes) -> int:

@@ -1,5 +1,8 @@
 """Serves Fetch, which returns committed batches at once or when enough have arrived.
 
+A reader of committed records gets aborted batches without their records, so its list of aborted
+transactions is always empty.
+
 Fetch sessions are not supported. Control entries are left out, and the reported bounds are those of
 the records. So a consumer that has read everything is at the high watermark.
 
@@ -34,7 +37,7 @@ from streamlog.protocols.kafka.messages.fetch import (
     FetchTopic,
     PartitionData,
 )
-from streamlog.protocols.kafka.records.batches import served_run
+from streamlog.protocols.kafka.records.batches import served_run, with_visible_end
 from streamlog.protocols.kafka.records.leaders import code_for_reader, find_readable_topic
 from streamlog.protocols.kafka.topic_ids import topic_of
 from streamlog.protocols.native.log.fetch import (
@@ -89,7 +92,7 @@ class _Poll:
     def __init__(self, parts: Parts, request: Request[FetchRequest]) -> None:
         self._parts, self._call, body = parts, request.call, request.body
         self._rack, self._redirects = body.rack_id, request.redirects
-        self._reads_committed = bool(body.isolation_level)
+        self._uncommitted = not body.isolation_level
         self._by_id = request.version >= TOPIC_IDS_SINCE
         self._topics = [
             (topic, [_Cursor(topic, wanted) for wanted in topic.partitions])
@@ -194,7 +197,8 @@ class _Poll:
             if cursor.data_start <= cursor.offset < partition.start:
                 cursor.offset = partition.start
             has_more = (
-                partition.has_more(Offset(cursor.offset)) and cursor.offset < partition.data_end
+                partition.has_more(Offset(cursor.offset), uncommitted=self._uncommitted)
+                and cursor.offset < partition.data_end
             )
             if self._is_redirected(partition, cursor) or not has_more or self._is_over_quota:
                 return
@@ -223,9 +227,11 @@ class _Poll:
         user = self._call.principal.user
         await data.fetch_budget.take(limit, user)
         try:
-            if (stored := partition.read_nowait(offset, limit)) is None:
+            if (
+                stored := partition.read_nowait(offset, limit, uncommitted=self._uncommitted)
+            ) is None:
                 self._parts.counters.disk_fetches += 1
-                stored = await partition.read(offset, limit)
+                stored = await partition.read(offset, limit, uncommitted=self._uncommitted)
             self._turn_bytes += len(stored)
             if stored and stored[VERSION_AT] == KAFKA_FORMAT_VERSION:
                 return stored
@@ -275,7 +281,7 @@ class _Poll:
         try:
             if cursor.partition is not None:
                 self._call.permit.require(cursor.name)
-                answer.aborted_transactions = () if self._reads_committed else None
+                answer.aborted_transactions = None if self._uncommitted else ()
             if cursor.error is not None and not cursor.chunks:  # Else the next request gets it.
                 if cursor.follower and isinstance(cursor.error, ReplicationError):
                     raise self._parts.data.partitions.not_leading(cursor.follower.partition)
@@ -284,6 +290,7 @@ class _Poll:
             # A native member may have committed an offset behind a control entry.
             position = min(cursor.wanted.fetch_offset, cursor.partition.readable_end)
             answer.high_watermark = max(cursor.partition.data_end, position)
+            held_at = cursor.partition.held_at
         except (StreamlogError, ReplicationError) as error:
             answer.error_code = code_for_reader(
                 self._parts, "Kafka/Fetch", error, by_id=self._by_id
@@ -295,11 +302,13 @@ class _Poll:
             position = min(cursor.wanted.fetch_offset, cursor.follower.end)
             answer.high_watermark = max(answer.high_watermark, cursor.follower.data_end, position)
         answer.preferred_read_replica = cursor.redirect or -1
-        answer.last_stable_offset, answer.log_start_offset = (
-            answer.high_watermark,
-            cursor.data_start,
-        )
+        answer.log_start_offset = cursor.data_start
+        answer.last_stable_offset = answer.high_watermark
+        if held_at is not None:
+            answer.last_stable_offset = min(answer.high_watermark, held_at)
         if cursor.chunks:
+            if not self._uncommitted:
+                cursor.chunks[-1] = with_visible_end(cursor.chunks[-1])
             answer.records = b"".join(cursor.chunks)
             counters = self._parts.counters.topic(cursor.partition.topic_id)
             counters.fetched(cursor.records, cursor.size_bytes, as_follower=bool(cursor.follower))

@@ -37,6 +37,11 @@ async def list_offsets(parts: Parts, request: Request[ListOffsetsRequest]) -> Li
         try:
             partition = find_leader(parts, request.call, name, wanted.partition_index)
             found.offset, found.timestamp = await _look_up(partition, wanted.timestamp)
+            held_at = partition.held_at if request.body.isolation_level else None
+            if held_at is not None and wanted.timestamp == LATEST:
+                found.offset = min(found.offset, held_at)
+            elif held_at is not None and found.timestamp != NONE and found.offset >= held_at:
+                found.offset = found.timestamp = NONE
             if request.version == 0 and wanted.max_num_offsets > 0:
                 # This version has only a list, from which clients take the first offset.
                 is_found = found.offset != NONE

@@ -1,4 +1,4 @@
-"""Serves Produce and InitProducerId.
+"""Serves Produce.
 
 Invariants:
 - A connection's batches are appended in their order of arrival. Only the waits for commits overlap.
@@ -16,23 +16,22 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from replication.ports import Call
-from streamlog.model.batch import BatchDraft
+from streamlog.access.permit import require
+from streamlog.model.access.rules import WRITE_TRANSACTIONS
+from streamlog.model.batch import TRANSACTIONAL, BatchDraft
 from streamlog.model.cluster_version import KAFKA, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.append import writable_config
+from streamlog.partitions.partition import Partition
 from streamlog.protocols.kafka.api import CloseConnection, Deferred, Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode, code_of, no_transactions
-from streamlog.protocols.kafka.messages.init_producer_id import (
-    InitProducerIdRequest,
-    InitProducerIdResponse,
-)
+from streamlog.protocols.kafka.errors import ErrorCode, code_of
 from streamlog.protocols.kafka.messages.produce import (
     PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
     TopicProduceResponse,
 )
-from streamlog.protocols.kafka.records.batches import draft_of
+from streamlog.protocols.kafka.records.batches import draft_of, transaction_of
 from streamlog.protocols.kafka.records.leaders import find_topic
 from streamlog.protocols.kafka.records.versions import PRODUCE_BATCHES_SINCE, convert_message_sets
 from streamlog.protocols.kafka.topic_ids import topic_of
@@ -40,8 +39,11 @@ from streamlog.protocols.native.log.produce import ENTRIES_PER_TURN, ENTRY_OVERH
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.storage.segments.log_state import SEQUENCE_COUNT
-from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
+from streamlog.transactions.state import Producer
+from streamlog.transactions.transactions import Writer
 
+ADDS_ITSELF_SINCE: Final = 12
+"""From this version on, a transactional batch adds its partition to its transaction (KIP-890)."""
 TOPIC_IDS_SINCE: Final = 13
 UNACKNOWLEDGED_MAX: Final = 10_000
 _TIMED_OUT: Final = ErrorCode.REQUEST_TIMED_OUT, "no majority answered in time"
@@ -113,8 +115,9 @@ class Producers:
         if entries:
             await production.hold(size_bytes)
         try:
+            refusals = await self._admit(request, entries) if request.body.transactional_id else {}
             for count, entry in enumerate(entries, start=1):
-                await self._append(request, entry, production, received_ms)
+                await self._append(request, entry, production, received_ms, refusals.get(count))
                 if count % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
         finally:
@@ -147,8 +150,11 @@ class Producers:
 
     def _refusal(self, request: Request[ProduceRequest]) -> tuple[ErrorCode, str] | None:
         acks, state = request.body.acks, self._parts.cluster.view.state
-        if request.body.transactional_id:
-            return no_transactions(request.software)
+        if transactional_id := request.body.transactional_id:
+            try:
+                require(request.call, WRITE_TRANSACTIONS, transactional_id)
+            except StreamlogError as denial:
+                return code_of(denial), denial.message
         if acks not in (-1, 0, 1):
             return ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {acks}, it must be 0, 1 or -1 (all)"
         if state is not None and state.cluster_version < KAFKA:
@@ -157,14 +163,47 @@ class Producers:
             )
         return None
 
+    async def _admit(
+        self, request: Request[ProduceRequest], entries: list[Entry]
+    ) -> dict[int, Exception]:
+        """Open the transaction in the batches' partitions. Return the failures by entry, from 1."""
+        parts, refusals = self._parts, dict[int, Exception]()
+        name, adds_itself = (
+            request.body.transactional_id or "",
+            request.version >= ADDS_ITSELF_SINCE,
+        )
+
+        async def admit(number: int, partition: Partition, writer: Writer) -> None:
+            try:
+                await parts.transactions.writes.admit(partition, writer)
+            except (StreamlogError, ReplicationError, TimeoutError) as error:
+                refusals[number] = error
+
+        questions = []
+        for number, (topic_name, batch, answer) in enumerate(entries, start=1):
+            if request.over_quota is not None or (producer := transaction_of(batch)) is None:
+                continue
+            try:
+                writable_config(topic := find_topic(parts, request.call, topic_name))
+                partition = parts.data.partitions.leader_in(topic, answer.index)
+                if not partition.transactions.is_open(name, *producer):
+                    writer = Writer(name, Producer(*producer), adds_itself)
+                    questions.append(admit(number, partition, writer))
+            except (StreamlogError, ReplicationError) as error:
+                refusals[number] = error
+        if questions:
+            await (questions[0] if len(questions) == 1 else asyncio.gather(*questions))
+        return refusals
+
     async def _append(
         self,
         request: Request[ProduceRequest],
         entry: Entry,
         production: _Production,
         received_ms: float,
+        refusal: Exception | None,
     ) -> None:
-        """Append one batch, and have its answer filled in when it is settled."""
+        """Append one batch unless it has a `refusal`, and have its answer filled in when it is settled."""
         parts, call, (name, batch, answer) = self._parts, request.call, entry
         before = following = None
         try:
@@ -174,8 +213,11 @@ class Producers:
             if draft.has_producer:
                 before, following = self._track_sequence(call, draft, answer)
             partition = parts.data.partitions.leader_in(topic, answer.index)
-            if request.over_quota is not None:
-                self._refuse(answer, request.over_quota)
+            if draft.format_and_flags & TRANSACTIONAL and not request.body.transactional_id:
+                why = "the batch is transactional, but the request has no transactional id"
+                raise StreamlogError(Reason.INVALID_BATCH, why)
+            if (refusal := request.over_quota or refusal) is not None:
+                self._refuse(answer, refusal)
                 return
             pending = await parts.data.appender.append_kafka(partition, draft, config)
         except (StreamlogError, ReplicationError) as error:
@@ -227,7 +269,7 @@ def _code(error: StreamlogError, before: Answer | None) -> int:
     raise its epoch if the log has forgotten it or its topic was recreated. A batch older than the
     window is never reported as a duplicate, because clients take that as success.
     """
-    if error.reason is Reason.QUOTA_EXCEEDED:
+    if error.reason in (Reason.QUOTA_EXCEEDED, Reason.CONCURRENT_TRANSACTIONS):
         return ErrorCode.NOT_ENOUGH_REPLICAS
     if (expected := error.metadata.get("expected_sequence")) is None:
         return code_of(error)
@@ -236,21 +278,3 @@ def _code(error: StreamlogError, before: Answer | None) -> int:
     if expected == "0" and before is None:
         return ErrorCode.UNKNOWN_PRODUCER_ID
     return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-
-
-async def init_producer_id(request: Request[InitProducerIdRequest]) -> InitProducerIdResponse:
-    """Allocate a new producer id. Without transactions, producers raise their own epochs."""
-    if request.body.transactional_id == "":
-        return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=-1)
-    if request.body.transactional_id is not None:
-        code, _ = no_transactions(request.software)
-        return InitProducerIdResponse(error_code=code, producer_epoch=-1)
-    try:
-        given = await request.native("InitProducer", InitProducerRequest(), InitProducerResponse)
-    except StreamlogError as error:
-        is_temporary = error.reason.info.retriable or error.reason.info.indefinite
-        code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if is_temporary else code_of(error)
-        return InitProducerIdResponse(error_code=code, producer_epoch=-1)
-    return InitProducerIdResponse(
-        producer_id=given.producer_id, producer_epoch=given.producer_epoch
-    )

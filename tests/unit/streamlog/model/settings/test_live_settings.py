@@ -102,4 +102,6 @@ def test_the_live_settings_are_these() -> None:
         "shutdown.handover.ms",
         "subscribe.buffer.bytes",
         "subscribe.message.bytes",
+        "transaction.max.timeout.ms",
+        "transactional.id.expiration.ms",
     ]

@@ -170,8 +170,6 @@ def test_refusals(world):
     ):
         assert ErrorCode(answer.error_code).name == code
     assert world.look_up(-6) == ErrorCode.UNSUPPORTED_VERSION
-    assert "not supported" in world.produce(batch(), transactional_id="x").error_message
-    assert world.client.ask(InitProducerIdRequest("x")).error_code
     assert world.client.ask(InitProducerIdRequest("")).error_code == ErrorCode.INVALID_REQUEST
     view = world.parts(1).cluster.view
     view.update(replace(view.state, cluster_version=KAFKA - 1), view.metadata_offset)

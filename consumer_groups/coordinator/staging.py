@@ -1,0 +1,80 @@
+"""Decides the commands that commit offsets as a part of a transaction.
+
+Such offsets are *staged*: they are checked and stored like a commit, but count only when the
+transaction's marker arrives. Until then, a reader that needs exact results must wait for them.
+"""
+
+from __future__ import annotations
+
+from consumer_groups.commands import CommitOffsets, EndStaging, StageOffsets
+from consumer_groups.coordinator.checks import check_group_name, check_in_catalog, checked_offsets
+from consumer_groups.coordinator.classic_checks import in_generation
+from consumer_groups.coordinator.draft import Draft
+from consumer_groups.coordinator.offsets import check_room, commit
+from consumer_groups.coordinator.state import CoordinatorState, Group
+from consumer_groups.coordinator.topics import check_catalog
+from consumer_groups.errors import GroupError, Reason
+from consumer_groups.limits import STAGED_MAX
+from consumer_groups.records import (
+    OffsetsCommitted,
+    OffsetsStaged,
+    Record,
+    StagedOffsets,
+    StagingEnded,
+)
+from consumer_groups.responses import OffsetsStored
+from consumer_groups.types import Epoch
+
+
+def stage(state: CoordinatorState, command: StageOffsets) -> tuple[list[Record], OffsetsStored]:
+    """Decide a StageOffsets.
+
+    A member is fenced as in an ordinary commit, but may stage offsets during a rebalance. A caller
+    that names no member may do so even if the group has members, as in Kafka.
+
+    Raises the errors of `commit`, `commit_classic` and `store`.
+    """
+    name, member_id, _, epoch = caller = command.caller
+    check_group_name(name)
+    offsets = checked_offsets(command.offsets)
+    draft = Draft.of_any(state, name, command.now_ms, command.catalog, command.user)
+    if draft.group.protocol_type and (member_id or epoch >= 0):
+        in_generation(state, caller)
+    elif member_id or epoch >= 0:
+        commit(state, CommitOffsets(name, member_id, Epoch(epoch), offsets, command.now_ms))
+    check_catalog(draft.group, command.catalog)
+    check_in_catalog([partition for partition, *_ in offsets], command.catalog)
+    newest = {each.partition: each for each in offsets}
+    if (before := _staged_by(draft.group, command.producer_id)) and before.serial == command.serial:
+        newest = {each.partition: each for each in before.offsets} | newest
+    merged = tuple(sorted(newest.values()))
+    check_room(state, draft.group, merged)
+    others = sum(len(each.offsets) for each in draft.group.staged if each is not before)
+    if others + len(merged) > STAGED_MAX:
+        raise GroupError(
+            Reason.TOO_MANY_COMMITS,
+            f"group {name} would have {others + len(merged)} offsets in open transactions, and at"
+            f" most {STAGED_MAX} are allowed",
+            {"value": str(others + len(merged)), "maximum": str(STAGED_MAX)},
+        )
+    staged = StagedOffsets(command.producer_id, command.serial, merged, command.catalog.version)
+    draft.emit(OffsetsStaged(name, staged))
+    return draft.records, OffsetsStored(name, len(offsets))
+
+
+def end(state: CoordinatorState, command: EndStaging) -> tuple[list[Record], OffsetsStored]:
+    """Decide an EndStaging. The response counts the offsets that were staged, which may be none."""
+    group = state.groups.get(command.group)
+    staged = None if group is None else _staged_by(group, command.producer_id)
+    if staged is None or staged.serial > command.serial:
+        return [], OffsetsStored(command.group, 0)
+    records: list[Record] = [StagingEnded(command.group, command.producer_id)]
+    if command.commit and staged.serial == command.serial:
+        records.append(
+            OffsetsCommitted(command.group, command.now_ms, staged.offsets, staged.catalog_version)
+        )
+    return records, OffsetsStored(command.group, len(staged.offsets))
+
+
+def _staged_by(group: Group, producer_id: int) -> StagedOffsets | None:
+    return next((each for each in group.staged if each.producer_id == producer_id), None)

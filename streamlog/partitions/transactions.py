@@ -1,0 +1,217 @@
+"""Begins and ends transactions in one partition's log. Only its leader can do either (ADR 58).
+
+Before a transaction's first batch, the leader asks the coordinator whether the transaction is still
+running. A transaction that began here after its marker would never end, and would hold all committed
+readers up. `Questions` keeps an answer from being used once a marker has overtaken it.
+
+Invariants:
+- A transactional batch is stored only between its producer's begin entry and marker.
+- A marker ends the transaction that it was sent for, so a late duplicate does nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import Final, Protocol
+
+from replication.errors import NotLeader
+from replication.group import ReplicatedGroup
+from replication.types import Offset, Position
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.proposer import Proposer
+from streamlog.storage.entry_codec import transaction_draft
+from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.segments.transactions import NO_TRANSACTIONS, OpenTransaction, Transactions
+from streamlog.v1.batch_pb2 import TransactionBegin, TransactionMarker
+
+OPEN_MAX: Final = 1_000
+"""The transactions that may be open in one partition. The producer table has room for them all."""
+ABORTED_TO_CLEAN: Final = 10_000
+"""With this many aborted transactions in its Raft log, a partition has their records removed."""
+ABORTED_MAX: Final = 50_000
+"""With this many, no transaction begins until the cleaner has caught up."""
+
+
+class _Replica(Protocol):
+    """The parts of a `Partition` that its transactions use."""
+
+    group: ReplicatedGroup
+    log: GroupLog
+    proposer: Proposer
+    number: int
+
+    async def last_offset(self) -> Offset: ...
+
+    def when_reached(self, end: Position) -> asyncio.Future[None] | None: ...
+
+
+class Questions:
+    """The questions to coordinators that one leader has open, about whether a transaction runs."""
+
+    __slots__ = ("_group", "_open")
+
+    def __init__(self, group: ReplicatedGroup) -> None:
+        self._group = group
+        self._open: dict[int, list[object]] = {}
+
+    async def ask(self, producer_id: int, question: Callable[[], Awaitable[int]]) -> int:
+        """Return the answer, which the caller must act on without waiting.
+
+        Raises NotLeader or CONCURRENT_TRANSACTIONS if the transaction may have ended meanwhile.
+        """
+        group, term = self._group, self._group.term
+        with self._asking(producer_id) as is_valid:
+            serial = await question()
+            if group.term != term:
+                raise NotLeader(group.creation.group_id, group.term, group.leader)
+            if not is_valid():
+                # It may also be a late duplicate of an earlier marker, so the producer retries.
+                raise StreamlogError(
+                    Reason.CONCURRENT_TRANSACTIONS,
+                    f"a transaction of producer {producer_id} has just ended; try again",
+                    retry_after_ms=10,
+                )
+            return serial
+
+    def void(self, producer_id: int) -> None:
+        """Make the open questions about a producer fail, because one of its markers has come."""
+        self._open.pop(producer_id, None)
+
+    @contextmanager
+    def _asking(self, producer_id: int) -> Iterator[Callable[[], bool]]:
+        askers = self._open.setdefault(producer_id, [])
+        askers.append(None)
+        try:
+            yield lambda: self._open.get(producer_id) is askers
+        finally:
+            askers.pop()
+            if not askers and self._open.get(producer_id) is askers:
+                del self._open[producer_id]
+
+
+class PartitionTransactions:
+    """Writes the begin entries and markers of one partition.
+
+    The methods raise a ReplicationError unless this replica leads, and TimeoutError if no majority
+    confirms that it does.
+    """
+
+    __slots__ = ("_partition", "questions")
+
+    def __init__(self, partition: _Replica) -> None:
+        self._partition = partition
+        self.questions = Questions(partition.group)
+
+    def table(self) -> Transactions:
+        """Return the transactions up to the log's end. Raises OVERLOADED while they are unknown."""
+        return self._partition.log.segment_log.state.known_transactions() or NO_TRANSACTIONS
+
+    def is_open(self, transactional_id: str, producer_id: int, epoch: int) -> bool:
+        """Return whether this producer may append transactional batches without `begin`."""
+        found = self.table().open.get(producer_id)
+        return found is not None and (found.transactional_id, found.epoch) == (
+            transactional_id,
+            epoch,
+        )
+
+    def check_open(self, producer_id: int, epoch: int) -> None:
+        """Raise INVALID_TRANSACTION_STATE unless a transactional batch may be appended now."""
+        found = self.table().open.get(producer_id)
+        if found is None or found.epoch != epoch:
+            raise StreamlogError(
+                Reason.INVALID_TRANSACTION_STATE,
+                f"producer {producer_id} with epoch {epoch} has no open transaction in partition"
+                f" {self._partition.number}: it has ended or timed out, so abort it and begin again",
+            )
+
+    async def begin(
+        self,
+        transactional_id: str,
+        producer_id: int,
+        epoch: int,
+        ask_coordinator: Callable[[], Awaitable[int]],
+    ) -> None:
+        """Open the producer's transaction here, without waiting for the entry's commit.
+
+        `ask_coordinator` returns the serial of the running transaction, or raises.
+        """
+
+        async def question() -> int:
+            serial = await ask_coordinator()
+            await self._end_abandoned(producer_id, serial, commit=False)
+            return serial
+
+        self._check_room()
+        serial = await self.questions.ask(producer_id, question)
+        if producer_id not in self.table().open:
+            self._check_room()
+            self._propose(
+                TransactionBegin(
+                    producer_id=producer_id,
+                    producer_epoch=epoch,
+                    serial=serial,
+                    transactional_id=transactional_id,
+                )
+            )
+
+    async def end(self, producer_id: int, serial: int, *, commit: bool) -> None:
+        """Store an outcome that a coordinator has committed, and return when no replica can lose it.
+
+        It succeeds also if the transaction has no batch here, or has ended before.
+        """
+        partition = self._partition
+        self.questions.void(producer_id)
+        found = self.table().open.get(producer_id)
+        if found is not None and found.serial == serial:
+            self._mark(found, commit=commit)
+        else:
+            await partition.last_offset()  # A deposed leader would not know what is open.
+            await self._end_abandoned(producer_id, serial, commit=commit)
+        if (committed := partition.when_reached(partition.log.end.end)) is not None:
+            await committed
+
+    async def abort_abandoned(self, abandoned: OpenTransaction) -> None:
+        """Abort a transaction that its coordinator no longer knows."""
+        await self._partition.last_offset()
+        if self.table().open.get(abandoned.producer_id) == abandoned:
+            await self.end(abandoned.producer_id, abandoned.serial, commit=False)
+
+    async def _end_abandoned(self, producer_id: int, serial: int, *, commit: bool) -> None:
+        """End an earlier transaction that is still open, since a forced recovery lost its marker."""
+        found = self.table().open.get(producer_id)
+        if found is not None and found.serial < serial:
+            await self._partition.last_offset()  # A deposed leader has merely missed the marker.
+            if self.table().open.get(producer_id) == found:
+                self._mark(found, commit=commit)
+
+    def _mark(self, ended: OpenTransaction, *, commit: bool) -> None:
+        self._propose(
+            TransactionMarker(
+                committed=commit, producer_id=ended.producer_id, producer_epoch=ended.epoch
+            )
+        )
+
+    def _propose(self, body: TransactionBegin | TransactionMarker) -> None:
+        partition = self._partition
+        partition.proposer.flush()  # A batch that waits there must not end up behind its marker.
+        clock = partition.log.segment_log.directory.resources.clock
+        draft = transaction_draft(partition.group.creation, body, clock.wall_ms())
+        partition.group.propose_control(draft).committed.add_done_callback(_ignore)
+
+    def _check_room(self) -> None:
+        table, number = self.table(), self._partition.number
+        if len(table.open) >= OPEN_MAX:
+            why = f"partition {number} has {OPEN_MAX} open transactions, which is the limit"
+        elif table.aborted_count >= ABORTED_MAX:
+            why = f"partition {number} must first remove {ABORTED_MAX} aborted transactions"
+        else:
+            return
+        raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=500)
+
+
+def _ignore(committed: asyncio.Future[None]) -> None:
+    """Whoever depends on the entry waits for a later position, and gets the failure from there."""
+    if not committed.cancelled():
+        committed.exception()

@@ -1,0 +1,194 @@
+"""Serves the requests of `kafka-transactions`, which list, describe and abort transactions."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import groupby
+from typing import Final
+
+from replication.errors import ReplicationError
+from replication.raft.effects import Role
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.partition import Partition
+from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.messages import describe_producers as producers
+from streamlog.protocols.kafka.messages import describe_transactions as described
+from streamlog.protocols.kafka.messages import list_transactions as listed
+from streamlog.protocols.kafka.messages import write_txn_markers as markers
+from streamlog.protocols.kafka.records.leaders import code_for_reader, find_leader
+from streamlog.serving.error_mapping import to_streamlog_error
+from streamlog.transactions.state import Entry, Phase
+
+STATES: Final = {
+    Phase.EMPTY: "Empty",
+    Phase.OPEN: "Ongoing",
+    Phase.COMMITTING: "PrepareCommit",
+    Phase.ABORTING: "PrepareAbort",
+    Phase.COMMITTED: "CompleteCommit",
+    Phase.ABORTED: "CompleteAbort",
+}
+_KNOWN_STATES: Final = (*STATES.values(), "Dead", "PrepareEpochFence")
+_NO_EPOCH: Final = -1
+"""The epoch of a coordinator, which partitions do not need."""
+
+
+async def list_transactions(
+    parts: Parts, request: Request[listed.ListTransactionsRequest]
+) -> listed.ListTransactionsResponse:
+    """List the transactional ids that this node coordinates. Clients ask every node."""
+    body, now_ms = request.body, parts.clock.wall_ms()
+    states, producer_ids = frozenset(body.state_filters), frozenset(body.producer_id_filters)
+
+    def is_shown(entry: Entry) -> bool:
+        return (
+            (not states or STATES[entry.phase] in states)
+            and (not producer_ids or entry.producer.producer_id in producer_ids)
+            and (body.duration_filter < 0 or _has_run_longer(entry, body.duration_filter, now_ms))
+            and request.call.permit.allows(entry.transactional_id)
+        )
+
+    shown = []
+    for coordinator in parts.transactions.coordinators():
+        if coordinator.group.role is Role.LEADER:
+            for bucket in await coordinator.read(lambda state: state.buckets):
+                shown += [
+                    listed.TransactionState(name, entry.producer.producer_id, STATES[entry.phase])
+                    for name, entry in bucket.items()
+                    if is_shown(entry)
+                ]
+                if bucket:
+                    await asyncio.sleep(0)
+    unknown = [each for each in body.state_filters if each not in _KNOWN_STATES]
+    return listed.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=shown)
+
+
+def list_refused(request: object, error: StreamlogError) -> listed.ListTransactionsResponse:
+    del request, error  # Every failure means that one of this node's coordinators is changing.
+    return listed.ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+
+
+def _has_run_longer(entry: Entry, duration_ms: int, now_ms: int) -> bool:
+    return entry.phase.is_active and now_ms - entry.began_at_ms > duration_ms
+
+
+async def describe_transactions(
+    parts: Parts, request: Request[described.DescribeTransactionsRequest]
+) -> described.DescribeTransactionsResponse:
+    """Describe each named transactional id once."""
+    states = []
+    for name in dict.fromkeys(request.body.transactional_ids):
+        await asyncio.sleep(0)  # A request may have thousands of ids.
+        try:
+            request.call.permit.require(name)
+            states.append(_described(parts, name, await parts.transactions.entry_of(name)))
+        except StreamlogError as error:
+            states.append(described.TransactionState(code_of(error, coordinator=True), name))
+    return described.DescribeTransactionsResponse(transaction_states=states)
+
+
+def _described(parts: Parts, name: str, entry: Entry | None) -> described.TransactionState:
+    if entry is None:
+        return described.TransactionState(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, name)
+    topics = [
+        described.TopicData(topic.name, [number for _, number in pairs])
+        for topic_id, pairs in groupby(sorted(entry.partitions), lambda pair: pair[0])
+        if (topic := parts.cluster.view.topic_by_id(topic_id)) is not None
+    ]
+    return described.TransactionState(
+        ErrorCode.NONE,
+        name,
+        STATES[entry.phase],
+        entry.timeout_ms,
+        entry.began_at_ms if entry.serial else -1,
+        entry.producer.producer_id,
+        entry.producer.epoch,
+        topics,
+    )
+
+
+async def describe_producers(
+    parts: Parts, request: Request[producers.DescribeProducersRequest]
+) -> producers.DescribeProducersResponse:
+    """Describe the producers that each partition's leader remembers."""
+    topics = []
+    for topic in request.body.topics:
+        answers = []
+        for number in dict.fromkeys(topic.partition_indexes):
+            await asyncio.sleep(0)
+            answers.append(answer := producers.PartitionResponse(number))
+            try:
+                answer.active_producers = _producers(
+                    find_leader(parts, request.call, topic.name, number)
+                )
+            except (StreamlogError, ReplicationError) as error:
+                answer.error_code = code_for_reader(parts, "Kafka/DescribeProducers", error)
+        topics.append(producers.TopicResponse(topic.name, answers))
+    return producers.DescribeProducersResponse(topics=topics)
+
+
+def _producers(partition: Partition) -> list[producers.ProducerState]:
+    found = {}
+    for producer_id, (epoch, batches) in partition.log.segment_log.state.producers().items():
+        last = batches[-1]
+        found[producer_id] = producers.ProducerState(
+            producer_id, epoch, last.last_sequence, last.max_timestamp_ms, _NO_EPOCH
+        )
+    for producer_id, each in partition.transactions.table().open.items():
+        state = found.get(producer_id)
+        if state is None or state.producer_epoch != each.epoch:
+            state = producers.ProducerState(
+                producer_id, each.epoch, -1, each.began_at_ms, _NO_EPOCH
+            )
+        state.current_txn_start_offset = partition.creation.offset_at(each.position)
+        found[producer_id] = state
+    return list(found.values())
+
+
+async def abort(
+    parts: Parts, request: Request[markers.WriteTxnMarkersRequest]
+) -> markers.WriteTxnMarkersResponse:
+    """Abort the transactions that the producers have open in these partitions, in all of theirs."""
+    response = _answer(request.body, ErrorCode.NONE)
+    for marker, result in zip(request.body.markers, response.markers, strict=True):
+        for topic in result.topics:
+            for answer in topic.partitions:
+                try:
+                    await _abort(parts, topic.name, answer.partition_index, marker)
+                except (StreamlogError, ReplicationError, TimeoutError) as error:
+                    answer.error_code = code_of(to_streamlog_error(error))
+    return response
+
+
+async def _abort(parts: Parts, name: str, number: int, marker: markers.WritableTxnMarker) -> None:
+    if (topic := parts.cluster.view.topic(name)) is None:
+        raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name[:249]!r}")
+    partition = parts.data.partitions.leader_in(topic, number)
+    if marker.transaction_result:
+        raise StreamlogError(Reason.INVALID_REQUEST, "only its producer can commit a transaction")
+    if (found := partition.transactions.table().open.get(marker.producer_id)) is None:
+        return
+    if found.epoch != marker.producer_epoch:
+        raise StreamlogError(Reason.PRODUCER_FENCED, f"the transaction has the epoch {found.epoch}")
+    await parts.transactions.writes.abort(partition, found)
+
+
+def abort_refused(
+    request: Request[markers.WriteTxnMarkersRequest], error: StreamlogError
+) -> markers.WriteTxnMarkersResponse:
+    return _answer(request.body, code_of(error))
+
+
+def _answer(body: markers.WriteTxnMarkersRequest, code: int) -> markers.WriteTxnMarkersResponse:
+    def of_topic(topic: markers.WritableTxnMarkerTopic) -> markers.WritableTxnMarkerTopicResult:
+        results = [
+            markers.WritableTxnMarkerPartitionResult(n, code) for n in topic.partition_indexes
+        ]
+        return markers.WritableTxnMarkerTopicResult(topic.name, results)
+
+    return markers.WriteTxnMarkersResponse(
+        [
+            markers.WritableTxnMarkerResult(each.producer_id, list(map(of_topic, each.topics)))
+            for each in body.markers
+        ]
+    )

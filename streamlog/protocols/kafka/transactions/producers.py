@@ -1,0 +1,196 @@
+"""Serves the requests of transactional producers, except Produce, and gives out producer ids.
+
+There are two flows. In the older one, a producer adds each partition and group to its transaction,
+and keeps its epoch. In that of KIP-890, a write adds its partition or group, and each transaction
+has its own epoch. The version of a request says which flow it belongs to.
+
+Invariant: a request whose outcome is unknown gets a code that clients retry.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from consumer_groups.commands import StageOffsets
+from streamlog.access.permit import require
+from streamlog.model.access.rules import WRITE_TRANSACTIONS
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.protocols.kafka.api import CloseConnection, Parts, Request
+from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.groups import offsets
+from streamlog.protocols.kafka.groups.classic import caller_of
+from streamlog.protocols.kafka.messages import (
+    add_offsets_to_txn,
+    add_partitions_to_txn,
+    end_txn,
+    init_producer_id,
+    txn_offset_commit,
+)
+from streamlog.transactions.state import Producer
+from streamlog.transactions.transactions import Writer
+from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
+
+OWN_EPOCHS_SINCE: Final = 5
+"""The version of EndTxn and of TxnOffsetCommit with which the flow of KIP-890 begins."""
+
+_Init = Request[init_producer_id.InitProducerIdRequest]
+_Initialized = init_producer_id.InitProducerIdResponse
+_AddPartitions = Request[add_partitions_to_txn.AddPartitionsToTxnRequest]
+_PartitionsAdded = add_partitions_to_txn.AddPartitionsToTxnResponse
+_AddOffsets = Request[add_offsets_to_txn.AddOffsetsToTxnRequest]
+_OffsetsAdded = add_offsets_to_txn.AddOffsetsToTxnResponse
+_Commit = Request[txn_offset_commit.TxnOffsetCommitRequest]
+_Committed = txn_offset_commit.TxnOffsetCommitResponse
+_End = Request[end_txn.EndTxnRequest]
+_Refused = dict[tuple[str, int], ErrorCode]
+
+
+async def init(parts: Parts, request: _Init) -> _Initialized:
+    """Allocate a producer id, or give a transactional id its next epoch."""
+    body, user = request.body, request.call.principal.user
+    if (name := body.transactional_id) is None:  # Such producers raise their own epochs.
+        given = await request.native("InitProducer", InitProducerRequest(), InitProducerResponse)
+        return _Initialized(producer_id=given.producer_id, producer_epoch=given.producer_epoch)
+    require(request.call, WRITE_TRANSACTIONS, name)
+    resumes = None if body.producer_id < 0 else producer_of(body.producer_id, body.producer_epoch)
+    producer = await parts.transactions.routing.call(
+        name, lambda at: at.init(name, body.transaction_timeout_ms, user, resumes)
+    )
+    return _Initialized(producer_id=producer.producer_id, producer_epoch=producer.epoch)
+
+
+def init_refused(request: _Init, error: StreamlogError) -> _Initialized:
+    info = error.reason.info
+    if request.body.transactional_id is not None:
+        code = _code(request, error, fenced_since=4)
+    elif info.retriable or info.indefinite:
+        code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    else:
+        code = code_of(error)
+    return _Initialized(error_code=code, producer_epoch=-1)
+
+
+async def add_partitions(parts: Parts, request: _AddPartitions) -> _PartitionsAdded:
+    """Add all partitions to the transaction, or none if any is unknown or forbidden."""
+    body, partitions = request.body, []
+    refused: _Refused = {}
+    for topic in body.v3_and_below_topics:
+        found = offsets.find_partitions(parts, request.call, topic.name, [*topic.partitions])
+        for number, each in found.items():
+            if isinstance(each, ErrorCode):
+                refused[topic.name, number] = each
+            else:
+                partitions.append((int(each.topic_id), int(each.partition)))
+    if refused:
+        return _partitions_added(request, ErrorCode.OPERATION_NOT_ATTEMPTED, refused)
+    name = body.v3_and_below_transactional_id
+    producer = producer_of(body.v3_and_below_producer_id, body.v3_and_below_producer_epoch)
+    await parts.transactions.routing.call(
+        name, lambda at: at.add(name, producer, partitions, (), request.connection)
+    )
+    return _partitions_added(request, ErrorCode.NONE, {})
+
+
+def add_partitions_refused(request: _AddPartitions, error: StreamlogError) -> _PartitionsAdded:
+    return _partitions_added(request, _code(request, error), {})
+
+
+def _partitions_added(request: _AddPartitions, code: int, refused: _Refused) -> _PartitionsAdded:
+    result = add_partitions_to_txn.AddPartitionsToTxnPartitionResult
+    topics = [
+        add_partitions_to_txn.AddPartitionsToTxnTopicResult(
+            topic.name, [result(n, refused.get((topic.name, n), code)) for n in topic.partitions]
+        )
+        for topic in request.body.v3_and_below_topics
+    ]
+    return _PartitionsAdded(results_by_topic_v3_and_below=topics)
+
+
+async def add_offsets(parts: Parts, request: _AddOffsets) -> _OffsetsAdded:
+    """Add a consumer group to the transaction."""
+    body, name = request.body, request.body.transactional_id
+    producer = producer_of(body.producer_id, body.producer_epoch)
+    await parts.native.group_coordinators.locate(body.group_id)  # This checks the name.
+    await parts.transactions.routing.call(
+        name, lambda at: at.add(name, producer, (), (body.group_id,), request.connection)
+    )
+    return _OffsetsAdded()
+
+
+def add_offsets_refused(request: _AddOffsets, error: StreamlogError) -> _OffsetsAdded:
+    return _OffsetsAdded(error_code=_code(request, error))
+
+
+async def commit_offsets(parts: Parts, request: _Commit) -> _Committed:
+    """Stage offsets at their group's coordinator, which receives this request."""
+    body, groups = request.body, parts.native.group_coordinators
+    producer = producer_of(body.producer_id, body.producer_epoch)
+    routed = await offsets.loaded_coordinator(parts, body.group_id)
+    wanted, refused = offsets.offsets_in(parts, request.call, body.topics)
+    if wanted:
+        caller = caller_of(
+            body.group_id, body.member_id, body.group_instance_id, body.generation_id
+        )
+        catalog, user = parts.consumer_groups.catalogs.current(), request.call.principal.user
+        command = StageOffsets(caller, tuple(wanted), catalog, parts.clock.wall_ms(), user)
+        writer = Writer(body.transactional_id, producer, request.version >= OWN_EPOCHS_SINCE)
+        try:
+            await parts.transactions.writes.stage_offsets(routed, writer, command)
+        except Exception as failure:
+            raise groups.explain(routed, failure) from failure
+    return _offsets_committed(request, ErrorCode.NONE, refused)
+
+
+def commit_offsets_refused(request: _Commit, error: StreamlogError) -> _Committed:
+    code = code_of(error, coordinator=True)
+    if code is ErrorCode.CONCURRENT_TRANSACTIONS:  # Older clients do not retry that code here.
+        code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    return _offsets_committed(request, code, {})
+
+
+def _offsets_committed(request: _Commit, code: int, refused: _Refused) -> _Committed:
+    result = txn_offset_commit.TxnOffsetCommitResponsePartition
+    topics = []
+    for topic in request.body.topics:
+        numbers = (each.partition_index for each in topic.partitions)
+        results = [result(n, refused.get((topic.name, n), code)) for n in numbers]
+        topics.append(txn_offset_commit.TxnOffsetCommitResponseTopic(topic.name, results))
+    return _Committed(topics=topics)
+
+
+async def end(parts: Parts, request: _End) -> end_txn.EndTxnResponse:
+    """Commit or abort the transaction.
+
+    In the older flow, nothing in the request says which transaction it ends. One that was delayed on
+    an abandoned connection would end the next transaction early, so it closes that connection.
+    """
+    body, name, routing = request.body, request.body.transactional_id, parts.transactions.routing
+    producer = producer_of(body.producer_id, body.producer_epoch)
+    new_epoch = request.version >= OWN_EPOCHS_SINCE
+    if not new_epoch and (await routing.of(name)).coordinator.is_outdated(name, request.connection):
+        raise CloseConnection("EndTxn came on an older connection than its transaction has used")
+    producer = await routing.call(
+        name, lambda at: at.end(name, producer, commit=body.committed, new_epoch=new_epoch)
+    )
+    return end_txn.EndTxnResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
+
+
+def end_refused(request: _End, error: StreamlogError) -> end_txn.EndTxnResponse:
+    return end_txn.EndTxnResponse(error_code=_code(request, error))
+
+
+def producer_of(producer_id: int, epoch: int) -> Producer:
+    """Return the instance that a request names. Raises UNKNOWN_TRANSACTIONAL_ID."""
+    if producer_id < 0 or epoch < 0:
+        raise StreamlogError(
+            Reason.UNKNOWN_TRANSACTIONAL_ID,
+            f"the producer id is {producer_id} and its epoch {epoch}: initialize the producer first",
+        )
+    return Producer(producer_id, epoch)
+
+
+def _code(request: Request[Any], error: StreamlogError, fenced_since: int = 2) -> ErrorCode:
+    """Return the code of a coordinator's error. Older versions have no code for a fenced producer."""
+    code = code_of(error, coordinator=True)
+    is_fenced = code is ErrorCode.INVALID_PRODUCER_EPOCH and request.version >= fenced_since
+    return ErrorCode.PRODUCER_FENCED if is_fenced else code

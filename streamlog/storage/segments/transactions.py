@@ -1,0 +1,175 @@
+"""Tracks the transactions in a partition's log, and hides the batches of aborted ones (ADR 58).
+
+Two control entries enclose a producer's transactional batches: a *begin* and a *marker*, which has
+the outcome. `Transactions` is the fold of those entries, and is a part of the log's state.
+
+A marker is written only after its coordinator has committed the outcome. So readers may rely on a
+marker that is not committed itself.
+
+Invariant: a `Transactions` never changes. A reader keeps the one that it began with, whatever is
+truncated or cleaned while it waits for the disk.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
+
+from replication.types import Position
+from streamlog.model import batch as format_
+from streamlog.model.batch import BatchDraft, BatchHeader, iterate_frames, payload_crc32c
+from streamlog.v1 import batch_pb2
+
+
+class OpenTransaction(NamedTuple):
+    """A transaction that has a begin entry and no marker."""
+
+    producer_id: int
+    epoch: int
+    serial: int
+    """The number of the transaction among those of its transactional id."""
+    transactional_id: str
+    position: Position
+    """The position of the begin entry."""
+    began_at_ms: int
+
+
+class Aborted(NamedTuple):
+    """The positions of an aborted transaction's marker and of its begin entry."""
+
+    end: Position
+    begin: Position
+
+
+@dataclass(frozen=True, slots=True)
+class Transactions:
+    """The open and the aborted transactions of a log's prefix."""
+
+    open: Mapping[int, OpenTransaction] = field(default_factory=dict)
+    """The open transactions by producer id, oldest first."""
+    aborted: Mapping[int, tuple[Aborted, ...]] = field(default_factory=dict)
+    """The aborted transactions of each producer, oldest first."""
+    aborted_count: int = 0
+    aborted_end: Position = Position(0)
+    """No batch at or above this position is aborted."""
+
+    @property
+    def oldest(self) -> OpenTransaction | None:
+        """The open transaction that began first."""
+        return next(iter(self.open.values()), None)
+
+    def after(self, record: batch_pb2.ControlRecord, header: BatchHeader) -> Transactions:
+        """Return the state after a begin entry or a marker."""
+        position = Position(header.positions()[0])
+        if record.type == batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN:
+            begin = batch_pb2.TransactionBegin.FromString(record.body)
+            opened = _opened(begin, position, header.max_timestamp_ms)
+            if opened.producer_id in self.open:
+                return self
+            return replace(self, open={**self.open, opened.producer_id: opened})
+        marker = batch_pb2.TransactionMarker.FromString(record.body)
+        still_open = dict(self.open)
+        if (ended := still_open.pop(marker.producer_id, None)) is None:
+            return self
+        if marker.committed:
+            return replace(self, open=still_open)
+        ranges = *self.aborted.get(ended.producer_id, ()), Aborted(position, ended.position)
+        aborted = {**self.aborted, ended.producer_id: ranges}
+        return Transactions(still_open, aborted, self.aborted_count + 1, position)
+
+    def without_aborted_below(self, start: int) -> Transactions:
+        """Forget the aborted transactions that have no batch at or above a log's new start."""
+        aborted = {
+            producer_id: kept
+            for producer_id, ranges in self.aborted.items()
+            if (kept := tuple(each for each in ranges if each.end > start))
+        }
+        return _of(self.open, aborted)
+
+    def aborted_ends(self) -> Iterator[Position]:
+        """Yield the positions of all abort markers, in no particular order."""
+        return (each.end for ranges in self.aborted.values() for each in ranges)
+
+    def hide_aborted(self, frames: bytes) -> bytes:
+        """Replace each aborted batch among frames of the Raft log by one without records."""
+        pieces: list[bytes] = []
+        copied = 0
+        for at, header in iterate_frames(frames):
+            if (position := header.positions()[0]) >= self.aborted_end:
+                break
+            if header.format_and_flags & format_.TRANSACTIONAL:
+                ranges = self.aborted.get(header.producer_id, ())
+                found = bisect_right(ranges, position, key=lambda each: each.end)
+                if found < len(ranges) and ranges[found].begin < position:
+                    pieces += frames[copied:at], _without_records(header)
+                    copied = at + header.frame_bytes
+        return b"".join((*pieces, frames[copied:])) if pieces else frames
+
+    def save(self, message: batch_pb2.TransactionTable) -> None:
+        """Fill in the stored form."""
+        message.SetInParent()
+        for each in self.open.values():
+            begin = batch_pb2.TransactionBegin(
+                producer_id=each.producer_id,
+                producer_epoch=each.epoch,
+                serial=each.serial,
+                transactional_id=each.transactional_id,
+            )
+            message.open.add(begin=begin, position=each.position, began_at_ms=each.began_at_ms)
+        for producer_id in sorted(self.aborted):
+            for end, position in self.aborted[producer_id]:
+                message.aborted.add(producer_id=producer_id, first_offset=position, last_offset=end)
+
+    @classmethod
+    def restore(cls, message: batch_pb2.TransactionTable) -> Transactions:
+        """Read the stored form."""
+        still_open = {
+            each.begin.producer_id: _opened(each.begin, Position(each.position), each.began_at_ms)
+            for each in message.open
+        }
+        aborted: dict[int, list[Aborted]] = {}
+        for each in message.aborted:
+            found = Aborted(Position(each.last_offset), Position(each.first_offset))
+            aborted.setdefault(each.producer_id, []).append(found)
+        return _of(still_open, {key: tuple(ranges) for key, ranges in aborted.items()})
+
+
+NO_TRANSACTIONS: Final = Transactions()
+
+
+def _of(
+    still_open: Mapping[int, OpenTransaction], aborted: Mapping[int, tuple[Aborted, ...]]
+) -> Transactions:
+    end = max((ranges[-1].end for ranges in aborted.values()), default=Position(0))
+    return Transactions(still_open, aborted, sum(map(len, aborted.values())), end)
+
+
+def _opened(begin: batch_pb2.TransactionBegin, position: Position, at_ms: int) -> OpenTransaction:
+    return OpenTransaction(
+        begin.producer_id,
+        begin.producer_epoch,
+        begin.serial,
+        begin.transactional_id,
+        position,
+        at_ms,
+    )
+
+
+def _without_records(header: BatchHeader) -> bytes:
+    """Return an empty batch that covers the same offsets, as compaction leaves one."""
+    draft = BatchDraft(
+        topic_id=header.topic_id,
+        partition=header.partition,
+        format_and_flags=format_.FORMAT_VERSION | format_.CODEC_NONE << format_.CODEC_SHIFT,
+        last_offset_delta=header.last_offset_delta,
+        record_count=0,
+        first_timestamp_ms=0,
+        max_timestamp_ms=0,
+        uncompressed_bytes=0,
+        payload=b"",
+        payload_checksum=0,
+    )
+    draft.payload_checksum = payload_crc32c(draft, b"")
+    return draft.frame(header.base_offset, header.term)

@@ -1,0 +1,324 @@
+"""The coordinator of the transactional ids in one partition of `__transactions`.
+
+While it leads, each active transaction has a task that sees it through. The task aborts the
+transaction at its timeout, has its markers sent once the outcome is committed, and records that they
+are stored. A new leader starts such tasks from the state, so any step may happen twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, cast
+
+from replication.cluster_clock import ClusterClock
+from replication.errors import ReplicationError, StateMachineFailed
+from replication.group import ReplicatedGroup
+from replication.intervals import run_rounds
+from replication.log import EntryCodec
+from streamlog.coordinators.coordinator import Coordinator
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings.live import LiveSettings
+from streamlog.transactions import machine
+from streamlog.transactions.machine import (
+    Add,
+    Added,
+    Command,
+    Complete,
+    End,
+    Expire,
+    Init,
+    Interrupt,
+    ProducerIdNeeded,
+    TransactionMachine,
+)
+from streamlog.transactions.state import Entry, Phase, Producer, Record, State
+
+MARKER_WAIT_S: Final = 2.0
+"""How long a request waits for the markers of its id's last transaction."""
+RETRY_S: Final = 0.2
+EXPIRE_CHECK_MS: Final = 600_000
+EXPIRED_AT_ONCE: Final = 500
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class Counters:
+    """The transactions that a node's coordinators have decided since it started."""
+
+    committed: int = 0
+    aborted: int = 0
+    timed_out: int = 0
+    """These are counted as aborted too."""
+
+
+@dataclass(slots=True)
+class _Active:
+    """What a leader keeps in memory about a transaction that is running or ending."""
+
+    serial: int
+    is_decided: asyncio.Event = field(default_factory=asyncio.Event)
+    is_marked: asyncio.Event = field(default_factory=asyncio.Event)
+    task: asyncio.Task[None] | None = None
+    connection: int = 0
+    """The number of the newest connection on which the producer has added to the transaction."""
+
+    def finish(self) -> None:
+        """End the task, and let the waiting requests go on."""
+        self.is_marked.set()
+        if self.task is not None:
+            self.task.cancel()
+
+
+class _Leading:
+    def __init__(self, expire: Callable[[], Awaitable[None]]) -> None:
+        self.active: dict[str, _Active] = {}
+        self._expire = expire
+
+    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
+        return [run_rounds(self._expire, lambda: EXPIRE_CHECK_MS)]
+
+    def end(self, reason: Exception) -> None:
+        del reason
+        for each in self.active.values():
+            each.finish()
+
+
+class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
+    """Serves transactional producers. Its methods raise StreamlogError or a ReplicationError."""
+
+    def __init__(
+        self,
+        group: ReplicatedGroup,
+        codec: EntryCodec,
+        clock: ClusterClock,
+        settings: LiveSettings,
+        counters: Counters,
+        new_producer_id: Callable[[], Awaitable[int]],
+        send_markers: Callable[[Entry], Awaitable[None]],
+    ) -> None:
+        """`send_markers` returns once all markers of an ending transaction are stored."""
+        super().__init__(group, TransactionMachine(), codec, clock, settings)
+        self._deletion_time_ms, self._counters = clock.deletion_time_ms, counters
+        self._new_producer_id, self._send_markers = new_producer_id, send_markers
+
+    # Requests of producers.
+
+    async def init(
+        self, name: str, timeout_ms: int, user: str, resumes: Producer | None = None
+    ) -> Producer:
+        """Give an instance the id, and return once its earlier transaction has ended everywhere."""
+        most_ms = self._settings.now.transaction_max_timeout_ms
+        if not 1 <= timeout_ms <= most_ms:
+            raise StreamlogError(
+                Reason.INVALID_TRANSACTION_TIMEOUT,
+                f"the transaction timeout is {timeout_ms} ms, and must be from 1 to {most_ms} ms,"
+                " which is the nodes' transaction.max.timeout.ms",
+            )
+        await self._require_marked(name)  # Otherwise each retry would use up another epoch.
+        entry = cast(
+            "Entry", await self._run(Init(name, self._now_ms(), timeout_ms, user, resumes))
+        )
+        await self._require_marked(name)
+        return entry.producer
+
+    async def add(
+        self,
+        name: str,
+        producer: Producer,
+        partitions: Sequence[tuple[int, int]],
+        groups: Sequence[str],
+        connection: int = 0,
+    ) -> int:
+        """Add to the producer's transaction, which begins if necessary, and return its serial."""
+        await self._until_marked(name)
+        added = cast(
+            "Added", await self._run(Add(name, self._now_ms(), producer, partitions, groups))
+        )
+        if self._lead is not None and (active := self._lead.active.get(name)) is not None:
+            active.connection = max(active.connection, connection)
+        if added.is_stored:
+            return added.serial
+        return await self.confirm(name, producer, partitions, groups)
+
+    async def confirm(
+        self,
+        name: str,
+        producer: Producer,
+        partitions: Sequence[tuple[int, int]],
+        groups: Sequence[str],
+    ) -> int:
+        """Return the serial of the transaction if, at some time during the call, it ran with these."""
+        entry = await self.read(lambda state: state.get(name))
+        return machine.serial_of_member(machine.current(entry, name, producer), partitions, groups)
+
+    def is_outdated(self, name: str, connection: int) -> bool:
+        """Return whether the running transaction has used a newer connection than this one."""
+        active = None if self._lead is None else self._lead.active.get(name)
+        return active is not None and connection < active.connection
+
+    async def end(
+        self, name: str, producer: Producer, *, commit: bool, new_epoch: bool
+    ) -> Producer:
+        """Commit or abort, and return the instance's next epoch.
+
+        Unless a partition is slow, readers see the outcome by the time this returns.
+        """
+        ended = await self._run(End(name, self._now_ms(), producer, commit, new_epoch))
+        await self._until_marked(name)
+        return cast("Producer", ended)
+
+    # Requests of operators.
+
+    async def interrupt(self, name: str, producer_id: int, serial: int) -> bool:
+        """Abort a transaction, and return False if this coordinator will send no marker for it.
+
+        Raises INVALID_TRANSACTION_STATE if it is being committed.
+        """
+        entry = await self.read(lambda state: state.get(name))
+        if entry is None or not entry.phase.is_active or entry.writer is None:
+            return False
+        if (entry.writer.producer_id, entry.serial) != (producer_id, serial):
+            return False
+        await self._run(Interrupt(name, self._now_ms(), serial))
+        entry = self.state.get(name)
+        if entry is not None and entry.serial == serial and entry.phase.commits:
+            raise StreamlogError(
+                Reason.INVALID_TRANSACTION_STATE,
+                f"the transaction of {name!r} is committed, so it cannot be aborted any more",
+            )
+        await self._until_marked(name)
+        return True
+
+    def active(self) -> list[Entry]:
+        """Return the transactions that are running or ending, if this replica leads."""
+        names = self._lead.active if self._lead is not None else ()
+        return [entry for name in names if (entry := self.state.get(name)) is not None]
+
+    # Hooks of Coordinator.
+
+    def begin(self) -> _Leading:
+        leading = _Leading(self._expire)
+        for entry in self.state:
+            if entry.phase.is_active:
+                elapsed_ms = max(0, self._now_ms() - entry.began_at_ms)
+                self._track(leading, entry, entry.timeout_ms - elapsed_ms)
+        return leading
+
+    def follow(self, leading: _Leading, records: Sequence[Record], state: State) -> None:
+        for name in dict.fromkeys(record.transactional_id for record in records):
+            entry, active = state.get(name), leading.active.get(name)
+            is_active = entry is not None and entry.phase.is_active
+            if active is not None and not (is_active and entry and entry.serial == active.serial):
+                leading.active.pop(name).finish()
+            if is_active and entry is not None:
+                self._track(leading, entry, entry.timeout_ms)
+
+    def machine_failed(self, failure: StateMachineFailed) -> None:
+        report_failure(failure)
+
+    def task_failed(self, error: BaseException) -> None:
+        report_failure(error)
+
+    # Seeing transactions through.
+
+    def _track(self, leading: _Leading, entry: Entry, left_ms: float) -> None:
+        name = entry.transactional_id
+        if (active := leading.active.get(name)) is None:
+            active = leading.active[name] = _Active(entry.serial)
+            active.task = self._tasks.start(self._see_through(name, active, left_ms), "transaction")
+        if entry.phase.is_ending:
+            active.is_decided.set()
+
+    async def _see_through(self, name: str, active: _Active, left_ms: float) -> None:
+        if not await _is_set_within(active.is_decided, left_ms / 1_000):
+            await self._insist(Interrupt(name, self._now_ms(), active.serial))
+            await active.is_decided.wait()
+        entry = self.state.get(name)
+        assert entry is not None
+        self._count(entry)
+        await self._send_markers(entry)
+        # Requests that wake up here are decided after the next command, and share its fsync.
+        active.is_marked.set()
+        await self._insist(Complete(name, self._now_ms(), active.serial))
+
+    def _count(self, entry: Entry) -> None:
+        self._counters.committed += entry.phase is Phase.COMMITTING
+        self._counters.aborted += entry.phase is Phase.ABORTING
+        if entry.was_interrupted:
+            self._counters.timed_out += 1
+            _LOG.warning(
+                "transaction_interrupted",
+                extra={"transactional_id": entry.transactional_id, "timeout_ms": entry.timeout_ms},
+            )
+
+    async def _insist(self, command: Command) -> None:
+        """Repeat a command until it is committed. The task is cancelled when the term ends."""
+        while True:
+            with suppress(ReplicationError, StreamlogError):
+                await self._run(command)
+                return
+            await asyncio.sleep(RETRY_S)
+
+    async def _expire(self) -> None:
+        if (now_ms := self._deletion_time_ms()) is None:
+            return
+        unused_ms = self._settings.now.transactional_id_expiration_ms
+        due: list[Expire] = []
+        for bucket in self.state.buckets:
+            await asyncio.sleep(0)
+            due += [
+                Expire(name, now_ms, unused_ms)
+                for name, entry in bucket.items()
+                if machine.is_expired(entry, now_ms, unused_ms)
+            ]
+        for first in range(0, len(due), EXPIRED_AT_ONCE):
+            await asyncio.gather(*map(self._insist, due[first : first + EXPIRED_AT_ONCE]))
+
+    # Helpers.
+
+    async def _run(self, command: Command) -> object:
+        try:
+            return await self.execute(command)
+        except ProducerIdNeeded:
+            assert isinstance(command, Init | End | Interrupt)
+            return await self._run(replace(command, spare_id=await self._new_producer_id()))
+        except StreamlogError as refusal:
+            if not refusal.reason.info.retriable:
+                await self.read(lambda _: None)  # A deposed coordinator must not fence anybody.
+            raise
+
+    async def _until_marked(self, name: str) -> bool:
+        """Wait a while for the markers of an ending transaction. Return False if some are missing."""
+        active = None if self._lead is None else self._lead.active.get(name)
+        if active is None or not active.is_decided.is_set():
+            return True
+        return await _is_set_within(active.is_marked, MARKER_WAIT_S)
+
+    async def _require_marked(self, name: str) -> None:
+        if not await self._until_marked(name):
+            raise machine.still_ending(name)
+        self.leading()
+
+    def _now_ms(self) -> int:
+        return self._clock.wall_ms()
+
+
+async def _is_set_within(event: asyncio.Event, seconds: float) -> bool:
+    if not event.is_set():
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await event.wait()
+    return event.is_set()
+
+
+def report_failure(error: BaseException) -> None:
+    """Log that a coordinator cannot replay its log, or that one of its tasks has crashed."""
+    if isinstance(error, ReplicationError):
+        _LOG.error("transaction_coordinator_failed", extra={"reason": str(error)})
+    else:
+        _LOG.error("transaction_task_failed", exc_info=error)

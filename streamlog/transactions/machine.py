@@ -1,0 +1,362 @@
+"""Decides the commands of a transaction coordinator. It is pure.
+
+    EMPTY, COMMITTED, ABORTED --Add--> OPEN --End, Interrupt, Init--> COMMITTING, ABORTING
+    COMMITTING --Complete--> COMMITTED              ABORTING --Complete--> ABORTED
+
+An instance is *fenced* by giving its transactional id a newer epoch. An instance that may not have
+received its own newer epoch stays the entry's `predecessor`, so that it can ask again.
+
+Invariants:
+- A transaction's outcome is decided once, and a repeated End gets the same answer.
+- No transaction begins before all markers of the one before it are stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple, assert_never
+
+from google.protobuf.message import DecodeError
+
+from replication.runtime.machine import Decision, StateMachine
+from replication.types import Position
+from streamlog.model import shares
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.transactions.state import Entry, Expired, Extended, Phase, Producer, Record, State
+from streamlog.transactions.v1 import transactions_mapping as mapping
+from streamlog.transactions.v1 import transactions_pb2 as pb
+
+EPOCH_MAX: Final = 32_766
+"""Kafka's epochs have 16 bits. After this one, the transactional id gets another producer id."""
+IDS_MAX: Final = 100_000
+"""The transactional ids of one coordinator."""
+PARTITIONS_MAX: Final = 10_000
+GROUPS_MAX: Final = 16
+"""The partitions and the consumer groups of one transaction."""
+SNAPSHOT_FORMAT_VERSION: Final = 1
+
+
+@dataclass(frozen=True, slots=True)
+class _Command:
+    transactional_id: str
+    now_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class Init(_Command):
+    """An instance takes the id over, and aborts any running transaction. The response is an Entry."""
+
+    timeout_ms: int
+    user: str
+    resumes: Producer | None
+    """The instance's present epoch, if it only wants a new one. It then fences nobody else."""
+    spare_id: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Add(_Command):
+    """A transaction is about to touch these. The response is an Added."""
+
+    producer: Producer
+    partitions: Sequence[tuple[int, int]]
+    groups: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class End(_Command):
+    """The producer ends its transaction. The response is the Producer that it continues as."""
+
+    producer: Producer
+    commit: bool
+    new_epoch: bool
+    """Whether each transaction has its own epoch (KIP-890), which fences its late requests."""
+    spare_id: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Interrupt(_Command):
+    """The coordinator aborts a transaction if it is still running."""
+
+    serial: int
+    spare_id: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Complete(_Command):
+    """All markers of a transaction are stored."""
+
+    serial: int
+
+
+@dataclass(frozen=True, slots=True)
+class Expire(_Command):
+    """The id is forgotten if it has been unused for this long."""
+
+    unused_ms: int
+
+
+Command = Init | Add | End | Interrupt | Complete | Expire
+
+
+class Added(NamedTuple):
+    """The response to an Add."""
+
+    serial: int
+    is_stored: bool
+    """Whether the command wrote a record. Otherwise a deposed coordinator may have answered."""
+
+
+class ProducerIdNeeded(Exception):
+    """The command must be repeated with a `spare_id`, which is a producer id that nobody has used."""
+
+
+class TransactionMachine(StateMachine[State, Command, Record]):
+    """The state machine of one partition of `__transactions`."""
+
+    def initial(self) -> State:
+        return State()
+
+    def decide(self, state: State, command: Command) -> Decision[Record]:
+        """Return the command's records and response. Raises StreamlogError or ProducerIdNeeded."""
+        entry = state.get(command.transactional_id)
+        match command:
+            case Init():
+                return _init(entry, command) if entry else _create(state, command)
+            case Add():
+                return _add(current(entry, command.transactional_id, command.producer), command)
+            case End():
+                return _end(entry, command)
+            case Interrupt() | Complete() | Expire():
+                record = _own_step(entry, command) if entry else None
+                return Decision((record,) if record else (), None)
+            case _:
+                assert_never(command)
+
+    def replay(self, state: State, record: Record, offset: Position) -> State:
+        del offset
+        return state.after(record)
+
+    def encode(self, record: Record) -> bytes:
+        return mapping.record_to_proto(record).SerializeToString(deterministic=True)
+
+    def decode(self, data: bytes) -> Record:
+        """Parse a record from the log. Raises ValueError."""
+        try:
+            record = mapping.record_from_proto(pb.TransactionRecord.FromString(data))
+        except DecodeError:
+            record = None
+        if record is None:
+            raise ValueError(
+                "a record of __transactions is not understood; was the node downgraded?"
+            )
+        return record
+
+    def snapshot(self, state: State) -> bytes:
+        message = pb.TransactionSnapshot(format_version=SNAPSHOT_FORMAT_VERSION)
+        for entry in sorted(state, key=lambda each: each.transactional_id):
+            mapping.entry_to_proto(entry, message.entries.add())
+        return message.SerializeToString(deterministic=True)
+
+    def restore(self, data: bytes) -> State:
+        """Rebuild the state from a snapshot. Raises ValueError or DecodeError."""
+        message = pb.TransactionSnapshot.FromString(data)
+        if message.format_version != SNAPSHOT_FORMAT_VERSION:
+            raise ValueError(
+                f"a snapshot of __transactions has format version {message.format_version}, and this"
+                f" release reads {SNAPSHOT_FORMAT_VERSION}; was the node downgraded?"
+            )
+        return State.of(map(mapping.entry_from_proto, message.entries))
+
+
+def current(entry: Entry | None, transactional_id: str, producer: Producer) -> Entry:
+    """Return the entry if `producer` is the instance that may use it. Raises StreamlogError."""
+    if entry is None:
+        raise StreamlogError(
+            Reason.UNKNOWN_TRANSACTIONAL_ID,
+            f"the transactional id {transactional_id!r} is not initialized, or has expired:"
+            " initialize the producer again",
+        )
+    if producer == entry.producer:
+        return entry
+    if producer == entry.predecessor and entry.was_interrupted:
+        raise StreamlogError(
+            Reason.TRANSACTION_TIMED_OUT,
+            f"the transaction of {transactional_id!r} was aborted, by an operator or because it took"
+            f" longer than its timeout of {entry.timeout_ms} ms: nothing of it counts",
+        )
+    raise StreamlogError(
+        Reason.PRODUCER_FENCED,
+        f"the transactional id {transactional_id!r} has a newer producer: stop this one, and give"
+        " each running producer an id of its own",
+        {"producer_epoch": str(entry.producer.epoch)},
+    )
+
+
+def serial_of_member(
+    entry: Entry, partitions: Sequence[tuple[int, int]], groups: Sequence[str]
+) -> int:
+    """Return the running transaction's serial if it has all of these. Raises StreamlogError."""
+    if entry.phase is not Phase.OPEN or any(_missing(entry, partitions, groups)):
+        raise StreamlogError(
+            Reason.INVALID_TRANSACTION_STATE,
+            f"{entry.transactional_id!r} has no running transaction to which this partition or group"
+            " was added: abort, and begin another",
+        )
+    return entry.serial
+
+
+def _create(state: State, command: Init) -> Decision[Record]:
+    used, held = sum(state.holdings.values()), state.holdings.get(command.user, 0)
+    if not shares.room(IDS_MAX, used, held):
+        raise StreamlogError(
+            Reason.TOO_MANY_TRANSACTIONAL_IDS,
+            f"this coordinator has {used} of at most {IDS_MAX} transactional ids"
+            f"{shares.explain(command.user, held)}: reuse ids, or lower transactional.id.expiration.ms",
+        )
+    if command.spare_id is None:
+        raise ProducerIdNeeded
+    entry = Entry(
+        command.transactional_id,
+        Producer(command.spare_id, 0),
+        command.timeout_ms,
+        command.user,
+        command.now_ms,
+        predecessor=command.resumes,
+    )
+    return Decision((entry,), entry)
+
+
+def _init(entry: Entry, command: Init) -> Decision[Record]:
+    if command.resumes is not None:
+        if command.resumes == entry.predecessor:
+            return Decision((), entry)
+        current(entry, command.transactional_id, command.resumes)
+    entry = replace(
+        entry,
+        producer=_successor(entry.producer, command.spare_id),
+        predecessor=command.resumes,
+        timeout_ms=command.timeout_ms,
+        changed_at_ms=command.now_ms,
+        phase=Phase.ABORTING if entry.phase is Phase.OPEN else entry.phase,
+        was_interrupted=False,
+    )
+    return Decision((entry,), entry)
+
+
+def _add(entry: Entry, command: Add) -> Decision[Record]:
+    _check_not_ending(entry)
+    partitions, groups = _missing(entry, command.partitions, command.groups)
+    for count, most, noun in (
+        (len(entry.partitions) + len(partitions), PARTITIONS_MAX, "partitions"),
+        (len(entry.groups) + len(groups), GROUPS_MAX, "consumer groups"),
+    ):
+        if count > most:
+            why = f"the transaction would have {count} {noun}, and at most {most} are allowed"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+    if entry.phase is not Phase.OPEN:
+        begun = replace(_next_transaction(entry, command), partitions=partitions, groups=groups)
+        return Decision((begun,), Added(begun.serial, is_stored=True))
+    if not (partitions or groups):
+        return Decision((), Added(entry.serial, is_stored=False))
+    extended = Extended(entry.transactional_id, partitions, groups)
+    return Decision((extended,), Added(entry.serial, is_stored=True))
+
+
+def _end(entry: Entry | None, command: End) -> Decision[Record]:
+    if entry is not None and _is_repeated(entry, command):
+        is_own_epoch = command.new_epoch and command.producer == entry.predecessor
+        return Decision((), entry.producer if is_own_epoch else command.producer)
+    entry = current(entry, command.transactional_id, command.producer)
+    if entry.phase is not Phase.OPEN:
+        if command.commit or not command.new_epoch:
+            raise StreamlogError(
+                Reason.INVALID_TRANSACTION_STATE,
+                f"{entry.transactional_id!r} has no running transaction to"
+                f" {'commit' if command.commit else 'abort'}: its state is {entry.phase.name.lower()}",
+            )
+        # The producer cannot know whether a batch is still on its way, so its epoch must end.
+        _check_not_ending(entry)
+        entry = _next_transaction(entry, command)
+    phase = Phase.COMMITTING if command.commit else Phase.ABORTING
+    entry = replace(entry, phase=phase, changed_at_ms=command.now_ms)
+    if command.new_epoch:
+        successor = _successor(entry.producer, command.spare_id)
+        entry = replace(entry, producer=successor, predecessor=entry.producer)
+    return Decision((entry,), entry.producer)
+
+
+def _is_repeated(entry: Entry, command: End) -> bool:
+    """Return whether the producer's latest transaction already has the outcome that it asks for."""
+    is_decided = entry.phase not in (Phase.EMPTY, Phase.OPEN)
+    return is_decided and command.producer == entry.writer and command.commit == entry.phase.commits
+
+
+def _own_step(entry: Entry, command: Interrupt | Complete | Expire) -> Record | None:
+    match command:
+        case Interrupt() if entry.phase is Phase.OPEN and entry.serial == command.serial:
+            return replace(
+                entry,
+                phase=Phase.ABORTING,
+                producer=_successor(entry.producer, command.spare_id),
+                predecessor=entry.producer,
+                was_interrupted=True,
+                changed_at_ms=command.now_ms,
+            )
+        case Complete() if entry.phase.is_ending and entry.serial == command.serial:
+            phase = Phase.COMMITTED if entry.phase.commits else Phase.ABORTED
+            return replace(entry, phase=phase, partitions=(), groups=())
+        case Expire() if is_expired(entry, command.now_ms, command.unused_ms):
+            return Expired(entry.transactional_id)
+        case _:
+            return None
+
+
+def is_expired(entry: Entry, now_ms: int, unused_ms: int) -> bool:
+    """Return whether the id may be forgotten."""
+    return not entry.phase.is_active and now_ms - entry.changed_at_ms >= unused_ms
+
+
+def _next_transaction(entry: Entry, command: Add | End) -> Entry:
+    return replace(
+        entry,
+        phase=Phase.OPEN,
+        serial=entry.serial + 1,
+        began_at_ms=command.now_ms,
+        changed_at_ms=command.now_ms,
+        writer=entry.producer,
+        predecessor=None,
+        was_interrupted=False,
+    )
+
+
+def _missing(
+    entry: Entry, partitions: Sequence[tuple[int, int]], groups: Sequence[str]
+) -> tuple[tuple[tuple[int, int], ...], tuple[str, ...]]:
+    known = frozenset(entry.partitions) if len(partitions) > 1 else entry.partitions
+    return (
+        tuple(each for each in dict.fromkeys(partitions) if each not in known),
+        tuple(each for each in dict.fromkeys(groups) if each not in entry.groups),
+    )
+
+
+def _check_not_ending(entry: Entry) -> None:
+    if entry.phase.is_ending:
+        raise still_ending(entry.transactional_id)
+
+
+def still_ending(transactional_id: str) -> StreamlogError:
+    """Return the error for a request that must wait for the markers of the last transaction."""
+    return StreamlogError(
+        Reason.CONCURRENT_TRANSACTIONS,
+        f"the last transaction of {transactional_id!r} is still being ended; try again",
+        retry_after_ms=20,
+    )
+
+
+def _successor(producer: Producer, spare_id: int | None) -> Producer:
+    if producer.epoch < EPOCH_MAX:
+        return Producer(producer.producer_id, producer.epoch + 1)
+    if spare_id is None:
+        raise ProducerIdNeeded
+    return Producer(spare_id, 0)

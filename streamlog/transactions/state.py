@@ -1,0 +1,150 @@
+"""The state of one transaction coordinator, and the records that change it.
+
+proto/streamlog/transactions/v1/transactions.proto describes the fields. All values are immutable.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from enum import Enum
+from typing import Final, assert_never
+
+BUCKETS: Final = 256
+"""The entries are kept in this many dictionaries, so that a change copies only a small one."""
+
+
+class Phase(Enum):
+    """How far a transactional id's latest transaction is. The values are those of the protobuf enum."""
+
+    EMPTY = 1
+    OPEN = 2
+    COMMITTING = 3
+    ABORTING = 4
+    COMMITTED = 5
+    ABORTED = 6
+
+    @property
+    def is_ending(self) -> bool:
+        """Whether the outcome is decided, and markers may still be missing."""
+        return self in (Phase.COMMITTING, Phase.ABORTING)
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the coordinator has work left for the transaction."""
+        return self is Phase.OPEN or self.is_ending
+
+    @property
+    def commits(self) -> bool:
+        """Whether the outcome is a commit."""
+        return self in (Phase.COMMITTING, Phase.COMMITTED)
+
+
+@dataclass(frozen=True, slots=True)
+class Producer:
+    """One instance of a transactional producer."""
+
+    producer_id: int
+    epoch: int
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """Everything that is known about one transactional id."""
+
+    transactional_id: str
+    producer: Producer
+    timeout_ms: int
+    user: str
+    changed_at_ms: int
+    phase: Phase = Phase.EMPTY
+    serial: int = 0
+    began_at_ms: int = 0
+    writer: Producer | None = None
+    partitions: tuple[tuple[int, int], ...] = ()
+    groups: tuple[str, ...] = ()
+    predecessor: Producer | None = None
+    was_interrupted: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Extended:
+    """A running transaction has touched more partitions or consumer groups."""
+
+    transactional_id: str
+    partitions: tuple[tuple[int, int], ...]
+    groups: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Expired:
+    """An unused transactional id was forgotten."""
+
+    transactional_id: str
+
+
+Record = Entry | Extended | Expired
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """The entries of one coordinator."""
+
+    buckets: tuple[Mapping[str, Entry], ...] = ({},) * BUCKETS
+    holdings: Mapping[str, int] = field(default_factory=dict)
+    """The number of entries of each user."""
+
+    def __iter__(self) -> Iterator[Entry]:
+        return (entry for bucket in self.buckets for entry in bucket.values())
+
+    def get(self, transactional_id: str) -> Entry | None:
+        """Return the id's entry, or None."""
+        return self.buckets[_bucket(transactional_id)].get(transactional_id)
+
+    def after(self, record: Record) -> State:
+        """Return the state after a record."""
+        name = record.transactional_id
+        before, place = self.get(name), _bucket(name)
+        bucket, holdings = dict(self.buckets[place]), self.holdings
+        match record:
+            case Entry():
+                bucket[name] = record
+                if before is None:
+                    holdings = _with_holding(holdings, record.user, 1)
+            case Extended():
+                if before is not None:
+                    bucket[name] = replace(
+                        before,
+                        partitions=before.partitions + record.partitions,
+                        groups=before.groups + record.groups,
+                    )
+            case Expired():
+                if before is not None:
+                    del bucket[name]
+                    holdings = _with_holding(holdings, before.user, -1)
+            case _:
+                assert_never(record)
+        return State((*self.buckets[:place], bucket, *self.buckets[place + 1 :]), holdings)
+
+    @classmethod
+    def of(cls, entries: Iterator[Entry]) -> State:
+        """Build the state from entries with distinct ids."""
+        buckets: list[dict[str, Entry]] = [{} for _ in range(BUCKETS)]
+        holdings: dict[str, int] = {}
+        for entry in entries:
+            buckets[_bucket(entry.transactional_id)][entry.transactional_id] = entry
+            holdings[entry.user] = holdings.get(entry.user, 0) + 1
+        return cls(tuple(buckets), holdings)
+
+
+def _bucket(transactional_id: str) -> int:
+    # The low bits of this checksum have chosen the coordinator, so all its ids may share them.
+    return (zlib.crc32(transactional_id.encode()) >> 16) % BUCKETS
+
+
+def _with_holding(holdings: Mapping[str, int], user: str, more: int) -> Mapping[str, int]:
+    changed = {**holdings, user: holdings.get(user, 0) + more}
+    if not changed[user]:
+        del changed[user]
+    return changed

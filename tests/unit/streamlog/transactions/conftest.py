@@ -1,0 +1,28 @@
+import pytest
+
+from jepsen_like.sim.ports.scheduler import silence
+from tests.support.simulated.transaction_world import TransactionWorld
+
+
+@pytest.fixture
+def make_world():
+    worlds = []
+
+    def make(*arguments, **options):
+        worlds.append(TransactionWorld(*arguments, **options))
+        return worlds[-1]
+
+    with silence():
+        yield make
+        for world in worlds:
+            world.dispose()
+
+
+@pytest.fixture
+def world(make_world):
+    return make_world()
+
+
+@pytest.fixture(params=[False, True], ids=["older flow", "KIP-890"])
+def own_epochs(request):
+    return request.param

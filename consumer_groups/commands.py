@@ -281,6 +281,7 @@ class StageOffsets:
     producer_id: int = 0
     serial: int = 0
     """The number of the transaction among those of its producer."""
+    transactional_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)

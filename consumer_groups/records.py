@@ -197,6 +197,8 @@ class StagedOffsets:
     serial: int
     offsets: tuple[OffsetToCommit, ...]
     catalog_version: int
+    transactional_id: str = ""
+    staged_at_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,6 +34,7 @@ FILES: Final = (
     "queue_service",
     "schedule_service",
     "schema_service",
+    "transaction_admin_service",
     "access_service",
     "record",
     "batch",

@@ -57,7 +57,14 @@ def stage(state: CoordinatorState, command: StageOffsets) -> tuple[list[Record],
             f" most {STAGED_MAX} are allowed",
             {"value": str(others + len(merged)), "maximum": str(STAGED_MAX)},
         )
-    staged = StagedOffsets(command.producer_id, command.serial, merged, command.catalog.version)
+    staged = StagedOffsets(
+        command.producer_id,
+        command.serial,
+        merged,
+        command.catalog.version,
+        command.transactional_id,
+        command.now_ms,
+    )
     draft.emit(OffsetsStaged(name, staged))
     return draft.records, OffsetsStored(name, len(offsets))
 

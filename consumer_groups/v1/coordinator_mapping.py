@@ -592,6 +592,8 @@ def staged_offsets_from_proto(message: pb.StagedOffsets) -> StagedOffsets:
         message.serial,
         offsets_from_proto(message.positions),
         message.catalog_version,
+        message.transactional_id,
+        message.staged_at_ms,
     )
 
 
@@ -601,6 +603,8 @@ def staged_offsets_to_proto(value: StagedOffsets, message: pb.StagedOffsets) -> 
     message.serial = value.serial
     message.positions.extend(offsets_to_proto(value.offsets))
     message.catalog_version = value.catalog_version
+    message.transactional_id = value.transactional_id
+    message.staged_at_ms = value.staged_at_ms
 
 
 def staging_ended_from_proto(message: pb.StagingEnded, group: GroupName) -> StagingEnded:

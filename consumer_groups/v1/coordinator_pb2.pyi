@@ -257,16 +257,20 @@ class OffsetsCommitted(_message.Message):
     def __init__(self, at_ms: _Optional[int] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., catalog_version: _Optional[int] = ...) -> None: ...
 
 class StagedOffsets(_message.Message):
-    __slots__ = ("producer_id", "serial", "positions", "catalog_version")
+    __slots__ = ("producer_id", "serial", "positions", "catalog_version", "transactional_id", "staged_at_ms")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     SERIAL_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     CATALOG_VERSION_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
+    STAGED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     serial: int
     positions: _containers.RepeatedCompositeFieldContainer[TopicPositions]
     catalog_version: int
-    def __init__(self, producer_id: _Optional[int] = ..., serial: _Optional[int] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., catalog_version: _Optional[int] = ...) -> None: ...
+    transactional_id: str
+    staged_at_ms: int
+    def __init__(self, producer_id: _Optional[int] = ..., serial: _Optional[int] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., catalog_version: _Optional[int] = ..., transactional_id: _Optional[str] = ..., staged_at_ms: _Optional[int] = ...) -> None: ...
 
 class OffsetsStaged(_message.Message):
     __slots__ = ("staged",)

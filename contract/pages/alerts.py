@@ -331,6 +331,33 @@ _WARNINGS: Final = (
         "operators/securing-a-cluster#when-nobody-can-log-in",
     ),
     Alert(
+        "TransactionHoldsReaders",
+        "max by (job, topic) (streamlog_transaction_oldest_open_seconds) > 300",
+        0,
+        "A transaction has held up the committed readers of {topic} for more than five minutes.",
+        "`streamlog doctor` names its transactional id. Restart its producer, or run"
+        " `streamlog transaction abort`.",
+        "operators/transactions#when-a-transaction-holds-readers-up",
+    ),
+    Alert(
+        "AbortedTransactionsNearLimit",
+        "max by (job, topic) (streamlog_transactions_aborted_used_ratio) > 0.5",
+        5,
+        "A partition of {topic} is nearing its limit of aborted transactions, at which no transaction"
+        " can begin there.",
+        "`streamlog topic describe` says what delays the cleaner, which removes them.",
+        "operators/transactions#limits",
+    ),
+    Alert(
+        "TransactionalIdsNearLimit",
+        "max by (job) (streamlog_transactional_ids_used_ratio) > 0.5",
+        15,
+        "A coordinator of {job} has used more than half of its limit of transactional ids.",
+        "`streamlog transaction list --all` shows them. Let producers reuse their ids, or lower"
+        " transactional.id.expiration.ms.",
+        "operators/transactions#limits",
+    ),
+    Alert(
         "GroupLagNearRetention",
         "max by (job, group, topic) (streamlog_group_lag_seconds) > on (job, topic) group_left"
         " max by (job, topic) (streamlog_topic_retention_seconds) / 2",

@@ -90,6 +90,16 @@ GRAPHS: Final = {
         _queues("Redeliveries", "streamlog_queue_redeliveries_total"),
         _queues("Dead letters", "streamlog_queue_dead_letters_total"),
     ),
+    "Transactions": (
+        _top(
+            "Oldest open",
+            "max by (topic) (streamlog_transaction_oldest_open_seconds)",
+            "topic",
+            "s",
+        ),
+        Panel("Commits", _rate("streamlog_transactions_committed_total"), unit="ops"),
+        Panel("Aborts", _rate("streamlog_transactions_aborted_total"), unit="ops"),
+    ),
     "Replication": (
         Panel("Partitions led", 'streamlog_partitions{state="led"}'),
         Panel("Records behind the leaders", "streamlog_replication_own_lag_records"),

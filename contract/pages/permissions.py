@@ -13,13 +13,13 @@ This page lists the permissions that each gRPC method and each Kafka API needs i
 
 A permission is an operation on a type of resource, such as READ on a topic. The resource type *group* covers both consumer groups
 and queues, so a queue named `jobs` uses the ACLs of the group `jobs`.
-A permission on *subject* without a field is needed on all subjects (`*`). Whoever may ALTER the cluster has every permission on subjects that no ACL denies.
+A permission on *subject* without a field is needed on all subjects (`*`). Whoever may ALTER the cluster has every permission on subjects and transactional ids that no ACL denies.
 
 | column | meaning |
 |---|---|
 | callers | Who may call the method: *anybody*, even without a login; *users* who have logged in; or only *nodes*, which present a node's certificate. Nodes may call every method. |
 | needs | The caller needs all these permissions, or the whole call is refused. The request field in parentheses names the resource. |
-| for each entry | The node checks this permission for each topic, group or subject separately. It refuses only that entry, or leaves it out of the response. |
+| for each entry | The node checks this permission for each topic, group, subject or transactional id separately. It refuses only that entry, or leaves it out of the response. |
 | quota | Every call counts toward the quota `calls_per_second`, and also toward the quota named here. Calls that count as changes are written to the audit log. |
 
 A Kafka API that does the work of a native method also needs that method's permissions, even if its own row is empty.

@@ -235,6 +235,27 @@ groups:
         annotations:
           summary: 'More than 20 logins to {{ $labels.job }} failed in ten minutes.'
           description: 'The event `login_refused` in the audit log names the user and the address. A client may have an old password, or someone may be guessing passwords.'
+      - alert: StreamlogTransactionHoldsReaders
+        expr: 'max by (job, topic) (streamlog_transaction_oldest_open_seconds) > 300'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A transaction has held up the committed readers of {{ $labels.topic }} for more than five minutes.'
+          description: '`streamlog doctor` names its transactional id. Restart its producer, or run `streamlog transaction abort`.'
+      - alert: StreamlogAbortedTransactionsNearLimit
+        expr: 'max by (job, topic) (streamlog_transactions_aborted_used_ratio) > 0.5'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A partition of {{ $labels.topic }} is nearing its limit of aborted transactions, at which no transaction can begin there.'
+          description: '`streamlog topic describe` says what delays the cleaner, which removes them.'
+      - alert: StreamlogTransactionalIdsNearLimit
+        expr: 'max by (job) (streamlog_transactional_ids_used_ratio) > 0.5'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A coordinator of {{ $labels.job }} has used more than half of its limit of transactional ids.'
+          description: '`streamlog transaction list --all` shows them. Let producers reuse their ids, or lower transactional.id.expiration.ms.'
       - alert: StreamlogGroupLagNearRetention
         expr: 'max by (job, group, topic) (streamlog_group_lag_seconds) > on (job, topic) group_left max by (job, topic) (streamlog_topic_retention_seconds) / 2'
         for: 10m

@@ -44,6 +44,7 @@ COMMANDS: Final = {
     "group": "groups.commands:GROUP",
     "queue": "queues.commands:QUEUE",
     "schedule": "queues.schedule:SCHEDULE",
+    "transaction": "transactions.commands:TRANSACTION",
     "schema": "schemas.commands:SCHEMA",
     "offsets": "topics.commands:OFFSETS",
     "partition": "operators.commands:PARTITION",

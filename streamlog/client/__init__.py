@@ -74,6 +74,7 @@ if TYPE_CHECKING:
         RecoveryNode,
         ReplicaCleaning,
         ReplicaDescription,
+        ReplicaTransactions,
         TopicDescription,
         TopicListing,
     )
@@ -103,6 +104,12 @@ if TYPE_CHECKING:
         SchemaReference,
         SubjectConfig,
         SubjectVersion,
+    )
+    from streamlog.client.operate.transactions import (
+        TransactionAbort,
+        TransactionDescription,
+        TransactionListing,
+        TransactionMember,
     )
     from streamlog.client.produce.partition_queue import RecordMetadata
     from streamlog.client.produce.producer import Producer
@@ -218,6 +225,7 @@ __all__ = [
     "ReplicaCopy",
     "ReplicaDescription",
     "ReplicaErasure",
+    "ReplicaTransactions",
     "RequestFailed",
     "ResourceType",
     "RoleMember",
@@ -246,6 +254,10 @@ __all__ = [
     "TopicPartition",
     "TopicRates",
     "TopicUnknown",
+    "TransactionAbort",
+    "TransactionDescription",
+    "TransactionListing",
+    "TransactionMember",
     "User",
     "VersionNotSupported",
     "Worker",
@@ -273,6 +285,7 @@ _LOADED_LATE: Final = (
     ".operate.metric_history",
     ".operate.operations",
     ".operate.schemas",
+    ".operate.transactions",
     ".queues.bindings",
     ".queues.admin",
     ".queues.peek",

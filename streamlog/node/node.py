@@ -74,6 +74,7 @@ PUBLIC_SERVICES: Final = (
     "streamlog.v1.QueueService",
     "streamlog.v1.ScheduleService",
     "streamlog.v1.SchemaService",
+    "streamlog.v1.TransactionAdminService",
 )
 BLANK: Final = 0
 """The cluster id of a data directory that belongs to no cluster yet."""

@@ -134,7 +134,9 @@ async def _survey_of(node: Node) -> Survey | None:
     parts = node.parts
     if parts is None or node.phase is Phase.STARTING:
         return None
-    return await take_survey(parts.raft, parts.cluster, _id_of(node), parts.data.cleaning_of)
+    return await take_survey(
+        parts.raft, parts.cluster, _id_of(node), parts.data.cleaning_of, parts.clock.wall_ms()
+    )
 
 
 def _judge(node: Node, survey: Survey | None) -> Readiness:

@@ -199,6 +199,7 @@ class NodeParts:
             consumer_groups=consumer_groups,
             queues=queues,
             registry=registry,
+            transactions=transactions,
             login=access.logins.serve,
             problems=problems,
         )

@@ -33,6 +33,7 @@ class CleaningStatus:
     refuses_readers: bool
     postponed_by: str
     postponed_ms: int
+    waits_for_transaction: str
 
 
 def cleaning_status(
@@ -52,9 +53,10 @@ def cleaning_status(
         return None
     records, backlog = log.records, cleaner.backlog.get(group_id) or Backlog()
     manifest = records.history.manifest
-    due_ms = 0
-    if is_due(records, committed_order(records.orders, group.commit_end)):
+    due_ms, holder = 0, ""
+    if is_due(records, order := committed_order(records.orders, group.commit_end)):
         due_ms = _elapsed_ms(cleaner.due_since_ms(group_id), now_ms)
+        holder = records.holder_of(order.rewrite_below)
     postponed = retention.postponed.get(group_id) if group.established else None
     return CleaningStatus(
         compacts=config.compacts,
@@ -70,6 +72,7 @@ def cleaning_status(
         refuses_readers=not records.has_compacted_required,
         postponed_by=postponed.cause if postponed else "",
         postponed_ms=_elapsed_ms(postponed.since_ms, now_ms) if postponed else 0,
+        waits_for_transaction=holder,
     )
 
 

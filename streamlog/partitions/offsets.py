@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import Final
 
 from replication.types import Offset
+from streamlog.model.batch import iterate_frames
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.orders import has_holes
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.partitions import Partitions
 from streamlog.partitions.per_partition import answered_by_leader, each_in_order
 from streamlog.v1 import log_service_pb2
+
+ABORTED_BYTES_MAX: Final = 1 << 20
+"""How far a search for the next record reads through aborted batches."""
+READ_BYTES: Final = 64 << 10
 
 Query = log_service_pb2.OffsetQuery
 Answer = log_service_pb2.OffsetAnswer
@@ -36,6 +43,21 @@ async def _fill(query: Query, partition: Partition, answer: Answer) -> None:
         answer.timestamp_ms = timestamp_ms
 
 
+async def _past_aborted(partition: Partition, offset: Offset) -> Offset:
+    """Skip the aborted batches at an offset, which would otherwise look like lag that never ends."""
+    table = partition.log.records.transactions
+    end = partition.creation.offset_at(table.aborted_end) if table is not None else 0
+    for _ in range(ABORTED_BYTES_MAX // READ_BYTES):
+        at = max(offset, partition.start)
+        if at >= min(end, partition.readable_end) or not partition.has_more(at):
+            break
+        for _, header in iterate_frames(await partition.read(at, READ_BYTES)):
+            if header.record_count and not header.control:
+                return offset
+            offset = Offset(max(offset, header.end_offset))
+    return offset
+
+
 async def _look_up(query: Query, partition: Partition, answer: Answer) -> tuple[int, int | None]:
     match query.spec:
         case log_service_pb2.OFFSET_SPEC_EARLIEST:
@@ -47,7 +69,10 @@ async def _look_up(query: Query, partition: Partition, answer: Answer) -> tuple[
         case log_service_pb2.OFFSET_SPEC_RECORD:
             answer.log_start_offset = partition.first_offset()
             answer.high_watermark = end = partition.readable_end
-            found = await partition.record_at(Offset(query.offset))
+            found = await partition.record_at(await _past_aborted(partition, Offset(query.offset)))
+            held_at = partition.held_at
+            answer.held_by_transaction = bool(found and held_at is not None and found[0] >= held_at)
+            answer.has_holes = has_holes(partition.group)
             return found or (max(query.offset, end), None)
         case _:
             raise StreamlogError(

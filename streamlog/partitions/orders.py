@@ -23,6 +23,14 @@ from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.orders import Erasure, Order
 
 
+def has_holes(group: ReplicatedGroup) -> bool:
+    """Return whether retained records may have been rewritten by the cleaner, or aborted."""
+    log = cast("GroupLog", group.log)
+    table = None if log.needs_install else log.records.transactions
+    end = max(log.orders[-1].rewrite_below if log.orders else 0, table.aborted_end if table else 0)
+    return group.creation.offset_at(Position(end)) > start_offset(group)
+
+
 def start_offset(group: ReplicatedGroup) -> Offset:
     """Return the first offset that a partition's replica retains."""
     log = cast("GroupLog", group.log)

@@ -73,6 +73,7 @@ class Intake:
         self._starts: dict[PartitionId, int] = {}
         self._saw_control_entry = False
         """The start of a log may have moved. Leaders of older releases report a trim only so."""
+        self._has_holes: dict[PartitionId, bool] = {}
         self._record_bytes: dict[PartitionId, float] = {}
         """The average size of a stored record."""
         self._read_until_ms: dict[PartitionId, dict[int, int]] = {}
@@ -195,6 +196,10 @@ class Intake:
         """Return how many offsets of the topics the queue has not dealt with yet."""
         return sum(self._queue.unread(at, self.ends.get(at, 0)) for at in self._queue.cursors)
 
+    def has_holes(self) -> bool:
+        """Return whether `unread` may include offsets of aborted or removed records."""
+        return any(self._has_holes.get(at) for at in self._queue.cursors)
+
     def next_unread(self, partition: PartitionId) -> list[tuple[int, int]]:
         """Return the offset and, roughly, the timestamp at which each level has records left."""
         cursor, end = self._queue.cursors[partition], self.ends.get(partition, 0)
@@ -209,6 +214,7 @@ class Intake:
         """Take note of where a log starts and ends now."""
         is_current = len(bounds.recoveries) == len(self._topic_access.recoveries.get(partition, ()))
         if partition in self._queue.cursors and is_current:
+            self._has_holes[partition] = bounds.has_holes
             self._record_bytes[partition] = bounds.size_bytes / max(1, bounds.end - bounds.start)
             for sleeper in [each for each in self._sleepers if each.partition == partition]:
                 if sleeper.offset < bounds.end:
@@ -254,6 +260,7 @@ class Intake:
                 self._starts,
                 self.problems,
                 self._record_bytes,
+                self._has_holes,
                 self._read_until_ms,
             ):
                 known.pop(partition, None)

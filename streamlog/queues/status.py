@@ -63,7 +63,7 @@ class Status:
 
     def _leaves_out_offsets(self) -> bool:
         filters = (each.filter.ByteSize() for each in self._queue.definition.bindings)
-        return any(filters) or self._is_compacted()
+        return any(filters) or self._is_compacted() or self._intake.has_holes()
 
     def _is_compacted(self) -> bool:
         topics = filter(None, map(self._view.topic, self._queue.topics))

@@ -38,6 +38,7 @@ from streamlog.model.record_set import (
 from streamlog.model.sparse import consecutive_end, is_sparse, offset_deltas
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.orders import has_holes
 from streamlog.partitions.partition import Partition
 from streamlog.queues.core.state import Message
 from streamlog.queues.v1.leader_service_pb2 import (
@@ -363,7 +364,12 @@ def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadRes
     ]
     size_bytes = 0 if frames else log.size_bytes
     return ReadResponse(
-        start=partition.start, end=end, frames=frames, recoveries=recoveries, size_bytes=size_bytes
+        start=partition.start,
+        end=end,
+        frames=frames,
+        recoveries=recoveries,
+        size_bytes=size_bytes,
+        has_holes=has_holes(partition.group),
     )
 
 

@@ -73,8 +73,8 @@ class Transactions(Coordinators[TransactionCoordinator]):
             new_producer_id=cluster.allocate_producer_id,
             send_markers=Markers(cluster.view, data.leader_calls, groups, clock).send,
         )
-        self.routing = CoordinatorRouting(self, data.partitions, "transactional id", self._check_id)
-        self.writes = TransactionalWrites(cluster, data, self, self._check_id)
+        self.routing = CoordinatorRouting(self, data.partitions, "transactional id", self.check_id)
+        self.writes = TransactionalWrites(cluster, data, self, self.check_id)
 
     def make(self, group: ReplicatedGroup) -> TransactionCoordinator:
         return self._make(group)
@@ -89,7 +89,7 @@ class Transactions(Coordinators[TransactionCoordinator]):
         """Return what the id's coordinator, which must be on this node, knows. Raises StreamlogError."""
         return await self.routing.call(name, lambda at: at.read(lambda state: state.get(name)))
 
-    def _check_id(self, name: str) -> None:
+    def check_id(self, name: str) -> None:
         """Raise StreamlogError unless the cluster has transactions and the id is valid."""
         state, needed = self._cluster.view.state, cluster_version.TRANSACTIONS
         if (has := state.cluster_version if state is not None else 0) < needed:
@@ -137,21 +137,28 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
         producer_id = writer.producer.producer_id
         question = partial(self._join, writer, pb.JoinRequest(groups=[command.caller.group]))
         serial = await at.partition.transactions.questions.ask(producer_id, question)
-        await at.coordinator.stage(replace(command, producer_id=producer_id, serial=serial))
+        await at.coordinator.stage(
+            replace(
+                command,
+                producer_id=producer_id,
+                serial=serial,
+                transactional_id=writer.transactional_id,
+            )
+        )
 
     async def abort(self, partition: Partition, found: OpenTransaction) -> None:
         """Abort a transaction that is open in a partition, for an operator.
 
         Its coordinator aborts it everywhere. Only if that has lost it does the partition act alone.
         """
-        request = pb.AbandonRequest(
-            transactional_id=found.transactional_id,
-            producer_id=found.producer_id,
-            serial=found.serial,
-        )
-        to = await self._partition_of(found.transactional_id)
-        if (await self._ask(to, _ABANDON, request, pb.AbandonResponse)).is_unknown:
+        if not await self.interrupt(found.transactional_id, found.producer_id, found.serial):
             await partition.transactions.abort_abandoned(found)
+
+    async def interrupt(self, name: str, producer_id: int, serial: int) -> bool:
+        """Have a coordinator abort a transaction. Return False if it will send no marker for it."""
+        request = pb.AbandonRequest(transactional_id=name, producer_id=producer_id, serial=serial)
+        to = await self._partition_of(name)
+        return not (await self._ask(to, _ABANDON, request, pb.AbandonResponse)).is_unknown
 
     async def _join(self, writer: Writer, request: pb.JoinRequest) -> int:
         name, producer, request.add = writer

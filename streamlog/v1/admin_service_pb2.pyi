@@ -198,7 +198,7 @@ class DescribeReplicasRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., damage_only: bool = ...) -> None: ...
 
 class ReplicaDescription(_message.Message):
-    __slots__ = ("topic", "partition", "role", "start_offset", "end_offset", "committed_end_offset", "size_bytes", "segment_count", "end_term", "lost", "dense_offsets", "has_holes", "cleaning")
+    __slots__ = ("topic", "partition", "role", "start_offset", "end_offset", "committed_end_offset", "size_bytes", "segment_count", "end_term", "lost", "dense_offsets", "has_holes", "cleaning", "transactions")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -212,6 +212,7 @@ class ReplicaDescription(_message.Message):
     DENSE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     HAS_HOLES_FIELD_NUMBER: _ClassVar[int]
     CLEANING_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     role: ReplicaRole
@@ -225,10 +226,27 @@ class ReplicaDescription(_message.Message):
     dense_offsets: bool
     has_holes: bool
     cleaning: ReplicaCleaning
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., role: _Optional[_Union[ReplicaRole, str]] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., segment_count: _Optional[int] = ..., end_term: _Optional[int] = ..., lost: bool = ..., dense_offsets: bool = ..., has_holes: bool = ..., cleaning: _Optional[_Union[ReplicaCleaning, _Mapping]] = ...) -> None: ...
+    transactions: ReplicaTransactions
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., role: _Optional[_Union[ReplicaRole, str]] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., segment_count: _Optional[int] = ..., end_term: _Optional[int] = ..., lost: bool = ..., dense_offsets: bool = ..., has_holes: bool = ..., cleaning: _Optional[_Union[ReplicaCleaning, _Mapping]] = ..., transactions: _Optional[_Union[ReplicaTransactions, _Mapping]] = ...) -> None: ...
+
+class ReplicaTransactions(_message.Message):
+    __slots__ = ("open_count", "oldest_id", "oldest_offset", "oldest_open_ms", "aborted_count", "aborted_limit")
+    OPEN_COUNT_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_ID_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_OPEN_MS_FIELD_NUMBER: _ClassVar[int]
+    ABORTED_COUNT_FIELD_NUMBER: _ClassVar[int]
+    ABORTED_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    open_count: int
+    oldest_id: str
+    oldest_offset: int
+    oldest_open_ms: int
+    aborted_count: int
+    aborted_limit: int
+    def __init__(self, open_count: _Optional[int] = ..., oldest_id: _Optional[str] = ..., oldest_offset: _Optional[int] = ..., oldest_open_ms: _Optional[int] = ..., aborted_count: _Optional[int] = ..., aborted_limit: _Optional[int] = ...) -> None: ...
 
 class ReplicaCleaning(_message.Message):
-    __slots__ = ("compacts", "compacted_offset", "cleaned_bytes", "uncleaned_bytes", "due_ms", "partial_passes", "failure_reason", "failure", "refuses_readers", "postponed_by", "postponed_ms")
+    __slots__ = ("compacts", "compacted_offset", "cleaned_bytes", "uncleaned_bytes", "due_ms", "partial_passes", "failure_reason", "failure", "refuses_readers", "postponed_by", "postponed_ms", "waits_for_transaction")
     COMPACTS_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_OFFSET_FIELD_NUMBER: _ClassVar[int]
     CLEANED_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -240,6 +258,7 @@ class ReplicaCleaning(_message.Message):
     REFUSES_READERS_FIELD_NUMBER: _ClassVar[int]
     POSTPONED_BY_FIELD_NUMBER: _ClassVar[int]
     POSTPONED_MS_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FOR_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     compacts: bool
     compacted_offset: int
     cleaned_bytes: int
@@ -251,7 +270,8 @@ class ReplicaCleaning(_message.Message):
     refuses_readers: bool
     postponed_by: str
     postponed_ms: int
-    def __init__(self, compacts: bool = ..., compacted_offset: _Optional[int] = ..., cleaned_bytes: _Optional[int] = ..., uncleaned_bytes: _Optional[int] = ..., due_ms: _Optional[int] = ..., partial_passes: _Optional[int] = ..., failure_reason: _Optional[str] = ..., failure: _Optional[str] = ..., refuses_readers: bool = ..., postponed_by: _Optional[str] = ..., postponed_ms: _Optional[int] = ...) -> None: ...
+    waits_for_transaction: str
+    def __init__(self, compacts: bool = ..., compacted_offset: _Optional[int] = ..., cleaned_bytes: _Optional[int] = ..., uncleaned_bytes: _Optional[int] = ..., due_ms: _Optional[int] = ..., partial_passes: _Optional[int] = ..., failure_reason: _Optional[str] = ..., failure: _Optional[str] = ..., refuses_readers: bool = ..., postponed_by: _Optional[str] = ..., postponed_ms: _Optional[int] = ..., waits_for_transaction: _Optional[str] = ...) -> None: ...
 
 class DescribeReplicasResponse(_message.Message):
     __slots__ = ("node_id", "disk_free_bytes", "replicas", "damaged_ranges", "damaged_range_count", "problems", "security")

@@ -312,7 +312,7 @@ class ListOffsetsRequest(_message.Message):
     def __init__(self, queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ...) -> None: ...
 
 class OffsetAnswer(_message.Message):
-    __slots__ = ("topic_id", "partition", "offset", "timestamp_ms", "leader_term", "error", "log_start_offset", "high_watermark")
+    __slots__ = ("topic_id", "partition", "offset", "timestamp_ms", "leader_term", "error", "log_start_offset", "high_watermark", "held_by_transaction", "has_holes")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -321,6 +321,8 @@ class OffsetAnswer(_message.Message):
     ERROR_FIELD_NUMBER: _ClassVar[int]
     LOG_START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     HIGH_WATERMARK_FIELD_NUMBER: _ClassVar[int]
+    HELD_BY_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
+    HAS_HOLES_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     offset: int
@@ -329,7 +331,9 @@ class OffsetAnswer(_message.Message):
     error: _error_pb2.Error
     log_start_offset: int
     high_watermark: int
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., timestamp_ms: _Optional[int] = ..., leader_term: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., log_start_offset: _Optional[int] = ..., high_watermark: _Optional[int] = ...) -> None: ...
+    held_by_transaction: bool
+    has_holes: bool
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., timestamp_ms: _Optional[int] = ..., leader_term: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., log_start_offset: _Optional[int] = ..., high_watermark: _Optional[int] = ..., held_by_transaction: bool = ..., has_holes: bool = ...) -> None: ...
 
 class ListOffsetsResponse(_message.Message):
     __slots__ = ("answers",)
@@ -418,14 +422,16 @@ class DescribeErasureRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., orders: _Optional[_Iterable[_Union[ErasureOrdered, _Mapping]]] = ..., finish: bool = ...) -> None: ...
 
 class ReplicaErasure(_message.Message):
-    __slots__ = ("partition", "state", "before_offset")
+    __slots__ = ("partition", "state", "before_offset", "waits_for_transaction")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     BEFORE_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FOR_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     partition: int
     state: ErasureState
     before_offset: int
-    def __init__(self, partition: _Optional[int] = ..., state: _Optional[_Union[ErasureState, str]] = ..., before_offset: _Optional[int] = ...) -> None: ...
+    waits_for_transaction: bool
+    def __init__(self, partition: _Optional[int] = ..., state: _Optional[_Union[ErasureState, str]] = ..., before_offset: _Optional[int] = ..., waits_for_transaction: bool = ...) -> None: ...
 
 class DescribeErasureResponse(_message.Message):
     __slots__ = ("node_id", "replicas", "journal_purged", "journal_waiting_for", "deleting_replicas", "unknown_directories", "disk_full", "known_node_ids")

@@ -106,6 +106,9 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "DeleteSubjectVersions": ("DELETE subject orders-value", SUBJECT),
     "GetSubjectConfig": (SEE_SUBJECT, SUBJECT),
     "AlterSubjectConfig": ("ALTER_CONFIGS subject orders-value", SUBJECT),
+    "ListTransactions": ("DESCRIBE transactional_id idle", {}),
+    "DescribeTransaction": ("DESCRIBE transactional_id idle", {"transactional_id": "idle"}),
+    "AbortTransaction": ("WRITE transactional_id idle", {"transactional_id": "idle"}),
     "CreateTopic": ("CREATE topic new", {"name": "new", "validate_only": True}),
     "AlterTopic": ("ALTER_CONFIGS topic orders", {**NAME, "set": {"retention.ms": "-1"}}),
     "AddPartitions": ("ALTER topic orders", {**NAME, "partition_count": 2, "validate_only": True}),
@@ -146,6 +149,7 @@ OF_THE_HANDLER = {
     "ForceRecoverMetadata": "RECOVERY_REFUSED",
     "Execute": "UNSUPPORTED_VERSION",
     "ReadLog": "OFFSET_NOT_AVAILABLE",
+    **dict.fromkeys(("DescribeTransaction", "AbortTransaction"), "UNKNOWN_TRANSACTIONAL_ID"),
     **dict.fromkeys(("Control", "Append", "Bulk"), "INVALID_ARGUMENT"),
 }
 """What is answered to who got through, where that is not OK."""
@@ -288,6 +292,8 @@ def test_a_method_is_for_those_of_its_rule_alone(node, service, name):
             ]
         if who == NODES:
             lacking.append(node.user(*everything))
+        if name == "ListTransactions":  # None is open. test_client_rights.py has one left out.
+            lacking = []
         assert [node.call(method, fields, token) for token in lacking] == [DENIED] * len(lacking)
         if who != NODES:
             assert node.call(method, fields, node.user(*grants)) == through

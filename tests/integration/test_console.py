@@ -11,6 +11,7 @@ import subprocess
 import sys
 from html.parser import HTMLParser
 
+import confluent_kafka
 import pytest
 
 from streamlog.client import Client as AsyncClient
@@ -21,6 +22,7 @@ from streamlog.tools.console.application import FORM_BYTES_MAX, PAGES
 from streamlog.tools.console.sessions import KEPT_MAX
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.console_markup import MARKUP, OTHERS, SHOWN, plant
+from tests.support.patience import PATIENCE_S
 from tests.support.processes.console_process import COMMAND, Visitor, console, text_of
 from tests.support.processes.node_processes import free_addresses, until
 
@@ -428,3 +430,23 @@ def test_the_queue_that_holds_compaction_back_is_named(tmp_path, monkeypatch):
             )
     finally:
         cluster.kill_all()
+
+
+def test_a_group_that_waits_for_a_transaction_is_shown_as_held_up(kafka_node):
+    name, node = "console-held", kafka_node.bootstrap
+    producer = confluent_kafka.Producer(
+        {
+            "bootstrap.servers": kafka_node.kafka_bootstrap,
+            "transactional.id": name,
+            "transaction.timeout.ms": 900_000,
+        }
+    )
+    with Client(node) as client, console(node) as address, Visitor(address) as visitor:
+        client.admin().create_topic(name, partitions=1)
+        client.admin().reset_group_offsets(name, {(name, 0): 0}, create=True)
+        producer.init_transactions(PATIENCE_S)
+        producer.begin_transaction()
+        producer.produce(name, b"old", timestamp=1_000)
+        assert producer.flush(PATIENCE_S) == 0
+        assert f"{name}/0 wait for an open transaction" in visitor.read("/group", group=name)
+        producer.abort_transaction(PATIENCE_S)

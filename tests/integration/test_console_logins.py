@@ -133,6 +133,11 @@ def test_users_roles_and_acls_are_managed(visit, node, admin):
         }
         checked = boss.read("/users/acls", user=name, type="TOPIC", name="public")
         assert f"write allowed {acl}" in checked
+        boss.submit("/users/acls", action="add", **form | {"type": "TRANSACTIONAL_ID"})
+        page = boss.read("/users/acls")
+        assert all(
+            each in page for each in ("Transactional id", "transactional ids that begin with")
+        )
         boss.submit("/users", action="remove", entry=User(name).key)
         assert not [each for each in admin.describe_access() if name in each.key]
         assert boss.submit("/users", action="remove", entry=User(ADMIN).key).status_code == 400

@@ -1,6 +1,6 @@
 """`streamlog import kafka` from a real node's Kafka listener into another node.
 
-Transactions, compaction and a real Kafka are in tests/kafka/test_import.py.
+Compaction, more on transactions, and a real Kafka are in tests/kafka/test_import.py.
 """
 
 import asyncio
@@ -341,3 +341,17 @@ def test_a_record_without_a_key_is_named_if_the_copy_is_compacted(user):
     user.refused(f"offset {offset - 1} of .*has no key.*--skip-invalid", compacted)
     assert f"skipped offset {offset - 1} " in user.run(f"{compacted} --skip-invalid")["notes"]
     assert user.values() == [b"first", b"last"]
+
+
+def test_only_committed_transactions_are_copied(user):
+    user.create()
+    producer = user.producer(transactional_id=user.topic)
+    producer.init_transactions(PATIENCE_S)
+    for value, end in ((b"no", "abort"), (b"yes", "commit"), (b"last", "abort")):
+        producer.begin_transaction()
+        user.send(value, producer=producer)
+        if value == b"last":
+            user.refused("a transaction is open", "--finish")
+        getattr(producer, f"{end}_transaction")(PATIENCE_S)
+    user.run("--finish")
+    assert user.values() == [b"yes"]

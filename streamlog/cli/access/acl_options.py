@@ -44,6 +44,14 @@ Subjects = Annotated[
         help="A subject of the schema registry, or '*'; may be repeated.",
     ),
 ]
+TransactionalIds = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--transactional-id",
+        metavar="ID",
+        help="The transactional id of a producer, or '*'; may be repeated.",
+    ),
+]
 Cluster = Annotated[
     bool, typer.Option("--cluster", help="The cluster itself: its nodes, users and ACLs.")
 ]
@@ -74,6 +82,7 @@ def resources_of(
     topics: list[str] | None,
     groups: list[str] | None,
     subjects: list[str] | None,
+    transactional_ids: list[str] | None,
     cluster: bool,
     *,
     needed: bool = True,
@@ -83,10 +92,14 @@ def resources_of(
         *((ResourceType.TOPIC, name) for name in topics or ()),
         *((ResourceType.GROUP, name) for name in groups or ()),
         *((ResourceType.SUBJECT, name) for name in subjects or ()),
+        *((ResourceType.TRANSACTIONAL_ID, name) for name in transactional_ids or ()),
         *[(ResourceType.CLUSTER, ANY)] * cluster,
     ]
     if needed and not resources:
-        raise CommandFailed("name a resource: --topic, --group, --subject or --cluster", EXIT_USAGE)
+        raise CommandFailed(
+            "name a resource: --topic, --group, --subject, --transactional-id or --cluster",
+            EXIT_USAGE,
+        )
     for _, name in resources:
         if name != ANY and name.endswith(ANY):
             raise CommandFailed(
@@ -127,7 +140,7 @@ def acls_of(
             if kind not in kinds or operation not in used:
                 allowed = ", ".join(word for word in _BY_WORD if _BY_WORD[word] in OPERATIONS[kind])
                 raise CommandFailed(
-                    f"a {kind.name.lower()} has no operation {operation.name.lower()}; "
+                    f"a {kind.noun} has no operation {operation.name.lower()}; "
                     f"its operations are {allowed}",
                     EXIT_USAGE,
                 )

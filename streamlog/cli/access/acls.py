@@ -18,6 +18,7 @@ from streamlog.cli.access.acl_options import (
     Resource,
     Subjects,
     Topics,
+    TransactionalIds,
     acls_of,
     principal_of,
     resources_of,
@@ -43,6 +44,7 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         topics: Topics = None,
         groups: Groups = None,
         subjects: Subjects = None,
+        transactional_ids: TransactionalIds = None,
         cluster: Cluster = False,
         prefix: Prefix = False,
         words: Operations = None,
@@ -52,7 +54,7 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         dry_run: DryRun = False,
         output: OutputOption = Output.TABLE,
     ) -> None:
-        on = resources_of(topics, groups, subjects, cluster)
+        on = resources_of(topics, groups, subjects, transactional_ids, cluster)
         acls = acls_of(
             principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
         )
@@ -89,6 +91,7 @@ def delete(
     topics: Topics = None,
     groups: Groups = None,
     subjects: Subjects = None,
+    transactional_ids: TransactionalIds = None,
     cluster: Cluster = False,
     prefix: Prefix = False,
     words: Operations = None,
@@ -106,7 +109,7 @@ def delete(
     Give the same options that added them. If one of them does not exist, none is deleted. Another
     ACL may still allow the same operation, which 'streamlog access check' shows.
     """
-    on = resources_of(topics, groups, subjects, cluster)
+    on = resources_of(topics, groups, subjects, transactional_ids, cluster)
     acls = acls_of(
         principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
     )
@@ -122,11 +125,12 @@ async def list_acls(
     topics: Topics = None,
     groups: Groups = None,
     subjects: Subjects = None,
+    transactional_ids: TransactionalIds = None,
     cluster: Cluster = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """List all ACLs, or those that apply to given resources."""
-    resources = resources_of(topics, groups, subjects, cluster, needed=False)
+    resources = resources_of(topics, groups, subjects, transactional_ids, cluster, needed=False)
     rows = [
         row_of(acl)
         for acl in only(Acl, await admin.describe_access())
@@ -148,7 +152,7 @@ COMMANDS = Group(
     Command(
         "allow",
         _adding(
-            "Allow operations on topics, groups, subjects or the cluster.\n\nRead, write, delete "
+            "Allow operations on topics, groups and other resources.\n\nRead, write, delete "
             "and alter include describe. An operation that no ACL allows is denied.",
             deny=False,
         ),

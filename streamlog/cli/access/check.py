@@ -7,7 +7,14 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.access.acl_options import Cluster, Groups, Subjects, Topics, resources_of
+from streamlog.cli.access.acl_options import (
+    Cluster,
+    Groups,
+    Subjects,
+    Topics,
+    TransactionalIds,
+    resources_of,
+)
 from streamlog.cli.access.rows import names_cell, row_of
 from streamlog.cli.command import Command, Group
 from streamlog.cli.output import Cell, Output, OutputOption, note, say, show, table
@@ -36,6 +43,7 @@ async def check(
     topics: Topics = None,
     groups: Groups = None,
     subjects: Subjects = None,
+    transactional_ids: TransactionalIds = None,
     cluster: Cluster = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -52,7 +60,7 @@ async def check(
             "allowed": each.allowed,
             "acl": Cell(each.acl and row_of(each.acl), str(each.acl or "none allows it")),
         }
-        for kind, name in resources_of(topics, groups, subjects, cluster)
+        for kind, name in resources_of(topics, groups, subjects, transactional_ids, cluster)
         for each in await admin.check_access(kind, name, user=user.removeprefix(USER))
     ]
     show(rows, output, none="no ACL allows anybody anything there")

@@ -13,7 +13,7 @@ from streamlog.cli.escaping import printable
 from streamlog.cli.output import Cell, counted, duration_text, partitions_text, table, time_text
 from streamlog.model.csv_escaping import csv_cell
 from streamlog.model.text import records_text
-from streamlog.tools.doctor.stalls import NOT_KNOWN, stall_of
+from streamlog.tools.doctor.stalls import NOT_KNOWN, stall_of, transaction_remark
 
 if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupMember, GroupPartitionLag, TopicPartition
@@ -174,6 +174,8 @@ def finding_lines(group: GroupDescription) -> list[str]:
     lines += [f"! {'stuck' if each.is_cause else 'slow'}: {each.text}" for each in stall.holdings]
     if stall.is_stuck and stall.cause is None:
         lines.append(f"! stuck: {NOT_KNOWN}")
+    if remark := transaction_remark(group):
+        lines.append(f"! held: {remark}; see 'streamlog transaction list'")
     return lines + [
         f"! beyond_end: {each.topic}/{each.partition} is read from {each.committed.offset} on, and its"
         f" log ends at {each.end_offset}; 'streamlog group reset' moves the group"

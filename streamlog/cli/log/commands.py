@@ -52,7 +52,9 @@ def dump(
     get: first the cleaned records, and then those of its Raft log that are neither cleaned nor
     deleted. Outside a node's data directory, recently deleted records may appear too. Other
     replicas, and files that you name, are printed in full. Records that
-    are only in the journal are not printed. The control batches include the cleaning orders.
+    are only in the journal are not printed. The control batches include the cleaning orders,
+    and the begin, commit and abort of each transaction. A batch that is marked 'transactional' counts
+    only if the next of those for its producer is a commit.
 
     The field 'position' is a byte of the file. In a topic with dense offsets, 'log_positions' is the
     batch's range in the Raft log, and files are named by these positions.
@@ -74,7 +76,13 @@ def dump(
 
 def _text(line: dict[str, Any]) -> str:
     values, order = line.pop("values", None), line.pop("order", None)
+    event = line.pop("transaction", None)
     head = "  ".join(f"{name} {value}" for name, value in line.items())
+    if event is not None:
+        text = "{event} of producer {producer_id}, epoch {producer_epoch}"
+        if "serial" in event:
+            text += ", number {serial} of {transactional_id}"
+        return f"{head}\n    transaction: {printable(text.format_map(event))}"
     if order is not None:
         steps = (words.format(order[name]) for name, words in _ORDER_WORDS.items() if order[name])
         return f"{head}\n    order: {', '.join(steps)}"

@@ -55,7 +55,7 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
 
     The backlog is the sum of four counts. Ready messages wait for a worker, leased ones are with a
     worker, delayed ones wait for their retry, and unread ones have not been read from the topics yet.
-    A count that begins with <= is an upper bound, because of a filter or a compacted topic.
+    A count that begins with <= is an upper bound, because of a filter, compaction or aborted records.
     Dead letters are counted up to 1,000: 'waiting' have been neither redriven nor purged, and
     'not stored yet' are on their way to the dead-letter topic. Totals count from the queue's creation.
     """
@@ -81,7 +81,7 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
     ]
     counts = table([content], [*_COUNTS, "waiting_receivers"])
     if details.backlog_is_upper_bound:
-        counts += "\nThe counts with <= are upper bounds, because of a filter or a compacted topic."
+        counts += "\nThe counts with <= are upper bounds, because of a filter, compaction or aborted records."
     at_least = "at least " if waiting == DEAD_LETTERS_COUNTED_MAX and not in_sqs else ""
     stored = "an unknown number" if waiting is None else f"{at_least}{waiting:,}"
     dead = f"dead letters: {stored} waiting, {details.dead:,} not stored yet"

@@ -79,8 +79,8 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     does not answer is left out of the list and the sizes, and does not count as in sync.
 
     The output says whether the topic has dense offsets. If it does, the record counts are exact,
-    unless the topic is compacted, or its records were merged or erased. Otherwise they are upper
-    bounds.
+    unless the topic is compacted, or its records were merged, erased or aborted. Otherwise they are
+    upper bounds.
 
     For a topic that is compacted or otherwise cleaned, a further table shows how far each replica
     is, and what delays it.

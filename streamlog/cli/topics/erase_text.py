@@ -140,6 +140,11 @@ def _next_steps(report: ErasureReport) -> list[str]:
         elif node.state == "blocked":
             steps.append(f"Attend to node {node.node_id}: {node.detail}.")
     states = {each.state for each in report.replicas}
+    if "waiting" in states:
+        steps.append(
+            "The erasure waits for the transactions that were open when it was ordered. Let them"
+            " end, or find them with 'streamlog transaction list' and abort them."
+        )
     if "damaged" in states:
         steps.append("Run 'streamlog doctor' if a damaged replica is not replaced soon.")
     if "recovered" in states:

@@ -44,6 +44,9 @@ class RecordAt(NamedTuple):
     start_offset: int
     end_offset: int
     """The exclusive committed end as this leader knows it. A newer leader may be further ahead."""
+    held_by_transaction: bool = False
+    """Whether an open transaction keeps committed readers from the record."""
+    has_holes: bool = False
 
 
 Position = str | int
@@ -113,4 +116,11 @@ def _at(answer: OffsetAnswer) -> OffsetAtTime:
 
 def _record_at(answer: OffsetAnswer) -> RecordAt:
     stamp_ms = answer.timestamp_ms if answer.HasField("timestamp_ms") else None
-    return RecordAt(answer.offset, stamp_ms, answer.log_start_offset, answer.high_watermark)
+    return RecordAt(
+        answer.offset,
+        stamp_ms,
+        answer.log_start_offset,
+        answer.high_watermark,
+        answer.held_by_transaction,
+        answer.has_holes,
+    )

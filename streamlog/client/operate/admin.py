@@ -41,6 +41,7 @@ from streamlog.client.operate.operations import (
     condition_from_wire,
 )
 from streamlog.client.operate.schemas import SchemaOperations
+from streamlog.client.operate.transactions import TransactionOperations
 from streamlog.client.operate.views import view
 from streamlog.client.queues.admin import QueueOperations
 from streamlog.client.queues.peek import PeekOperations
@@ -257,6 +258,8 @@ class ReplicaCleaning:
             "metadata" if the node's metadata may be stale, or "clock" if the time is uncertain. It
             is "" otherwise, and on followers.
         postponed_ms: How long the leader has been unable to give an order, or 0.
+        waits_for_transaction: The transactional id of the open transaction for whose end a due pass
+            is waiting, or "".
     """
 
     compacts: bool
@@ -270,6 +273,28 @@ class ReplicaCleaning:
     refuses_readers: bool = False
     postponed_by: str = ""
     postponed_ms: int = 0
+    waits_for_transaction: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaTransactions:
+    """The open and the aborted transactions in one replica.
+
+    Attributes:
+        open_count: The number of open transactions.
+        oldest_id: The transactional id of the oldest one, or "" if none is open.
+        oldest_offset: The offset at which it began, which committed readers cannot pass.
+        oldest_open_ms: How long ago it began, or 0 if none is open.
+        aborted_count: The number of aborted transactions whose records are not removed yet.
+        aborted_limit: The number of those at which the partition refuses new transactions.
+    """
+
+    open_count: int
+    oldest_id: str
+    oldest_offset: int
+    oldest_open_ms: int
+    aborted_count: int
+    aborted_limit: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -292,9 +317,11 @@ class ReplicaDescription:
             replica replaces it.
         dense_offsets: Whether the topic has dense offsets, as in `TopicDescription`.
         has_holes: Whether records may have been removed from the middle of the log. That is so
-            if the topic is compacted, or the cleaner has rewritten retained records.
+            if the topic is compacted, the cleaner has rewritten retained records, or a transaction
+            was aborted.
         cleaning: How far it is cleaned. It is None unless the topic is compacted, merges its
             batches or has been cleaned before, and while the replica is lost.
+        transactions: Its transactions. It is None if it has never had one, and while it is lost.
     """
 
     node_id: int
@@ -311,6 +338,7 @@ class ReplicaDescription:
     dense_offsets: bool = False
     has_holes: bool = False
     cleaning: ReplicaCleaning | None = None
+    transactions: ReplicaTransactions | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -425,6 +453,7 @@ class Admin(
     MetricOperations,
     PeekOperations,
     SchemaOperations,
+    TransactionOperations,
 ):
     """Manages topics, consumer groups, queues, schemas, access control and nodes.
 
@@ -768,6 +797,9 @@ class Admin(
                 segments=replica.segment_count,
                 cleaning=view(ReplicaCleaning, replica.cleaning)
                 if replica.HasField("cleaning")
+                else None,
+                transactions=view(ReplicaTransactions, replica.transactions)
+                if replica.HasField("transactions")
                 else None,
             )
             for replica in answer.replicas

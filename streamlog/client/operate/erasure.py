@@ -112,7 +112,7 @@ class ErasureOperations:
         check_text(receipt=receipt)
         decoded = Receipt.decode(receipt)
         report = await self._survey(topic, decoded, finish=False)
-        if not any(each.state == "rewriting" for each in report.replicas):
+        if not any(each.state in {"rewriting", "waiting"} for each in report.replicas):
             # Only now can no leader put an erased record into a cache again. The second survey also
             # finds a copy that began while the first one was under way.
             report = await self._survey(topic, decoded, finish=True)

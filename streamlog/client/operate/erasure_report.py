@@ -57,7 +57,8 @@ class ReplicaErasure:
         state: "erased" if its files hold none of the records. "behind", "rewriting", "copying",
             "missing" and "damaged" pass by themselves. "away" means that the node did not answer.
             "recovered" means that a forced recovery may have lost the order, so the keys must be
-            erased again.
+            erased again. "waiting" means that a transaction is still open that began before the
+            erasure was ordered.
         before_offset: The offset below which the keys are erased in this partition, or None if no
             replica of it has answered.
     """
@@ -173,7 +174,10 @@ def _replicas(
     offsets: dict[int, int] = {}
     for node_id, answer in answers.items():
         for replica in () if isinstance(answer, str) else answer.replicas:
-            states[replica.partition, node_id] = _STATES.get(replica.state, "unknown")
+            state = _STATES.get(replica.state, "unknown")
+            states[replica.partition, node_id] = (
+                "waiting" if replica.waits_for_transaction else state
+            )
             offsets[replica.partition] = replica.before_offset
     for (number, node_id), state in sorted(states.items()):
         yield ReplicaErasure(number, node_id, state, offsets.get(number))

@@ -385,4 +385,6 @@ def _with_lag(
         lag_records,
         lag_seconds,
         compacted=topic is not None and topic.compacted,
+        has_holes=at is not None and at.has_holes,
+        held_by_transaction=at is not None and bool(lag_records) and at.held_by_transaction,
     )

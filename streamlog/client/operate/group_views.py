@@ -183,6 +183,10 @@ class GroupPartitionLag:
             It is None whenever `lag_records` is.
         compacted: Whether the topic is compacted. `lag_records` is then only an upper bound, because
             it includes the offsets of removed records.
+        has_holes: Whether records of the partition were aborted, or removed by the cleaner. That also
+            makes `lag_records` an upper bound.
+        held_by_transaction: Whether the consumer group has read all that it can, and the rest waits
+            for the end of an open transaction.
     """
 
     topic: str
@@ -194,6 +198,13 @@ class GroupPartitionLag:
     lag_records: int | None
     lag_seconds: float | None
     compacted: bool = False
+    has_holes: bool = False
+    held_by_transaction: bool = False
+
+    @property
+    def lag_is_upper_bound(self) -> bool:
+        """Whether `lag_records` may include offsets that have no record for a committed reader."""
+        return bool(self.lag_records) and (self.compacted or self.has_holes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,8 +292,8 @@ class GroupDescription:
 
     @property
     def lag_is_upper_bound(self) -> bool:
-        """Whether `lag_records` includes offsets of a compacted topic, which may have no record."""
-        return any(each.compacted and each.lag_records for each in self.partitions)
+        """Whether `lag_records` may include the offsets of removed or aborted records."""
+        return any(each.lag_is_upper_bound for each in self.partitions)
 
     @property
     def lag_seconds(self) -> float | None:

@@ -94,7 +94,8 @@ class QueueDescription:
         retention_used_percent: How much of its topic's retention the oldest message has used up.
         holds_retention: Whether the queue keeps retention from deleting its backlog.
         unread_is_upper_bound: Whether `unread` and `backlog` may include offsets that will not become
-            messages, because the queue has a filter or one of its topics is compacted.
+            messages, because the queue has a filter or one of its topics is compacted or has
+            aborted records.
         ready_is_upper_bound: Whether `ready`, `delayed` and `backlog` may include messages whose
             records compaction has removed since the queue read them.
     """

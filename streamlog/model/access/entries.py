@@ -35,6 +35,11 @@ class ResourceType(IntEnum):
     TRANSACTIONAL_ID = 5
     SUBJECT = 100
 
+    @property
+    def noun(self) -> str:
+        """The type's name in a sentence."""
+        return self.name.lower().replace("_", " ")
+
 
 class Operation(IntEnum):
     """An operation that an ACL allows or denies."""
@@ -71,7 +76,7 @@ KAFKA_RESOURCE_TYPES: Final = (*FIRST_RESOURCE_TYPES, ResourceType.TRANSACTIONAL
 
 def resource_text(resource_type: ResourceType, name: str, *, prefixed: bool = False) -> str:
     """Describe a resource for a message, such as "topic 'orders'", "all groups" or "the cluster"."""
-    kind = resource_type.name.lower()
+    kind = resource_type.noun
     if resource_type is ResourceType.CLUSTER:
         return "the cluster"
     if name == ("" if prefixed else ANY):

@@ -168,6 +168,12 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "GetSubjectConfig": Rule((_subject(_DESCRIBE, "subject"),)),
         "AlterSubjectConfig": _change(_subject(Operation.ALTER_CONFIGS, "subject")),
     },
+    "streamlog.v1.TransactionAdminService": {
+        "ListTransactions": Rule(each=_transactions(_DESCRIBE)),
+        "DescribeTransaction": Rule((_transactions(_DESCRIBE, "transactional_id"),)),
+        # Whoever may write with an id can abort its transaction anyway, by taking the id over.
+        "AbortTransaction": _change(_transactions(Operation.WRITE, "transactional_id")),
+    },
     "streamlog.v1.AdminService": {
         "CreateTopic": _change(_topic(Operation.CREATE, "name")),
         "AlterTopic": _change(_topic(Operation.ALTER_CONFIGS, "name")),

@@ -568,7 +568,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_cleaner_due_seconds",
                 _G,
                 "The longest time for which a replica on this node has needed a pass, by topic. It"
-                " is 0 if none needs one.",
+                " is 0 if none needs one. Replicas that wait for a transaction are left out.",
                 "If it keeps growing, raise cleaner.bytes.per.second or cleaner.memory.bytes."
                 " `streamlog doctor` says which.",
                 TOPIC,
@@ -879,7 +879,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_queue_backlog_messages",
                 _G,
                 "All messages of a queue that are ready, leased, delayed or unread. It is an upper"
-                " bound if the queue has a filter or a compacted topic.",
+                " bound if the queue has a filter, a compacted topic or aborted records.",
                 "If it grows, add workers.",
                 QUEUE,
             ),
@@ -950,6 +950,69 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "If it grows, messages are being lost. Raise the topic's retention.ms, or add"
                 " workers.",
                 QUEUE,
+            ),
+        ),
+    ),
+    (
+        "Transactions",
+        (
+            MetricInfo(
+                "streamlog_transaction_oldest_open_seconds",
+                _G,
+                "How long the oldest open transaction has held up the committed readers of a"
+                " partition that this node leads, or 0 if none is open.",
+                "If it reaches minutes, `streamlog doctor` names the transactional id, and the"
+                " command that aborts it.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_transactions_active",
+                _G,
+                "Transactions that are running or ending at this node's coordinators.",
+                "`streamlog transaction list` shows them.",
+            ),
+            MetricInfo(
+                "streamlog_transactions_committed_total",
+                _C,
+                "Transactions that this node's coordinators have committed. A new coordinator"
+                " counts one again if it has to finish it.",
+                "If it stops growing, look at the transactional producers.",
+            ),
+            MetricInfo(
+                "streamlog_transactions_aborted_total",
+                _C,
+                "Transactions that this node's coordinators have aborted, for any reason.",
+                "If it grows about as fast as the commits, look at the producers' errors.",
+            ),
+            MetricInfo(
+                "streamlog_transactions_timed_out_total",
+                _C,
+                "Transactions that were aborted because of their timeout, or by an operator. They"
+                " are counted as aborted too.",
+                "Each has held readers up. The event transaction_interrupted names its"
+                " transactional id.",
+            ),
+            MetricInfo(
+                "streamlog_transactions_aborted_used_ratio",
+                _G,
+                "The aborted transactions that the cleaner has not removed yet, divided by their"
+                " limit, in the fullest partition that this node leads.",
+                "Up to about 0.2 is normal. At 1, no transaction can begin in the partition. `streamlog"
+                " topic describe` says what delays the cleaner.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_transactional_ids",
+                _G,
+                "Transactional ids that this node's coordinators remember.",
+                "If it keeps growing, producers probably use a new id at each start.",
+            ),
+            MetricInfo(
+                "streamlog_transactional_ids_used_ratio",
+                _G,
+                "The transactional ids of this node's fullest coordinator, divided by its limit.",
+                "At 1, new ids are refused, and one user's are refused a little earlier. Reuse"
+                " ids, or lower transactional.id.expiration.ms.",
             ),
         ),
     ),

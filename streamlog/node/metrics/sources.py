@@ -27,6 +27,7 @@ from streamlog.node.metrics.samples import Samples
 from streamlog.node.metrics.survey import Survey, Use, worst
 from streamlog.node.parts import NodeParts
 from streamlog.partitions.counters import TrafficCounters
+from streamlog.transactions import machine
 
 
 def sample_counters(samples: Samples, counters: NodeCounters) -> None:
@@ -105,6 +106,7 @@ def sample_member(
     _sample_replication(samples, parts)
     _sample_groups(samples, parts, config, monotonic_ms)
     _sample_queues(samples, parts)
+    _sample_transactions(samples, parts, survey)
     _sample_registry(samples, parts)
     _sample_cluster(samples, parts, NodeId(config.node_id))
 
@@ -215,10 +217,11 @@ def _sample_cleaning(samples: Samples, parts: NodeParts, survey: Survey) -> None
     for topic_id, replicas in survey.cleaning_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
             continue
+        due_ms = [r.due_ms for r in replicas if not r.waits_for_transaction]
         for name, value in (
             ("streamlog_cleaner_cleaned_bytes", sum(r.cleaned_bytes for r in replicas)),
             ("streamlog_cleaner_uncleaned_bytes", sum(r.uncleaned_bytes for r in replicas)),
-            ("streamlog_cleaner_due_seconds", max(r.due_ms for r in replicas) / 1_000),
+            ("streamlog_cleaner_due_seconds", max(due_ms, default=0) / 1_000),
             ("streamlog_cleaner_failing_replicas", sum(bool(r.failure) for r in replicas)),
             ("streamlog_cleaner_unreadable_replicas", sum(r.refuses_readers for r in replicas)),
             ("streamlog_cleaner_postponed_seconds", max(r.postponed_ms for r in replicas) / 1_000),
@@ -330,6 +333,27 @@ def _sample_queues(samples: Samples, parts: NodeParts) -> None:
             ("streamlog_queue_deleted_total", status.totals.deleted),
         ):
             samples.number(name, value, queue.name)
+
+
+def _sample_transactions(samples: Samples, parts: NodeParts, survey: Survey) -> None:
+    counters = parts.transactions.counters
+    leading = [each for each in parts.transactions.coordinators() if each.leads]
+    ids = [sum(each.state.holdings.values()) for each in leading]
+    for name, value in (
+        ("streamlog_transactions_committed_total", counters.committed),
+        ("streamlog_transactions_aborted_total", counters.aborted),
+        ("streamlog_transactions_timed_out_total", counters.timed_out),
+        ("streamlog_transactions_active", sum(len(each.active()) for each in leading)),
+        ("streamlog_transactional_ids", sum(ids)),
+        ("streamlog_transactional_ids_used_ratio", max(ids, default=0) / machine.IDS_MAX),
+    ):
+        samples.number(name, value)
+    for topic_id, led in survey.transactions_by_topic.items():
+        if (topic := parts.cluster.view.topic_by_id(topic_id)) is not None:
+            open_s = max(each.oldest_open_ms for each in led) / 1_000
+            used = max(each.aborted_count / each.aborted_limit for each in led)
+            samples.number("streamlog_transaction_oldest_open_seconds", open_s, topic.name)
+            samples.number("streamlog_transactions_aborted_used_ratio", used, topic.name)
 
 
 def _sample_registry(samples: Samples, parts: NodeParts) -> None:

@@ -23,6 +23,7 @@ from replication.types import METADATA_GROUP, NodeId, Position
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.membership_steps import LAG_MAX
 from streamlog.partitions.cleaning_status import CleaningStatus
+from streamlog.partitions.transaction_status import TransactionStatus, transaction_status
 from streamlog.storage.group.group_log import GroupLog
 
 GROUPS_AT_ONCE: Final = 200
@@ -79,6 +80,8 @@ class Survey:
     metadata_use: Use = field(default_factory=Use)
     cleaning_by_topic: dict[int, list[CleaningStatus]] = field(default_factory=dict)
     """The cleaning of each replica, for the topics that are cleaned."""
+    transactions_by_topic: dict[int, list[TransactionStatus]] = field(default_factory=dict)
+    """The transactions of each partition that this node leads, if it has ever had any."""
 
     @property
     def replicas(self) -> int:
@@ -91,6 +94,7 @@ async def take_survey(
     cluster: Cluster,
     node_id: NodeId,
     cleaning_of: Callable[[Group], CleaningStatus | None],
+    wall_ms: int,
 ) -> Survey:
     """Survey every replica on this node."""
     survey = Survey()
@@ -106,6 +110,8 @@ async def take_survey(
         _measure(group, survey.use_by_topic.setdefault(group.creation.topic_id, Use()))
         if (cleaning := cleaning_of(group)) is not None:
             survey.cleaning_by_topic.setdefault(group.creation.topic_id, []).append(cleaning)
+        if group.role is Role.LEADER and (status := transaction_status(group, wall_ms)):
+            survey.transactions_by_topic.setdefault(group.creation.topic_id, []).append(status)
         if group_id not in lost:
             _look_at(group, live, survey)
     for count, topic in enumerate(cluster.view.topics(), start=1):

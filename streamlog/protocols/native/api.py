@@ -35,6 +35,8 @@ from streamlog.registry.coordinator import Registry
 from streamlog.registry.service import SchemaService
 from streamlog.serving.handlers import Handlers
 from streamlog.storage.store import NodeStore
+from streamlog.transactions.admin_service import TransactionAdminService
+from streamlog.transactions.transactions import Transactions
 
 
 class NativeApi:
@@ -53,6 +55,7 @@ class NativeApi:
         consumer_groups: Groups,
         queues: Queues,
         registry: Registry,
+        transactions: Transactions,
         login: StreamHandler,
         problems: NodeProblems,
     ) -> None:
@@ -80,7 +83,15 @@ class NativeApi:
             TopicService(cluster, metadata),
             OperationsService(node_id, cluster, metadata, raft),
             ReplicaService(
-                node_id, metadata, view, raft, ports.disk, store.damage, problems, data.cleaning_of
+                node_id,
+                metadata,
+                view,
+                raft,
+                ports.disk,
+                store.damage,
+                problems,
+                data.cleaning_of,
+                clock,
             ),
             RecoveryService(settings, metadata, view, raft),
             self._history,
@@ -94,6 +105,9 @@ class NativeApi:
             self.records.service(handlers),
             *queues.services(handlers),
             SchemaService(view, data.leader_calls, registry).service(handlers),
+            TransactionAdminService(view, data, transactions, consumer_groups, clock).service(
+                handlers
+            ),
             *data.services(handlers),
         ]
 

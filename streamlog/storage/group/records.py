@@ -130,6 +130,12 @@ class StoredRecords:
         """The log's transactions, or None if it has never had one. They count below `stable_end`."""
         return self.segments.state.transactions
 
+    def holder_of(self, end: Position) -> str:
+        """Return the transactional id of the oldest open transaction below `end`, or ""."""
+        table = self.transactions
+        oldest = table.oldest if table is not None else None
+        return oldest.transactional_id if oldest is not None and oldest.position < end else ""
+
     def stable_end(self, end: Position) -> Position:
         """Return `end`, or the position of the first open transaction if that is lower."""
         state = self.segments.state

@@ -34,7 +34,9 @@ def state_of(group: GroupDescription, stall: Stall) -> State:
     if group.phase is GroupPhase.STABLE:
         if stall.holdings or any(member.idle_ms >= SLOW_MS for member in group.members):
             return State("slow", "warning")
-        if (group.lag_seconds or 0) >= BEHIND_S:
+        if behind := [each for each in group.partitions if (each.lag_seconds or 0) >= BEHIND_S]:
+            if all(each.held_by_transaction for each in behind):
+                return State("held up", "warning")
             return State("behind", "warning")
         if group.findings or not all(member.connected for member in group.members):
             return State("degraded", "warning")

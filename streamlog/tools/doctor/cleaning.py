@@ -29,6 +29,8 @@ class State(StrEnum):
     BLOCKS_READERS = "refuses readers"
     """The replica is the leader, and refuses readers of older records until it has caught up."""
     FAILING = "failing"
+    HELD = "held by a transaction"
+    """A pass is due, and waits for the end of an open transaction."""
     BEHIND = "behind"
     POSTPONED = "postponed"
     CLEANING = "cleaning"
@@ -47,6 +49,7 @@ def state_of(replica: ReplicaDescription, peers: Iterable[ReplicaDescription] = 
     applies = {
         State.BLOCKS_READERS: cleaning.refuses_readers and replica.role == "leader",
         State.FAILING: bool(cleaning.failure),
+        State.HELD: bool(cleaning.waits_for_transaction),
         State.BEHIND: cleaning.due_ms >= LATE_MS,
         State.POSTPONED: cleaning.postponed_ms >= LATE_MS,
         State.CLEANING: cleaning.due_ms > 0 or cleaning.refuses_readers,
@@ -84,6 +87,10 @@ def remarks(cleaning: ReplicaCleaning, holders: Sequence[str]) -> list[str]:
         found.append(f"The last pass failed: {cleaning.failure}.")
     if cleaning.refuses_readers:
         found.append("The replica refuses readers of older records until it has caught up.")
+    if cleaning.waits_for_transaction:
+        found.append(
+            f"The pass waits for the open transaction of {cleaning.waits_for_transaction}."
+        )
     if cleaning.partial_passes:
         found.append("The keys do not fit into cleaner.memory.bytes, so it takes several passes.")
     if cleaning.postponed_by:

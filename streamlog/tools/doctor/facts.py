@@ -21,6 +21,7 @@ if TYPE_CHECKING:
         ReplicaDescription,
         TopicDescription,
         TopicListing,
+        TransactionListing,
     )
     from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue
     from streamlog.tools.doctor.subscriptions import HeldSubscription
@@ -81,6 +82,8 @@ class Facts:
     """The SQS dead-letter queues, by source queue. These sources are not in `dead_letters`."""
     held_subscriptions: Mapping[str, Sequence[HeldSubscription]] = field(default_factory=dict)
     """The held subscriptions, by the name that their SNS topic has in the cluster."""
+    transactions: Sequence[TransactionListing] = ()
+    """The transactions that have not ended everywhere, and that the user may describe."""
 
     @property
     def nodes(self) -> Sequence[NodeDescription]:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.text import duration_text
+from streamlog.tools.doctor.finding import first_of
 
 if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupPartitionLag, HeldRecords
@@ -23,6 +24,8 @@ STUCK_MS: Final = 300_000
 """A partition is stuck when a record has waited this long, and nothing was committed meanwhile."""
 RESTART_MS: Final = 60_000
 """Consumers get this much time to come back and to make their first commit."""
+REMARKABLE_MS: Final = 10_000
+"""Waiting for a transaction for less than this is ordinary."""
 NO_PROGRESS: Final = "no_progress"
 NOT_KNOWN: Final = "it is not known which record, if any, is the cause"
 
@@ -130,6 +133,16 @@ def stall_of(group: GroupDescription, now_ms: int) -> Stall:
     )
 
 
+def transaction_remark(group: GroupDescription) -> str:
+    """Return a clause about the lag that open transactions have caused for a while, or ""."""
+    held = [
+        f"{each.topic}/{each.partition}"
+        for each in group.partitions
+        if each.held_by_transaction and (each.lag_seconds or 0) * 1_000 >= REMARKABLE_MS
+    ]
+    return f"the unread records of {first_of(held)} wait for an open transaction" if held else ""
+
+
 def _stuck_partitions(
     group: GroupDescription, idle: set[str], now_ms: int
 ) -> list[GroupPartitionLag]:
@@ -139,6 +152,8 @@ def _stuck_partitions(
     stuck = []
     for each in group.partitions:
         if not each.lag_records or each.committed is None or each.member_id not in joined:
+            continue
+        if each.held_by_transaction and each.member_id not in idle:
             continue
         committed_ms = each.committed.committed_at_ms
         tried_ms = min([joined[each.member_id], *(at for at in joins if at > committed_ms)])

@@ -25,9 +25,11 @@ from streamlog.client import (
     QueueDescription,
     QueueUnknown,
     TopicUnknown,
+    TransactionListing,
 )
 from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue, sqs_dead_letter_queue
 from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
+from streamlog.model.internal_topics import TRANSACTIONS
 from streamlog.tools.doctor.facts import (
     CLUSTER,
     DEAD_LETTERS,
@@ -133,7 +135,9 @@ class Survey:
         facts, principal = await asyncio.gather(
             self.nodes(cluster), self._check_permissions(cluster)
         )
-        groups, (queues, dead) = await asyncio.gather(self._groups(), self._queues())
+        groups, (queues, dead), transactions = await asyncio.gather(
+            self._groups(), self._queues(), self._transactions(facts)
+        )
         behind = {each.topic for group in groups for each in group.partitions if each.lag_records}
         described = await self.ask_each("topic", sorted(behind), self.admin.describe_topic)
         held = await self.ask_each(
@@ -150,12 +154,18 @@ class Survey:
             sqs_dead_letters={k: each for k, each in dead.items() if not isinstance(each, int)},
             held_subscriptions=held,
             principal=principal,
+            transactions=transactions,
             gaps=tuple(self.gaps),
         )
 
     async def _groups(self) -> list[GroupDescription]:
         names = [each.name for each in await self.ask("groups", self.admin.list_groups) or ()]
         return list((await self.ask_each("group", names, self.admin.describe_group)).values())
+
+    async def _transactions(self, facts: Facts) -> Sequence[TransactionListing]:
+        if all(each.topic != TRANSACTIONS for each in facts.replicas):
+            return ()  # The cluster has never had any, and its nodes may not know the call.
+        return await self.ask("transactions", self.admin.list_transactions) or ()
 
     async def _queues(
         self,

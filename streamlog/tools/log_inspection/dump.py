@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError, Message
 
 from replication.types import METADATA_GROUP
 from streamlog.cluster.v1.metadata_pb2 import MetadataRecord
-from streamlog.model.batch import KAFKA_FORMAT_VERSION, BatchHeader
+from streamlog.model.batch import KAFKA_FORMAT_VERSION, TRANSACTIONAL, BatchHeader
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.kafka_records import records_of
 from streamlog.model.record_set import MalformedPayload
@@ -21,6 +21,7 @@ from streamlog.tools.log_inspection.segment_batches import (
     SegmentBatches,
     place_text,
 )
+from streamlog.v1 import batch_pb2
 
 
 def dump_file(file: CurrentFile, *, records: bool) -> Iterator[str | dict[str, Any]]:
@@ -63,6 +64,10 @@ def dump_file(file: CurrentFile, *, records: bool) -> Iterator[str | dict[str, A
                     header.producer_epoch,
                     header.base_sequence,
                 ]
+            if header.format_and_flags & TRANSACTIONAL and not header.control:
+                line["transactional"] = True
+            if header.control and (event := _transaction_event(batch.payload)) is not None:
+                line["transaction"] = event
             if (order := order_in(header, batch.frame, 0)) is not None:
                 line["order"] = _order(order, header.slot_bits)
             if records and not header.control:
@@ -86,6 +91,28 @@ def _order(order: Order, slot_bits: int) -> dict[str, Any]:
         "marks": [mark._asdict() for mark in order.marks],
         "erased_keys": len(order.erasure.digests) if order.erasure else 0,
     }
+
+
+def _transaction_event(payload: bytes) -> dict[str, Any] | None:
+    """Return a begin entry or a marker in its JSON form, or None for another control entry."""
+    record = batch_pb2.ControlRecord.FromString(payload)
+    if record.type == batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN:
+        begin = batch_pb2.TransactionBegin.FromString(record.body)
+        return {
+            "event": "begin",
+            "producer_id": begin.producer_id,
+            "producer_epoch": begin.producer_epoch,
+            "transactional_id": begin.transactional_id,
+            "serial": begin.serial,
+        }
+    if record.type == batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER:
+        marker = batch_pb2.TransactionMarker.FromString(record.body)
+        return {
+            "event": "commit" if marker.committed else "abort",
+            "producer_id": marker.producer_id,
+            "producer_epoch": marker.producer_epoch,
+        }
+    return None
 
 
 def _values(header: BatchHeader, payload: bytes, is_metadata: bool) -> list[dict[str, Any]]:

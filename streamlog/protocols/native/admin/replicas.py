@@ -8,7 +8,7 @@ from dataclasses import asdict
 from typing import Final, cast
 
 from replication.group import GroupHost, ReplicatedGroup
-from replication.ports import Disk
+from replication.ports import Clock, Disk
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP
 from streamlog.cluster.local_replicas import KIND
@@ -16,11 +16,11 @@ from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.problems import NodeProblems
 from streamlog.cluster.view import ClusterView
 from streamlog.partitions.cleaning_status import CleaningStatus
-from streamlog.partitions.orders import start_offset
+from streamlog.partitions.orders import has_holes, start_offset
+from streamlog.partitions.transaction_status import transaction_status
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.orders import NO_ORDER
 from streamlog.v1 import admin_service_pb2 as pb
 
 GROUPS_AT_ONCE: Final = 200
@@ -42,6 +42,7 @@ class ReplicaService:
         damage: DamageReports,
         problems: NodeProblems,
         cleaning_of: Callable[[ReplicatedGroup], CleaningStatus | None],
+        clock: Clock,
     ) -> None:
         self._node_id = node_id
         self._metadata = metadata
@@ -51,6 +52,7 @@ class ReplicaService:
         self._damage = damage
         self._problems = problems
         self._cleaning_of = cleaning_of
+        self._clock = clock
 
     async def describe(self, request: pb.DescribeReplicasRequest) -> pb.DescribeReplicasResponse:
         """List replicas by topic and partition. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
@@ -107,9 +109,8 @@ class ReplicaService:
 
     def _replica(self, topic: Topic, group: ReplicatedGroup) -> pb.ReplicaDescription:
         log, start = cast("GroupLog", group.log), start_offset(group)
-        order = log.orders[-1] if log.orders else NO_ORDER
-        rewritten_end = group.creation.offset_at(order.rewrite_below)
         cleaning = self._cleaning_of(group)
+        transactions = transaction_status(group, self._clock.wall_ms())
         return pb.ReplicaDescription(
             topic=topic.name,
             partition=group.creation.partition,
@@ -122,8 +123,11 @@ class ReplicaService:
             end_term=log.end.term,
             lost=group.log.needs_install,
             dense_offsets=group.creation.slot_bits > 0,
-            has_holes=topic.config.compacts or rewritten_end > start,
+            has_holes=topic.config.compacts or has_holes(group),
             cleaning=None if cleaning is None else pb.ReplicaCleaning(**asdict(cleaning)),
+            transactions=None
+            if transactions is None
+            else pb.ReplicaTransactions(**asdict(transactions)),
         )
 
     def _role(self, group: ReplicatedGroup) -> pb.ReplicaRole:

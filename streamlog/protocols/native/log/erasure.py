@@ -122,10 +122,13 @@ class ErasureService:
         )
         for log in store.logs_of(topic_id):
             if (order := orders.get(log.creation.partition)) is not None:
+                state = await self._state_of(log, order)
                 response.replicas.add(
                     partition=order.partition,
-                    state=await self._state_of(log, order),
+                    state=state,
                     before_offset=log.creation.offset_at(Position(order.position)),
+                    waits_for_transaction=state == pb.ERASURE_STATE_REWRITING
+                    and bool(log.records.holder_of(Position(order.position))),
                 )
         # These come last, because whatever removes a log meanwhile also requests a purge.
         response.deleting_replicas = store.is_deleting

@@ -17,7 +17,7 @@ from streamlog.tools.console.group_state import stall_now, state_of
 from streamlog.tools.console.search import consumer_of, record_at
 from streamlog.tools.console.surveys import Survey
 from streamlog.tools.console.visit import Page, Visit
-from streamlog.tools.doctor.stalls import Stall
+from streamlog.tools.doctor.stalls import Stall, transaction_remark
 
 
 async def group_list(visit: Visit) -> Response:
@@ -57,6 +57,7 @@ async def one_group(visit: Visit) -> Response:
         most=max((each.lag_records or 0 for each in partitions), default=0),
         stall=stall,
         state=state_of(group, stall),
+        transaction_remark=transaction_remark(group),
         held=held,
         history=history,
         charts=charts,

@@ -20,6 +20,7 @@ from streamlog.tools.doctor.checks import (
     partitions,
     queues,
     security,
+    transactions,
 )
 from streamlog.tools.doctor.facts import Facts
 from streamlog.tools.doctor.finding import Finding, Severity, Symptom
@@ -61,6 +62,8 @@ CHECKS: Final = (
           "The node does not serve these records until it has a copy from another replica."),
     Check(_CRITICAL, compaction.compaction_blocks_readers,
           "Consumers that are behind, or that start at the beginning, have to wait."),
+    Check(_CRITICAL, transactions.transaction_lost,
+          "It never times out. Committed readers of its partitions and groups wait until it is ended."),
     Check(_CRITICAL, security.certificate_expired,
           "New connections to the node fail, including connections from other nodes."),
     Check(_WARNING, nodes.node_down,
@@ -78,12 +81,17 @@ CHECKS: Final = (
           "When the disk is full, the node refuses new records."),
     Check(_WARNING, nodes.clock_wrong,
           "The node stops deleting records by age and ordering compactions, so its disk fills up."),
+    Check(_WARNING, transactions.transaction_holds_readers,
+          "Consumer groups and queues get no later records of these partitions, and compaction and"
+          " erasures wait."),
     Check(_WARNING, compaction.cleaner_failing,
           "The replica keeps growing, erasures do not finish, and it may have to refuse readers."),
     Check(_WARNING, compaction.cleaner_behind,
           "The replica keeps growing, erasures do not finish, and it may have to refuse readers."),
     Check(_WARNING, compaction.compaction_postponed,
           "All replicas of the partition keep growing."),
+    Check(_WARNING, transactions.aborted_transactions_near_limit,
+          "At the limit, no transaction can begin in the partition."),
     Check(_WARNING, security.certificate_expiring,
           "Once the certificate has expired, new connections to the node fail."),
     Check(_WARNING, groups.group_missed_records,

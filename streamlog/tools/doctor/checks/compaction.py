@@ -49,6 +49,8 @@ def _next_step(node_id: int, cleaning: ReplicaCleaning) -> str:
     if cleaning.failure:
         advice = _AFTER_FAILURE.get(cleaning.failure_reason, _AFTER_OTHER_FAILURE)
         return f"{advice} The cleaner tries again by itself."
+    if cleaning.waits_for_transaction:
+        return f"End the open transaction of {cleaning.waits_for_transaction}, which the pass waits for."
     if cleaning.partial_passes:
         return (
             f"Raise cleaner.memory.bytes on node {node_id}, and send it SIGHUP. The keys do not fit"

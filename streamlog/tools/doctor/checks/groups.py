@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from streamlog.model.settings.topic import DAY_MS, TopicConfig
 from streamlog.model.text import duration_text, records_text, size_text
+from streamlog.tools.doctor.checks.transactions import first_step
 from streamlog.tools.doctor.facts import Facts
 from streamlog.tools.doctor.finding import Symptom, command, first_of
 from streamlog.tools.doctor.replicas import counts_records
@@ -80,9 +81,15 @@ def group_near_retention(facts: Facts) -> Iterator[Symptom]:
         for each in _behind(group):
             if each.topic in configs and (near := _near(facts, each, configs[each.topic])):
                 behind, kept, setting = near
+                awaited = [each.topic] if each.held_by_transaction else []
                 yield Symptom(
                     f"group {group.name} is {behind} behind in {_name(each)}, which keeps {kept}",
-                    "Start more consumers, or faster ones. Until they have caught up, increase the"
+                    first_step(
+                        facts,
+                        awaited,
+                        "Start more consumers, or faster ones.",
+                    )
+                    + " Until the consumers have caught up, increase the"
                     " topic's retention if the disks have room.",
                     command("topic alter", each.topic, set=setting),
                 )
@@ -133,7 +140,7 @@ def group_stuck(facts: Facts) -> Iterator[Symptom]:
             yield _stuck_on(group, stall.cause)
         elif stall.partitions:
             waiting = sum(each.lag_records or 0 for each in stall.partitions)
-            is_bound = any(each.compacted for each in stall.partitions)
+            is_bound = any(each.lag_is_upper_bound for each in stall.partitions)
             yield Symptom(
                 f"group {group.name} is stuck in {first_of(map(_name, stall.partitions))}, where"
                 f" {records_text(waiting, is_bound)} waited for up to"

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from streamlog.model.access.entries import USER
 from streamlog.model.text import counted, duration_text
+from streamlog.tools.doctor.checks.transactions import first_step
 from streamlog.tools.doctor.facts import DEAD_LETTERS_MAX, Facts
 from streamlog.tools.doctor.finding import Symptom, command, first_of
 from streamlog.tools.doctor.subscriptions import HELD_MS
@@ -37,12 +38,15 @@ def queue_near_retention(facts: Facts) -> Iterator[Symptom]:
     for queue in sorted(facts.queues, key=lambda each: -each.retention_used_percent):
         if queue.retention_used_percent > RETENTION_PERCENT_MAX and not queue.holds_retention:
             bound = "up to " if queue.backlog_is_upper_bound else ""
+            has_work = queue.ready or queue.leased or queue.delayed
+            awaited = [] if has_work else [each.topic for each in queue.bindings]
             lost = f"; it has had {counted(queue.totals.deleted, 'message')} deleted before their delivery"
             yield Symptom(
                 f"queue {queue.name} has a backlog of {bound}{counted(queue.backlog, 'message')}, and the"
                 f" oldest has used up {queue.retention_used_percent}% of its topic's retention"
                 + (lost if queue.totals.deleted else ""),
-                "Start more workers. Until they have caught up, set hold.retention if the disks"
+                first_step(facts, awaited, "Start more workers.")
+                + " Until the workers have caught up, set hold.retention if the disks"
                 " have room, so that retention does not delete the queue's messages.",
                 command("queue alter", queue.name, set="hold.retention=true"),
             )

@@ -43,6 +43,7 @@ DESTROY = {
     ("topic", "delete"),
     ("topic", "trim"),
     ("schema", "delete"),
+    ("transaction", "abort"),
     ("topic", "erase"),
     ("topic", "add-partitions"),
     ("queue", "delete"),

@@ -33,6 +33,7 @@ NEEDED: dict[str, Any] = {
     "schema_id": 1,
     "splits": [],
     "subject": "s",
+    "transactional_id": "payer",
     "version": 1,
     "address": "one:1",
     "assignments": [],

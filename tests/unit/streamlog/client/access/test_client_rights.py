@@ -43,6 +43,7 @@ NAMES = {
     ResourceType.TOPIC: "orders",
     ResourceType.GROUP: "g",
     ResourceType.CLUSTER: "*",
+    ResourceType.TRANSACTIONAL_ID: "payer",
     ResourceType.SUBJECT: "*",
 }
 
@@ -62,6 +63,7 @@ OF_REGISTRY: dict[str, tuple[Any, ...]] = {
     "register_schema": ("RegisterSchema", "s", FIRST),
 }
 OF_ADMIN: dict[str, tuple[Any, ...]] = {
+    "abort_transaction": ("AbortTransaction", "payer"),
     "add_partitions": ("AddPartitions", "orders", 2),
     "alter_access": ("AlterAccess",),
     "alter_topic": ("AlterTopic", "orders"),
@@ -80,6 +82,7 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
     "describe_group": ("DescribeGroup", "g"),
     "describe_node": ("DescribeReplicas", ADDRESS),
     "describe_replicas": ("DescribeReplicas", "orders"),
+    "describe_transaction": ("DescribeTransaction", "payer"),
     "describe_topic": ("DescribeTopic", "orders"),
     "drain_node": ("SetNodeCondition", 1),
     "erase_keys": ("EraseKeys", "orders", ["k"]),
@@ -89,6 +92,7 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
     "list_groups": ("ListGroups",),
     "list_moves": ("ListMoves",),
     "list_offsets": ("ListOffsets", [PAIR], "latest"),
+    "list_transactions": ("ListTransactions",),
     "list_topics": ("ListTopics",),
     "metric_history": ("GetMetricHistory", "orders"),
     "move_partitions": ("MovePartitions", [PartitionAssignment(*PAIR, (1,))]),
@@ -123,6 +127,7 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "begin_maintenance": {"force": True},
     "create_queue": {"topic": "orders", "settings": {"dead.letter.topic": ""}},
     "create_topic": {"replication_factor": 1},
+    "list_transactions": {"include_idle": True},
     "force_recover": {"dry_run": True},
     "force_recover_cluster": {"dry_run": True},
 }
@@ -181,6 +186,16 @@ OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
 CALLS = {name: row[0].split() for name, row in (OF_ADMIN | OTHERS).items()}
 
 
+async def initialize(world: ClientWorld, name: str) -> None:
+    """Make a transactional id known to its coordinator."""
+    life, routing = world.node(1).life, world.parts(1).transactions.routing
+    assert life is not None
+    for work in (routing.locate(name), routing.call(name, lambda at: at.init(name, 1_000, ""))):
+        task = life.loop.create_task(work)
+        await asyncio.sleep(3)
+        task.result()
+
+
 async def carry_out(name: str, client: Client, address: str, receipt: str) -> Any:
     """No outcome waits for a timeout."""
     async with asyncio.timeout(8), client:
@@ -204,10 +219,18 @@ async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
     world: ClientWorld, name: str, as_node: bool
 ) -> None:
     rule = RULE[CALLS[name][0]]
-    is_list = name in {"list_topics", "list_groups", "list_queues", "list_subjects"}
+    is_list = name in {
+        "list_topics",
+        "list_groups",
+        "list_queues",
+        "list_subjects",
+        "list_transactions",
+    }
     rights = [*rule.needs, *filter(None, [rule.each])]
     if name in OF_REGISTRY:
         await world.admin.register_schema("s", FIRST)
+    if name in OF_ADMIN and "transaction" in name:
+        await initialize(world, "payer")
     if "group" in name:
         await world.admin.reset_group_offsets("g", {PAIR: 1}, create=True)
     if "queue" in name:

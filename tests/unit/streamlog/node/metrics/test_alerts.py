@@ -160,6 +160,18 @@ CASES = {
         ["logins_failed_total 0x55 11; @2 logins_failed_total 0x55 11"],
         ["logins_failed_total 0+1", "logins_failed_total 900"],
     ),
+    "TransactionHoldsReaders": (
+        ['transaction_oldest_open_seconds{topic="t"} 301'],
+        ['transaction_oldest_open_seconds{topic="t"} 299'],
+    ),
+    "AbortedTransactionsNearLimit": (
+        ['transactions_aborted_used_ratio{topic="t"} 0.6'],
+        ['transactions_aborted_used_ratio{topic="t"} 0.4'],
+    ),
+    "TransactionalIdsNearLimit": (
+        ["transactional_ids_used_ratio 0.6"],
+        ["transactional_ids_used_ratio 0.4"],
+    ),
     "GroupLagNearRetention": ([lag(501)], [lag(499), lag(10**9, topic="kept-for-ever")]),
     "GroupMembersStalled": (["groups_members_stalled 1"], ["groups_members_stalled 0"]),
     "GroupPartitionsUnowned": (["groups_partitions_unowned 1"], ["groups_partitions_unowned 0"]),

@@ -10,6 +10,7 @@ from typing import cast
 from replication.group import GroupHost
 from replication.ports import Disk
 from replication.types import METADATA_GROUP, GroupId, NodeId, Position
+from streamlog.adapters.clock import RealClock
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.view import ClusterView
 from streamlog.model.settings.topic import TopicConfig
@@ -62,6 +63,7 @@ class Node:
             self.damage,
             self.problems,
             lambda _: None,
+            RealClock(),
         )
 
     def report(self, group: int, start: int, end: int, *, of_snapshot: bool = False) -> None:

@@ -1,0 +1,211 @@
+"""The `streamlog transaction list`, `describe` and `abort` commands."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from streamlog.cli.command import Command, Group
+from streamlog.cli.confirm import confirm
+from streamlog.cli.operators.waiting import advised
+from streamlog.cli.options import DryRun, Yes
+from streamlog.cli.output import Cell, Output, OutputOption, counted, note, say, show, table
+from streamlog.cli.target import Target
+from streamlog.model.text import duration_text
+
+if TYPE_CHECKING:
+    from streamlog.client import (
+        Admin,
+        TransactionAbort,
+        TransactionDescription,
+        TransactionListing,
+        TransactionMember,
+    )
+
+TransactionalId = Annotated[str, typer.Argument(metavar="ID", help="The transactional id.")]
+_SEE_LIST: Final = "'streamlog transaction list --all' shows the transactional ids"
+_COLUMNS: Final = (
+    "transactional_id",
+    "state",
+    "open_ms",
+    "timeout_ms",
+    "partition_count",
+    "group_count",
+    "user",
+)
+
+
+async def list_transactions(
+    admin: Admin,
+    everything: Annotated[
+        bool, typer.Option("--all", help="Also list the ids that have no open transaction.")
+    ] = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """List the open transactions, oldest first.
+
+    The state is 'open' while a transaction runs. It is 'committing' or 'aborting' until all its
+    partitions and consumer groups know the outcome. A 'lost' transaction was left open by a forced
+    recovery, and never times out.
+    """
+    found = await admin.list_transactions(include_idle=everything)
+    rows = [_row(each) for each in sorted(found, key=lambda each: -each.open_ms)]
+    none = "there are no transactional ids" if everything else "no transaction is open"
+    show(rows, output, none=none, columns=_COLUMNS)
+
+
+async def describe(
+    admin: Admin, transactional_id: TransactionalId, output: OutputOption = Output.TABLE
+) -> None:
+    """Show a transaction with its partitions and groups.
+
+    Committed readers of a partition get no further than the transaction's first offset there. The
+    offsets that it has staged in a consumer group count only once it commits.
+    """
+    with advised(UNKNOWN_TRANSACTIONAL_ID=_SEE_LIST):
+        found = await admin.describe_transaction(transactional_id)
+    _note_unchecked(found)
+    parts = [table([_row(found.transaction)], (*_COLUMNS, "producer_id", "serial"))]
+    if found.members:
+        parts.append(table(list(map(_member_row, found.members))))
+    say("\n\n".join(parts), _content(found), output)
+
+
+async def abort(
+    admin: Admin,
+    target: Target,
+    transactional_id: TransactionalId,
+    lost_only: Annotated[
+        bool,
+        typer.Option("--lost", help="End only lost transactions, and spare a healthy running one."),
+    ] = False,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Abort a transaction, so that its readers can continue.
+
+    None of its records or offsets will count, and its producer gets the same error as after a
+    timeout. Only the transaction that the confirmation names is aborted, and never a later one.
+
+    The command also ends the id's lost transactions. Such a transaction may have been committed in
+    other partitions. If its coordinator still knows that, the commit is completed. Otherwise the rest
+    is aborted, and you must check the application's data.
+    """
+    with advised(UNKNOWN_TRANSACTIONAL_ID=_SEE_LIST):
+        result = await admin.abort_transaction(
+            transactional_id, lost_only=lost_only, validate_only=True
+        )
+        if (steps := _steps(result, done=False)) and not dry_run:
+            await confirm(f"{' and '.join(steps)} at {target.bootstrap}?", yes=yes)
+            result = await admin.abort_transaction(
+                transactional_id,
+                serial=result.before.transaction.serial if result.aborted else None,
+                lost_only=not result.aborted,
+            )
+            steps = _steps(result, done=True)
+    _note_unchecked(result.before)
+    lost = [each for each in result.before.members if each.lost]
+    if any(not each.commits for each in lost):
+        note(
+            "a lost transaction may have been committed elsewhere, so check the application's data"
+        )
+    text = f"{'would ' if dry_run else ''}{' and '.join(steps)}"
+    if not steps:
+        kind = "lost transaction" if lost_only else "transaction to abort"
+        text = f"{transactional_id} has no {kind}; its state is {result.before.transaction.state}"
+    content = {
+        "transactional_id": transactional_id,
+        "aborted": result.aborted,
+        "lost": list(map(asdict, lost)),
+        "dry_run": dry_run,
+    }
+    say(text, content, output)
+
+
+def _steps(result: TransactionAbort, *, done: bool) -> list[str]:
+    """Return a clause for each thing that the abort does, or has done."""
+    before, steps = result.before, []
+    name, aborts = before.transaction.transactional_id, "aborted" if done else "abort"
+    if result.aborted:
+        running = before.transaction
+        places = _places(running.partition_count, running.group_count)
+        age = duration_text(running.open_ms)
+        steps.append(
+            f"{aborts} the transaction of {name} (open for {age}{f' in {places}' if places else ''})"
+        )
+    for commits, verb in ((False, aborts), (True, "committed" if done else "commit")):
+        if lost := [each for each in before.members if each.lost and each.commits == commits]:
+            steps.append(f"{verb} the lost transaction of {name} in {_named_places(lost)}")
+    return steps
+
+
+def _named_places(members: Sequence[TransactionMember]) -> str:
+    partitions = sum(bool(each.topic) for each in members)
+    groups = sum(bool(each.group) for each in members)
+    if hidden := len(members) - partitions - groups:
+        return counted(partitions + groups + hidden, "place")
+    return _places(partitions, groups)
+
+
+def _places(partitions: int, groups: int) -> str:
+    counts = ((partitions, "partition"), (groups, "consumer group"))
+    return " and ".join(counted(count, noun) for count, noun in counts if count)
+
+
+def _note_unchecked(found: TransactionDescription) -> None:
+    if count := found.unchecked_partition_count:
+        note(
+            f"{counted(count, 'partition')} could not be searched for lost transactions, for lack of"
+            " a leader; 'streamlog doctor' says why"
+        )
+
+
+def _row(each: TransactionListing) -> dict[str, Any]:
+    row = asdict(each)
+    return row | {key: Cell(row[key], None) for key in _COLUMNS if not row[key]}
+
+
+def _member_row(each: TransactionMember) -> dict[str, Any]:
+    name = f"partition {each.topic}/{each.partition}" if each.topic else f"group {each.group}"
+    remark = "lost, but committed" if each.commits else "lost" if each.lost else None
+    return {
+        "member": name if each.topic or each.group else "(hidden or deleted)",
+        "first_offset": each.first_offset,
+        "remark": remark,
+    }
+
+
+def _content(found: TransactionDescription) -> dict[str, Any]:
+    return asdict(found.transaction) | {
+        "members": list(map(asdict, found.members)),
+        "unchecked_partition_count": found.unchecked_partition_count,
+    }
+
+
+TRANSACTION = Group(
+    "transaction",
+    "Inspect and abort transactions.",
+    Command(
+        "list",
+        list_transactions,
+        "streamlog transaction list",
+        "streamlog transaction list --all -o json",
+    ),
+    Command(
+        "describe",
+        describe,
+        "streamlog transaction describe payments-1",
+        "streamlog transaction describe payments-1 -o json",
+    ),
+    Command(
+        "abort",
+        abort,
+        "streamlog transaction abort payments-1 --dry-run",
+        "streamlog transaction abort payments-1 --yes",
+        "streamlog transaction abort payments-1 --lost --yes",
+    ),
+)

@@ -31,6 +31,7 @@ FILES: Final = (
     "log_service",
     "group_service",
     "admin_service",
+    "transaction_service",
     "queue_service",
     "schedule_service",
     "schema_service",

@@ -22,6 +22,8 @@ A permission on *subject* without a field is needed on all subjects (`*`). Whoev
 | for each entry | The node checks this permission for each topic, group, subject or transactional id separately. It refuses only that entry, or leaves it out of the response. |
 | quota | Every call counts toward the quota `calls_per_second`, and also toward the quota named here. Calls that count as changes are written to the audit log. |
 
+A Produce request that has a transactional id also needs WRITE on that id.
+
 A Kafka API that does the work of a native method also needs that method's permissions, even if its own row is empty.
 For example, Kafka's CreateTopics needs the permissions of CreateTopic.
 """

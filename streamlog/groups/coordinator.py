@@ -32,7 +32,7 @@ from consumer_groups.coordinator import queries
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.errors import GroupError
 from consumer_groups.errors import Reason as GroupReason
-from consumer_groups.records import Record
+from consumer_groups.records import Record, StagingEnded
 from consumer_groups.responses import (
     Changed,
     CommitsDecided,
@@ -64,7 +64,7 @@ from streamlog.groups.leading import Leading
 from streamlog.groups.machine import GroupMachine
 from streamlog.groups.sessions import MemberSession
 from streamlog.groups.waiting_commits import WaitingCommits
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
 _log = logging.getLogger(__name__)
@@ -183,9 +183,25 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         await self._execute(Leave(session.group, session.member_id, self._clock.wall_ms()))
 
     def assignment(self, session: MemberSession) -> tuple[MemberAssignment, MemberInfo]:
-        """Return the member's committed assignment and its description."""
+        """Return the committed assignment that the member is sent now, and its description.
+
+        A new grant carries the offset to start from. So it is withheld while an open transaction may
+        still change that offset.
+        """
         found = queries.assignment(self.state, session.group, session.member_id)
-        return found, self.state.groups[session.group].members[session.member_id].info
+        group = self.state.groups[session.group]
+        if unstable := group.unstable():
+            ready = tuple(
+                grant
+                for grant in found.assigned
+                if grant.partition not in unstable
+                or (*grant.partition, grant.epoch) in session.grants
+            )
+            if len(ready) < len(found.assigned) and self._lead is not None:
+                self._lead.awaiting_offsets.setdefault(session.group, {})[session] = None
+            found = replace(found, assigned=ready)
+        session.grants = {(*grant.partition, grant.epoch) for grant in found.assigned}
+        return found, group.members[session.member_id].info
 
     def topic_names(self, name: GroupName) -> dict[int, str]:
         """Return the names of the topics that the group reads, by id."""
@@ -232,25 +248,35 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         return cast("OffsetsRemoved", await self._execute(DeleteGroup(name))).count
 
     async def committed_offsets(
-        self, name: GroupName, partitions: Sequence[TopicPartition] | None
+        self, name: GroupName, partitions: Sequence[TopicPartition] | None, *, stable: bool = False
     ) -> tuple[dict[TopicPartition, Commit], tuple[TopicPartition, ...]]:
         """Return the commits of `partitions`, or of all partitions if it is None.
 
         The second result lists those of `partitions` that have no commit and must be read from the
-        start. Both are empty if the group does not exist.
+        start. Both are empty if the group does not exist. With `stable`, this raises
+        CONCURRENT_TRANSACTIONS while a transaction has staged one of the offsets.
         """
         catalog = self._catalogs.current()
         try:
-            return await self.read(
+            commits, from_start, group = await self.read(
                 lambda state: (
                     queries.committed(state, name, partitions),
                     queries.due_from_start(state, name, partitions or (), catalog),
+                    state.groups[name],
                 )
             )
         except GroupError as error:
             if error.reason is GroupReason.UNKNOWN_GROUP:
                 return {}, ()
             raise
+        unstable = group.unstable() if stable else frozenset()
+        if unstable and (partitions is None or not unstable.isdisjoint(partitions)):
+            raise StreamlogError(
+                Reason.CONCURRENT_TRANSACTIONS,
+                f"an open transaction may still change the offsets of group {name}; try again",
+                retry_after_ms=20,
+            )
+        return commits, from_start
 
     async def list_groups(self) -> tuple[queries.GroupListing, ...]:
         """Return all groups, sorted by name."""
@@ -360,6 +386,11 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
     def follow(self, leading: Leading, records: Sequence[Record], state: CoordinatorState) -> None:
         leading.follow(dict.fromkeys(record.group for record in records), state)
         leading.classic.follow(records)
+        if leading.awaiting_offsets:
+            for record in records:
+                if isinstance(record, StagingEnded):
+                    for session in leading.awaiting_offsets.pop(record.group, ()):
+                        session.tell_assignment()
         self._counters.applied(records)
 
     def machine_failed(self, failure: StateMachineFailed) -> None:

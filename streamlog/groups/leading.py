@@ -75,6 +75,8 @@ class Leading:
         self._deadlines = Deadlines(state, clock.monotonic_ms(), no_progress_ms or None)
         self._sessions: dict[GroupName, dict[MemberId, MemberSession]] = {}
         self._joining: dict[tuple[GroupName, InstanceId], MemberId] = {}
+        self.awaiting_offsets: dict[GroupName, dict[MemberSession, None]] = {}
+        """The sessions from which a grant is withheld, because a transaction has staged its offset."""
         self.commits = commits
         self.classic = ClassicWaits()
         self._sleeps_until_ms = float("inf")
@@ -141,6 +143,7 @@ class Leading:
         sessions = self._sessions.setdefault(name, {})
         before = sessions.get(member_id)
         if before is not None:
+            self.awaiting_offsets.get(name, {}).pop(before, None)
             before.end(
                 StreamlogError(
                     Reason.STREAM_REPLACED,
@@ -158,6 +161,7 @@ class Leading:
         if sessions is None or sessions.get(session.member_id) is not session:
             return
         del sessions[session.member_id]
+        self.awaiting_offsets.get(session.group, {}).pop(session, None)
         if not sessions:
             del self._sessions[session.group]
 

@@ -88,6 +88,7 @@ class MembershipService:
             )
         except Exception as error:
             raise coordinators.explain(found, error) from error
+        session.grants = {(each.topic_id, each.partition, each.grant_epoch) for each in join.grants}
         part = _Part(coordinators, found, session, stream)
         try:
             await run_duplex(part.read(), part.write(), drain=True)

@@ -128,7 +128,8 @@ class GroupService(ByListener):
                 {"value": str(len(wanted)), "maximum": str(PARTITIONS_PER_REQUEST_MAX)},
             )
         found, from_start = await self._coordinators.call(
-            name, lambda at: at.committed_offsets(name, wanted or None)
+            name,
+            lambda at: at.committed_offsets(name, wanted or None, stable=request.require_stable),
         )
         allows = self.permit.allows
         from_start = tuple(each for each in from_start if allows(each.topic_id))

@@ -27,6 +27,8 @@ class MemberSession:
         self.handled_count = -1
         """The highest progress count that the member has reported."""
         self.held = HeldRecords()
+        self.grants: set[tuple[int, int, int]] = set()
+        """The topic id, partition and epoch of each grant that the member has received."""
         self.ended = False
         self.reason: Exception | None = None
         """The error that ended the session, or None after a normal end."""

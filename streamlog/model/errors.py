@@ -326,8 +326,9 @@ class Reason(Enum):
     )
     CONCURRENT_TRANSACTIONS = ReasonInfo(
         UNAVAILABLE,
-        "The producer's last transaction is decided, but not all of its partitions know that yet.",
-        "Retry. If it lasts, one of those partitions has no leader.",
+        "The producer's last transaction is decided, but not all of its partitions know that yet."
+        " Or a transaction that has not ended may still change the requested offsets.",
+        "Retry. If it lasts, a partition has no leader, or that transaction's producer has died.",
         retriable=True,
     )
     TOO_MANY_TRANSACTIONAL_IDS = ReasonInfo(

@@ -71,6 +71,7 @@ PUBLIC_SERVICES: Final = (
     "streamlog.v1.RecordService",
     "streamlog.v1.GroupService",
     "streamlog.v1.AccessService",
+    "streamlog.v1.TransactionService",
     "streamlog.v1.QueueService",
     "streamlog.v1.ScheduleService",
     "streamlog.v1.SchemaService",

@@ -45,7 +45,7 @@ TIMESTAMP_MS_MAX: Final = 2**62 - 1
 _REFUSED_FLAGS: Final = (
     (APPEND_TIME, "append time is a topic setting, and a producer cannot request it"),
     (CONTROL, "only the leader writes control batches"),
-    (TRANSACTIONAL, "transactions are not supported by this version"),
+    (TRANSACTIONAL, "a transactional batch needs a request with a transactional id"),
     (HAS_DELETE_HORIZON, "only the broker sets the delete horizon"),
     (ENCRYPTED, "encrypted payloads are not supported by this version"),
 )
@@ -66,11 +66,13 @@ class BatchValidator:
         topic_id: int,
         max_batch_bytes: int,
         from_record_service: bool = False,
+        allowed_flags: int = 0,
     ) -> BatchDraft:
         """Validate the batch and return it as the draft of a frame of this topic.
 
         `from_record_service` means that a node built the batch from records it had parsed, so
-        it is not decompressed and parsed again.
+        it is not decompressed and parsed again. `allowed_flags` are accepted although producers
+        may not normally set them.
 
         Raises StreamlogError with BATCH_TOO_LARGE (the payload exceeds `max_batch_bytes`),
         CORRUPT_BATCH (wrong checksum), or INVALID_BATCH (anything else; the message names the value
@@ -79,7 +81,7 @@ class BatchValidator:
         payload = batch.payload
         check_size(payload, max_batch_bytes)
         draft = draft_from_message(batch, payload, topic_id)
-        _check_flags(draft.format_and_flags)
+        _check_flags(draft.format_and_flags & ~allowed_flags)
         _check_ranges(draft)
         checksum = payload_crc32c(draft, payload)
         if checksum != draft.payload_checksum:

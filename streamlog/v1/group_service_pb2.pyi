@@ -86,7 +86,7 @@ class MemberRequest(_message.Message):
     def __init__(self, join: _Optional[_Union[MemberJoin, _Mapping]] = ..., heartbeat: _Optional[_Union[MemberHeartbeat, _Mapping]] = ..., acknowledge: _Optional[_Union[MemberAcknowledge, _Mapping]] = ..., commit: _Optional[_Union[MemberCommit, _Mapping]] = ..., leave: _Optional[_Union[MemberLeave, _Mapping]] = ...) -> None: ...
 
 class MemberJoin(_message.Message):
-    __slots__ = ("group", "member_id", "instance_id", "topics", "pattern", "assignor", "session_timeout_ms", "rebalance_timeout_ms", "client_id", "member_epoch")
+    __slots__ = ("group", "member_id", "instance_id", "topics", "pattern", "assignor", "session_timeout_ms", "rebalance_timeout_ms", "client_id", "member_epoch", "grants")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -97,6 +97,7 @@ class MemberJoin(_message.Message):
     REBALANCE_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    GRANTS_FIELD_NUMBER: _ClassVar[int]
     group: str
     member_id: str
     instance_id: str
@@ -107,7 +108,18 @@ class MemberJoin(_message.Message):
     rebalance_timeout_ms: int
     client_id: str
     member_epoch: int
-    def __init__(self, group: _Optional[str] = ..., member_id: _Optional[str] = ..., instance_id: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., pattern: _Optional[str] = ..., assignor: _Optional[str] = ..., session_timeout_ms: _Optional[int] = ..., rebalance_timeout_ms: _Optional[int] = ..., client_id: _Optional[str] = ..., member_epoch: _Optional[int] = ...) -> None: ...
+    grants: _containers.RepeatedCompositeFieldContainer[HeldGrant]
+    def __init__(self, group: _Optional[str] = ..., member_id: _Optional[str] = ..., instance_id: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., pattern: _Optional[str] = ..., assignor: _Optional[str] = ..., session_timeout_ms: _Optional[int] = ..., rebalance_timeout_ms: _Optional[int] = ..., client_id: _Optional[str] = ..., member_epoch: _Optional[int] = ..., grants: _Optional[_Iterable[_Union[HeldGrant, _Mapping]]] = ...) -> None: ...
+
+class HeldGrant(_message.Message):
+    __slots__ = ("topic_id", "partition", "grant_epoch")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    GRANT_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    grant_epoch: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., grant_epoch: _Optional[int] = ...) -> None: ...
 
 class MemberHeartbeat(_message.Message):
     __slots__ = ("sequence", "member_epoch", "assigned_count", "handled_count", "held")
@@ -234,16 +246,18 @@ class CommitOffsetsResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class FetchOffsetsRequest(_message.Message):
-    __slots__ = ("group", "partitions", "page_size", "page_token")
+    __slots__ = ("group", "partitions", "page_size", "page_token", "require_stable")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_STABLE_FIELD_NUMBER: _ClassVar[int]
     group: str
     partitions: _containers.RepeatedCompositeFieldContainer[GroupPartition]
     page_size: int
     page_token: str
-    def __init__(self, group: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+    require_stable: bool
+    def __init__(self, group: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., require_stable: bool = ...) -> None: ...
 
 class FetchOffsetsResponse(_message.Message):
     __slots__ = ("offsets", "next_page_token", "from_start")

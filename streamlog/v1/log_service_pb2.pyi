@@ -194,12 +194,14 @@ class ProduceEntry(_message.Message):
     def __init__(self, request_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., expected_end_offset: _Optional[int] = ..., batch: _Optional[_Union[_batch_pb2.RecordBatch, _Mapping]] = ...) -> None: ...
 
 class ProduceRequest(_message.Message):
-    __slots__ = ("entries", "report_throttling")
+    __slots__ = ("entries", "report_throttling", "transactional_id")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     REPORT_THROTTLING_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[ProduceEntry]
     report_throttling: bool
-    def __init__(self, entries: _Optional[_Iterable[_Union[ProduceEntry, _Mapping]]] = ..., report_throttling: bool = ...) -> None: ...
+    transactional_id: str
+    def __init__(self, entries: _Optional[_Iterable[_Union[ProduceEntry, _Mapping]]] = ..., report_throttling: bool = ..., transactional_id: _Optional[str] = ...) -> None: ...
 
 class ProduceResult(_message.Message):
     __slots__ = ("request_id", "base_offset", "append_time_ms", "leader_term", "log_start_offset", "duplicate", "error", "offsets")

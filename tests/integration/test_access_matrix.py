@@ -51,6 +51,8 @@ SUBJECT, BASE = {"subject": "orders-value"}, {"schema_type": 1, "text": '"string
 PROPOSED = {**SUBJECT, "schema": {**BASE, "references": [{"name": "n", "subject": "base"}]}}
 READ_SUBJECT, SEE_SUBJECT = "READ subject orders-value", "DESCRIBE subject orders-value"
 READ_BASE, REGISTER = "READ subject base", "WRITE subject orders-value"
+PAYER, TRANSACT = {"transactional_id": "payer"}, "WRITE transactional_id payer"
+UNKNOWN = {**PAYER, "epoch": {"producer_id": 10**9}}
 ALTER, DESCRIBE = "ALTER cluster", "DESCRIBE cluster"
 ANYBODY, USERS, NODES = "anybody", "", "nodes"
 CASES: dict[str, tuple[str, dict[str, Any]]] = {
@@ -78,6 +80,10 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "ResetOffsets": (CONSUME, OFFSETS),
     "DeleteOffsets": (f"DELETE group billing, {READ}", PARTITIONS),
     "DeleteGroup": ("DELETE group billing", GROUP),
+    "FindTransactionCoordinator": ("DESCRIBE transactional_id payer", PAYER),
+    "InitTransactions": (TRANSACT, {**PAYER, "timeout_ms": 60_000}),
+    "StageOffsets": (f"{TRANSACT}, {CONSUME}", {**UNKNOWN, **OFFSETS}),
+    "EndTransaction": (TRANSACT, UNKNOWN),
     "CreateQueue": (DEFINE, DEFINED),
     "AlterQueue": (DEFINE, DEFINED),
     "DeleteQueue": ("DELETE group billing", QUEUE),
@@ -144,6 +150,8 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
 """Who may, and a request."""
 OF_THE_HANDLER = {
     "ResolveDeadLetters": "INVALID_REQUEST",
+    "StageOffsets": "PRODUCER_FENCED",
+    "EndTransaction": "PRODUCER_FENCED",
     "RemoveNode": "NODE_IN_USE",
     "ForceRecoverPartition": "RECOVERY_REFUSED",
     "ForceRecoverMetadata": "RECOVERY_REFUSED",
@@ -186,11 +194,15 @@ def outcome_of(method, data):
 class ClosedNode:
     def __init__(self, cluster, admin, channel):
         self._cluster, self._admin, self._channel, self._numbers = cluster, admin, channel, count()
-        self._almighty = self.user("ALL topic *", "ALL group *", "ALL subject *")
+        self._almighty = self.user(
+            "ALL topic *", "ALL group *", "ALL subject *", "ALL transactional_id *"
+        )
         admin.create_topic("orders", partitions=1)
         assert self.call(Method("Publish"), RECORD, self._almighty) == "OK"
         base, register = {"subject": "base", "schema": BASE}, Method("RegisterSchema")
         until(lambda: self.call(register, base, self._almighty) == "OK", "a subject")
+        init = Method("InitTransactions"), CASES["InitTransactions"][1], self._almighty
+        until(lambda: self.call(*init) == "OK", "a transactional id")
 
     def restore(self):
         """What methods delete."""

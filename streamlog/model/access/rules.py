@@ -94,6 +94,8 @@ a definition can make the queue drop messages.
 _READ_SUBJECT = _subject(_READ, "subject")
 _WRITE_SUBJECT = _subject(Operation.WRITE, "subject")
 _READ_REFERENCES = _subject(_READ, "schema.references.subject")
+WRITE_TRANSACTIONS: Final = _transactions(Operation.WRITE, "transactional_id")
+"""Produce and Kafka's InitProducerId need this too, if the request has a transactional id."""
 
 RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
     "streamlog.v1.RecordService": {
@@ -132,6 +134,14 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "ResetOffsets": _change(_group(_READ, "group"), _topic(_READ, "offsets.topic_id")),
         "DeleteOffsets": _change(_group(_DELETE, "group"), _topic(_READ, "partitions.topic_id")),
         "DeleteGroup": _change(_group(_DELETE, "group")),
+    },
+    "streamlog.v1.TransactionService": {
+        "FindTransactionCoordinator": Rule((_transactions(_DESCRIBE, "transactional_id"),)),
+        "InitTransactions": Rule((WRITE_TRANSACTIONS,)),
+        "StageOffsets": Rule(
+            (WRITE_TRANSACTIONS, _group(_READ, "group"), _topic(_READ, "offsets.topic_id"))
+        ),
+        "EndTransaction": Rule((WRITE_TRANSACTIONS,)),
     },
     "streamlog.v1.QueueService": {
         "CreateQueue": _change(*_DEFINE_QUEUE),
@@ -268,8 +278,6 @@ _ADMINISTRATOR = Rule(_ALTER_CLUSTER.needs)
 _NATIVE = Rule()
 """The handler calls native methods as the user, so their entries in `RULES` apply."""
 _MEMBER = Rule((_group(_READ, "group_id"),))
-WRITE_TRANSACTIONS: Final = _transactions(Operation.WRITE, "transactional_id")
-"""InitProducerId and Produce need this too, if the request has a transactional id."""
 DESCRIBE_TRANSACTIONS: Final = _transactions(_DESCRIBE)
 """FindCoordinator needs this for a transactional id."""
 DESCRIBE_GROUP: Final = _group(_DESCRIBE)

@@ -30,6 +30,7 @@ from streamlog.protocols.native.log.produce import ProduceService
 from streamlog.protocols.native.log.service import log_service
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.protocols.native.records.service import RecordService
+from streamlog.protocols.native.transactions import TransactionService
 from streamlog.queues.queues import Queues
 from streamlog.registry.coordinator import Registry
 from streamlog.registry.service import SchemaService
@@ -71,7 +72,7 @@ class NativeApi:
         self.group_watch = GroupWatch(
             consumer_groups, GroupLagReader(data.leader_calls), view, clock
         )
-        produce = ProduceService(settings, data, clock)
+        produce = ProduceService(settings, data, clock, transactions.writes)
         fetch = FetchService(data, lambda: store.appended_bytes)
         erasure = ErasureService(settings, ports, view, metadata, data, store, queues.evict_topic)
         log = log_service(
@@ -101,6 +102,9 @@ class NativeApi:
             log,
             admin,
             groups.service(handlers),
+            TransactionService(
+                node_id, view, raft, clock, transactions, groups.routing, consumer_groups.catalogs
+            ).service(handlers),
             AccessService(cluster, settings.now.authentication, login).service(handlers),
             self.records.service(handlers),
             *queues.services(handlers),

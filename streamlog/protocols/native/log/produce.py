@@ -2,7 +2,8 @@
 
 One task reads, validates and proposes batches. Commit callbacks build the results, and
 `serving.results` sends them. Nothing waits for a commit, so a stream accepts as many batches as its
-byte budget allows, and many streams share one fsync of the journal.
+byte budget allows, and many streams share one fsync of the journal. The batches of a transaction pass
+through `transactional` first.
 
 Invariants:
 - The results of one partition, including refusals, are sent in the order of its requests.
@@ -20,6 +21,7 @@ from functools import partial
 
 from replication.errors import ReplicationError
 from replication.ports import Clock, PrincipalKind, ServerStream
+from streamlog.model.batch import TRANSACTIONAL
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.append import PendingAppend
@@ -27,10 +29,12 @@ from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.proposer import Append
 from streamlog.partitions.record_ids import topic_holder
+from streamlog.protocols.native.log.transactional import Admissions, Arrival
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.error_mapping import parse, to_proto
 from streamlog.serving.results import Results
 from streamlog.storage.validation import BatchValidator
+from streamlog.transactions.transactions import TransactionalWrites
 from streamlog.v1 import log_service_pb2
 
 ENTRIES_PER_REQUEST_MAX = 1_000
@@ -57,8 +61,10 @@ class _Unanswered:
 class ProduceService:
     """Serves Produce streams."""
 
-    def __init__(self, settings: LiveSettings, data: DataPlane, clock: Clock) -> None:
-        self.settings, self.data, self.clock = settings, data, clock
+    def __init__(
+        self, settings: LiveSettings, data: DataPlane, clock: Clock, writes: TransactionalWrites
+    ) -> None:
+        self.settings, self.data, self.clock, self.writes = settings, data, clock, writes
         self.validator = BatchValidator()
 
     async def serve(self, stream: ServerStream) -> None:
@@ -76,13 +82,19 @@ class _ProduceStream:
             stream, log_service_pb2.ProduceResponse
         )
         self._from_record_service = stream.call.principal.kind is PrincipalKind.NODE
-        self._user = stream.call.principal.user
+        self._call, self._user = stream.call, stream.call.principal.user
+        self._admissions: Admissions | None = None
+        """From the first request with a transactional id on, all batches go through this."""
 
     async def run(self) -> None:
         try:
             await self._results.serve(self._read())
         finally:
             self._data.counters.stream_budget_waits += self._budget.waits
+            if self._admissions is not None:
+                for arrival in self._admissions.abandon():
+                    self._data.produce_budget.give(arrival.size_bytes, self._user)
+                await self._admissions.stop()
 
     # Reading.
 
@@ -95,7 +107,10 @@ class _ProduceStream:
                     f"a ProduceRequest holds {len(request.entries)} entries, "
                     f"1 to {ENTRIES_PER_REQUEST_MAX} are allowed",
                 )
-            received_ms = self._service.clock.monotonic_ms()
+            received_ms, name = self._service.clock.monotonic_ms(), request.transactional_id
+            if name and self._admissions is None:
+                writes = self._service.writes
+                self._admissions = Admissions(self._call, self._data, writes, self._admitted)
             for count, entry in enumerate(request.entries, start=1):
                 size = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES
                 await self._budget.take(size)
@@ -104,28 +119,45 @@ class _ProduceStream:
                 except asyncio.CancelledError:
                     self._budget.give(size)
                     raise
-                self._accept(entry, size, received_ms)
+                self._results.expect()
+                if self._admissions is None:
+                    self._accept(entry, size, received_ms)
+                else:
+                    self._admissions.add(Arrival(entry, size, received_ms, name))
                 if count % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
 
+    def _admitted(self, arrival: Arrival, refusal: StreamlogError | None) -> None:
+        entry, size_bytes, received_ms, name = arrival
+        self._accept(entry, size_bytes, received_ms, TRANSACTIONAL if name else 0, refusal)
+
     def _accept(
-        self, entry: log_service_pb2.ProduceEntry, size_bytes: int, received_ms: float
+        self,
+        entry: log_service_pb2.ProduceEntry,
+        size_bytes: int,
+        received_ms: float,
+        allowed_flags: int = 0,
+        refusal: StreamlogError | None = None,
     ) -> None:
         key = (entry.topic_id, entry.batch.partition)
         partition: Partition | None = None
         try:
-            partition = self._partitions.find_leader(*key)
-            pending = self._append(partition, entry)
+            if refusal is None:
+                partition = self._partitions.find_leader(*key)
+                pending = self._append(partition, entry, allowed_flags)
+            else:
+                pending = PendingAppend(Append(None, error=refusal))
         except (StreamlogError, ReplicationError) as error:
             pending = PendingAppend(Append(None, error=self._explain(partition, error)))
-        self._results.expect()
         queue = self._queues.get(key)
         if queue is None:
             queue = self._queues[key] = deque()
         queue.append(_Unanswered(entry.request_id, size_bytes, partition, pending, received_ms))
         pending.when_settled(partial(self._answer_settled, key))
 
-    def _append(self, partition: Partition, entry: log_service_pb2.ProduceEntry) -> PendingAppend:
+    def _append(
+        self, partition: Partition, entry: log_service_pb2.ProduceEntry, allowed_flags: int
+    ) -> PendingAppend:
         appender = self._data.appender
         config = appender.config_of(entry.topic_id)
         draft = self._service.validator.validate(
@@ -133,6 +165,7 @@ class _ProduceStream:
             topic_id=entry.topic_id,
             max_batch_bytes=config.max_batch_bytes,
             from_record_service=self._from_record_service,
+            allowed_flags=allowed_flags,
         )
         expected = entry.expected_end_offset if entry.HasField("expected_end_offset") else None
         holder = topic_holder(entry.topic_id) if self._from_record_service else self._user

@@ -1,0 +1,138 @@
+"""Admits the batches of one Produce stream into their transactions.
+
+A transaction's first batch in a partition needs the consent of the transaction's coordinator. That
+batch is set aside meanwhile, together with the partition's later batches, and the stream is read on.
+
+Invariants:
+- The batches of a partition are passed on in the order of their arrival.
+- A transactional batch is passed on without a refusal only if its producer id has a transaction of
+  the request's transactional id open in the partition. Knowing a producer id is therefore not enough.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import NamedTuple
+
+from replication.errors import ReplicationError
+from replication.ports import Call
+from replication.tasks import TaskOwner
+from streamlog.access.permit import require
+from streamlog.model.access.rules import WRITE_TRANSACTIONS
+from streamlog.model.batch import DEDUPLICATE, HAS_PRODUCER, TRANSACTIONAL
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import PartitionId
+from streamlog.partitions.data_plane import DataPlane, log_task_failure
+from streamlog.partitions.partition import Partition
+from streamlog.transactions.state import Producer
+from streamlog.transactions.transactions import TransactionalWrites, Writer
+from streamlog.v1.log_service_pb2 import ProduceEntry
+
+
+class Arrival(NamedTuple):
+    """A batch that has been read from the stream, and holds its share of the byte budgets."""
+
+    entry: ProduceEntry
+    size_bytes: int
+    received_ms: float
+    transactional_id: str
+    """It is empty for a plain batch, which may have to wait behind a transactional one."""
+
+
+class Admissions:
+    """Passes each batch to `accept`, with the reason for refusing it or with None."""
+
+    def __init__(
+        self,
+        call: Call,
+        data: DataPlane,
+        writes: TransactionalWrites,
+        accept: Callable[[Arrival, StreamlogError | None], None],
+    ) -> None:
+        self._call, self._writes, self._accept = call, writes, accept
+        self._appender, self._partitions = data.appender, data.partitions.for_call(call)
+        self._waiting: dict[PartitionId, deque[Arrival]] = {}
+        self._tasks = TaskOwner(log_task_failure)
+
+    def add(self, arrival: Arrival) -> None:
+        """Pass the batch on, now or when it is its turn. This never waits."""
+        key = arrival.entry.topic_id, arrival.entry.batch.partition
+        if (waiting := self._waiting.get(key)) is not None:
+            waiting.append(arrival)
+            return
+        try:
+            question = self._question(arrival)
+        except StreamlogError as refusal:
+            self._accept(arrival, refusal)
+            return
+        if question is None:
+            self._accept(arrival, None)
+        else:
+            self._waiting[key] = deque([arrival])
+            self._tasks.start(self._admit_waiting(key), "admission to a transaction")
+
+    def abandon(self) -> list[Arrival]:
+        """Return the batches that are still waiting, and never pass them on."""
+        abandoned = [arrival for waiting in self._waiting.values() for arrival in waiting]
+        self._waiting.clear()
+        return abandoned
+
+    async def stop(self) -> None:
+        """Cancel the open questions. Call this right after `abandon`, without waiting in between."""
+        await self._tasks.stop()
+
+    async def _admit_waiting(self, key: PartitionId) -> None:
+        waiting = self._waiting[key]
+        refused: tuple[Writer, StreamlogError] | None = None
+        while waiting:
+            refusal = None
+            try:
+                if (question := self._question(waiting[0])) is not None:
+                    partition, writer = question
+                    # The batches behind a refused one share its answer, which may have been slow.
+                    if refused is None or refused[0] != writer:
+                        refused = await self._ask(partition, writer)
+                    refusal = refused[1] if refused is not None else None
+            except StreamlogError as error:
+                refusal = error
+            if self._waiting.get(key) is not waiting:
+                return
+            self._accept(waiting.popleft(), refusal)
+        del self._waiting[key]
+
+    async def _ask(
+        self, partition: Partition, writer: Writer
+    ) -> tuple[Writer, StreamlogError] | None:
+        try:
+            await self._writes.admit(partition, writer)
+        except (StreamlogError, ReplicationError, TimeoutError) as error:
+            return writer, self._partitions.explain(partition, error)
+        return None
+
+    def _question(self, arrival: Arrival) -> tuple[Partition, Writer] | None:
+        """Return what the coordinator must be asked, if anything. Raises StreamlogError."""
+        entry, batch, name = arrival.entry, arrival.entry.batch, arrival.transactional_id
+        if not name:
+            return None
+        require(self._call, WRITE_TRANSACTIONS, name)
+        _check_transactional(entry)
+        partition = self._partitions.find_leader(entry.topic_id, batch.partition)
+        if partition.transactions.is_open(name, batch.producer_id, batch.producer_epoch):
+            return None
+        self._appender.config_of(entry.topic_id)  # This refuses internal topics.
+        producer = Producer(batch.producer_id, batch.producer_epoch)
+        return partition, Writer(name, producer, adds_itself=True)
+
+
+def _check_transactional(entry: ProduceEntry) -> None:
+    flags, needed = entry.batch.format_and_flags, TRANSACTIONAL | HAS_PRODUCER
+    if flags & needed != needed:
+        why = f"the request has a transactional id, so each batch needs the flags {needed:#x}"
+    elif flags & DEDUPLICATE:
+        why = "a transactional batch cannot have record ids, which an abort would not release"
+    elif entry.HasField("expected_end_offset"):
+        why = "a transactional batch cannot have an expected_end_offset"
+    else:
+        return
+    raise StreamlogError(Reason.INVALID_BATCH, why)

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
         OffsetOutOfRange,
         PermissionDenied,
         PositionUnknown,
+        ProducerFenced,
         QueueExists,
         QueueUnknown,
         RecordRejected,
@@ -53,6 +54,8 @@ if TYPE_CHECKING:
         TopicExists,
         TopicNotLoaded,
         TopicUnknown,
+        TransactionAborted,
+        TransactionOutcomeUnknown,
         VersionNotSupported,
         WrongUse,
     )
@@ -126,6 +129,8 @@ if TYPE_CHECKING:
     from streamlog.client.splits import Split
     from streamlog.client.tables.table import Table
     from streamlog.client.tables.watch import TableChange, TableWatch
+    from streamlog.client.transactions.pipeline import Pipeline
+    from streamlog.client.transactions.transaction import Transaction
     from streamlog.model.access.entries import (
         AccessDecision,
         Acl,
@@ -202,9 +207,11 @@ __all__ = [
     "PartitionMove",
     "PeekedMessage",
     "PermissionDenied",
+    "Pipeline",
     "PositionReset",
     "PositionUnknown",
     "Producer",
+    "ProducerFenced",
     "Queue",
     "QueueDescription",
     "QueueExists",
@@ -254,10 +261,13 @@ __all__ = [
     "TopicPartition",
     "TopicRates",
     "TopicUnknown",
+    "Transaction",
     "TransactionAbort",
+    "TransactionAborted",
     "TransactionDescription",
     "TransactionListing",
     "TransactionMember",
+    "TransactionOutcomeUnknown",
     "User",
     "VersionNotSupported",
     "Worker",
@@ -295,6 +305,8 @@ _LOADED_LATE: Final = (
     ".reading",
     ".tables.watch",
     ".tables.table",
+    ".transactions.transaction",
+    ".transactions.pipeline",
     ".client",
 )
 """These modules are imported when a name is first used, in this order, until one of them has it."""

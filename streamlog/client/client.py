@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Self, TypeVar
 from weakref import WeakSet, proxy
@@ -33,6 +33,7 @@ from streamlog.client.records import ConsumerRecord
 from streamlog.client.security import Security
 from streamlog.client.splits import Split, checked_splits
 from streamlog.client.tables.table import Table
+from streamlog.client.transactions.pipeline import Pipeline
 from streamlog.client.transport import Environment
 
 MadeT = TypeVar("MadeT", Producer, Consumer, Admin, Queue, Table)
@@ -119,6 +120,71 @@ class Client(ScheduleOperations):
             A new consumer. Enter it as a context manager before you read from it.
         """
         return self._make(Consumer, options)
+
+    def pipeline(
+        self,
+        source: str | Sequence[str],
+        target: str,
+        function: Callable[[ConsumerRecord], Any],
+        *,
+        group: str,
+        instance_id: str = "",
+        max_records: int = 1_000,
+        transaction_timeout_ms: Milliseconds = 10_000,
+        consumer_options: Mapping[str, Any] | None = None,
+        producer_options: Mapping[str, Any] | None = None,
+    ) -> Pipeline:
+        """Create a pipeline that transforms records from one topic into another, exactly once.
+
+        The results of each record reach the target once, whichever processes crash. The function
+        itself may see a record again, so it should have no other effects.
+
+        Args:
+            source: The name of the topic to read, or several names.
+            target: The name of the topic to write.
+            function: A function that takes a `ConsumerRecord`. It returns None to write nothing, a
+                value to write under the record's key, or a tuple as in `Producer.send_many`. It can
+                also return a list of values and tuples, or yield them. With asyncio, it may be a
+                coroutine function.
+            group: The consumer group. Pipelines with the same group share the source's partitions.
+            instance_id: A name for this instance that stays the same across restarts. A restarted
+                instance then resumes at once, without waiting for timeouts. The transactional id is
+                GROUP-INSTANCE_ID, and by default has a random ending.
+            max_records: The most source records in one transaction, 1 to 1,000,000 (default 1,000).
+            transaction_timeout_ms: How long writing a batch may take (default 10,000 ms). An
+                instance that dies holds the target's readers up for at most this long.
+            consumer_options: Keyword arguments of `Consumer`, such as `value_deserializer`. Here
+                `session_timeout_ms` is 10,000 by default.
+            producer_options: Keyword arguments of `Producer`, such as `value_serializer`.
+
+        Returns:
+            The pipeline. Call its `run` method.
+
+        Raises:
+            TypeError: An argument has the wrong type.
+            ValueError: An argument is out of range, or an option is one that the pipeline sets.
+
+        Example:
+            ```python
+            def shout(record):
+                return record.value.upper()
+
+            pipeline = client.pipeline("orders", "loud-orders", shout, group="shouting")
+            await pipeline.run()
+            ```
+        """
+        return Pipeline(
+            self,
+            source,
+            target,
+            function,
+            group=group,
+            instance_id=instance_id,
+            max_records=max_records,
+            transaction_timeout_ms=transaction_timeout_ms,
+            consumer_options=consumer_options,
+            producer_options=producer_options,
+        )
 
     def table(self, topic: str, **options: Any) -> Table:
         """Create a local, read-only view of a compacted topic that follows its changes.

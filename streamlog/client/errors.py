@@ -337,6 +337,30 @@ class CommitRefused(ClientError):
         )
 
 
+class TransactionAborted(ClientError):
+    """A transaction was aborted, so none of its records or offsets count.
+
+    The failure that caused this is the `__cause__`. If `retriable` is set, the same work may succeed
+    in another transaction of the same producer.
+    """
+
+
+class TransactionOutcomeUnknown(ClientError):
+    """A commit was requested but not confirmed, so the transaction may or may not count.
+
+    Do not repeat the work before `Transaction.resolve` has returned False.
+    """
+
+
+class ProducerFenced(ClientError):
+    """A newer producer has the same transactional id. This error is fatal.
+
+    Nothing of the transaction that raised it counts.
+    """
+
+    fatal = True
+
+
 class ClientDefect(ClientError):
     """A bug in the client ended one of its tasks. All waiting calls fail with this error."""
 

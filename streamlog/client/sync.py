@@ -58,6 +58,7 @@ from streamlog.client.callbacks import call_plain
 from streamlog.client.consume import consumer as aio_consumer
 from streamlog.client.errors import ClientClosed, ClientError, WrongUse
 from streamlog.client.groups import worker as aio_worker
+from streamlog.client.groups.calls import OffsetsToCommit
 from streamlog.client.groups.options import MembershipView
 from streamlog.client.groups.worker import Key, Verdict
 from streamlog.client.handler_threads import HandlerThreads, thread_count
@@ -78,6 +79,9 @@ from streamlog.client.tables import table as aio_table
 from streamlog.client.tables import watch as aio_watch
 from streamlog.client.tables.contents import EVERY_KEY
 from streamlog.client.tables.watch import TableChange
+from streamlog.client.transactions import pipeline as aio_pipeline
+from streamlog.client.transactions import transaction as aio_transaction
+from streamlog.client.transactions.session import Outcome
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -86,11 +90,13 @@ __all__ = [
     "Admin",
     "Client",
     "Consumer",
+    "Pipeline",
     "Producer",
     "Queue",
     "Reading",
     "Table",
     "TableWatch",
+    "Transaction",
     "Worker",
 ]
 
@@ -447,6 +453,10 @@ class Producer(_Blocking, aio=aio_producer.Producer):
     send = _waits(aio_producer.Producer.send)
     append_batch = _waits(aio_producer.Producer.append_batch)
 
+    @documented_as(aio_producer.Producer.transaction)
+    def transaction(self) -> Transaction:
+        return Transaction(self._worker.call(self._aio.transaction), self)
+
     @property
     def sent_bytes(self) -> int:
         """The compressed size of all batches sent so far. A retried batch counts again."""
@@ -577,6 +587,127 @@ class Producer(_Blocking, aio=aio_producer.Producer):
                 self._worker.run(self._handover.close(timeout_ms))
             finally:
                 self._worker.close()
+
+
+class Transaction:
+    """Records and consumer group offsets that count together or not at all.
+
+    Get one from `Producer.transaction`, and use it once as a context manager. Leaving the block
+    commits the transaction, and an exception or Ctrl-C aborts it. If a call of the transaction fails
+    or is interrupted, the transaction is aborted even if you catch that error.
+
+    Example:
+        ```python
+        payments = client.producer(transactional_id="payments-1")
+        with payments.transaction() as tx:
+            tx.send("orders", b"-5", key=b"alice")
+            tx.send("orders", b"+5", key=b"bob")
+        print(tx.outcome)
+        ```
+    """
+
+    def __init__(self, aio: aio_transaction.Transaction, producer: Producer) -> None:
+        self._aio, self._producer = aio, producer
+        self._worker = producer._worker  # noqa: SLF001  # of this module
+
+    resolve = _waits(aio_transaction.Transaction.resolve)
+
+    @property
+    def outcome(self) -> Outcome:
+        """The state of the transaction: "open", "committed", "aborted" or "unknown".
+
+        It is "unknown" from the request to commit until the coordinator's answer.
+        """
+        if self._worker.is_closed:
+            return self._aio.outcome
+        return self._worker.call(lambda: self._aio.outcome)  # This follows an interrupted call.
+
+    def __enter__(self) -> Self:
+        try:
+            self._worker.run(self._aio._enter(threading.get_ident()))  # noqa: SLF001
+        except WrongUse:
+            raise  # It may be entered twice, and then its first block goes on.
+        except BaseException:
+            self._leave()
+            raise
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        try:
+            if error is None or not self._worker.is_closed:
+                self._worker.run(self._aio.__aexit__(kind, error, None))
+        finally:
+            self._leave()
+
+    def _leave(self) -> None:
+        """Pass the producer's turn on, also if Ctrl-C came before a call had reached the loop."""
+        self._worker.stop_soon(self._aio._leave)  # noqa: SLF001
+
+    @contextmanager
+    def _call(self) -> Iterator[None]:
+        """Prevent the commit if a call fails in the caller's thread, where the loop cannot see it."""
+        try:
+            yield
+        except BaseException as error:
+            self._worker.stop_soon(partial(self._aio._fail, error))  # noqa: SLF001
+            raise
+
+    @_like(aio_transaction.Transaction.send)
+    def send(self, *args: Any, **kwargs: Any) -> None:
+        with self._call():
+            self._worker.run(self._aio.send(*args, **kwargs))
+
+    @documented_as(aio_transaction.Transaction.send_many)
+    def send_many(self, topic: str, records: Iterable[Any]) -> int:
+        with self._call():
+            if not isinstance(records, Iterable) or isinstance(records, str | BYTES_LIKE):
+                return self._worker.run(self._aio.send_many(topic, records))
+            count, iterator = 0, iter(records)
+            while chunk := list(islice(iterator, CHUNK_RECORDS)):
+                count += self._worker.run(self._aio.send_many(topic, chunk))
+            return count
+
+    @documented_as(aio_transaction.Transaction.commit_offsets)
+    def commit_offsets(self, consumer: Consumer, offsets: OffsetsToCommit | None = None) -> None:
+        with self._call():
+            self._worker.run(self._aio.commit_offsets(_parts_of("consumer", consumer)[1], offsets))
+
+
+class Pipeline:
+    """Applies a function to the records of some topics, and writes the results exactly once.
+
+    Get one from `Client.pipeline`. It runs once. The function runs in a thread
+    of its own, so it may block and may use blocking clients. Ctrl-C and SIGTERM end `run` when the
+    current batch is finished.
+
+    Example:
+        ```python
+        client.pipeline("orders", "order-copies", lambda r: r.value, group="copying").run()
+        ```
+    """
+
+    def __init__(self, aio: aio_pipeline.Pipeline, client: Client) -> None:
+        self._aio, self._client = aio, client
+        self._worker = client._worker  # noqa: SLF001  # of this module
+        self._function = aio._function  # noqa: SLF001
+        check_functions(coroutines=False, function=self._function)
+
+    @documented_as(aio_pipeline.Pipeline.run)
+    def run(self) -> None:
+        with HandlerThreads("streamlog pipeline") as threads:
+            transform = partial(threads.call, self._apply)
+            self._worker.run_worker(self._aio._run(transform), self._aio.stop)  # noqa: SLF001
+
+    def stop(self) -> None:
+        """End `run` when the current batch is finished. Any thread may call this."""
+        self._worker.stop_soon(self._aio.stop)
+
+    def _apply(self, records: list[ConsumerRecord]) -> list[Any]:
+        return [
+            output
+            for record in records
+            for output in aio_pipeline.outputs_of(record, call_plain(self._function, record))
+        ]
 
 
 class Queue(_Blocking, aio=aio_queue.Queue):
@@ -925,6 +1056,11 @@ class Client(_Blocking, aio=aio_client.Client):
     @documented_as(aio_client.Client.consumer)
     def consumer(self, **options: Any) -> Consumer:
         return self._own(Consumer, options)
+
+    @_like(aio_client.Client.pipeline)
+    def pipeline(self, *args: Any, **kwargs: Any) -> Pipeline:
+        self._worker.check()
+        return Pipeline(self._aio.pipeline(*args, **kwargs), self)
 
     @documented_as(aio_client.Client.table)
     def table(self, topic: str, **options: Any) -> Table:

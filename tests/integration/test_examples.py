@@ -45,6 +45,7 @@ EXAMPLES = {
         "balance: 10",
     ],
     "group_work": ["20 parcels sorted by 2 members", "10 more by the one that stayed"],
+    "bank": ["2000 transfers are booked", "the total was always 100000"],
     "blocking_script": ["first: 4500 cents", "then: 14500 cents"],
     "price_table": ["tea: 250 -> 280", "coffee: 300 -> None", "now: {'tea': 280}"],
 }

@@ -23,6 +23,7 @@ from streamlog.client.groups.options import (
 from streamlog.client.records import ConsumerRecord, TopicPartition
 
 if TYPE_CHECKING:
+    from streamlog.client.groups.committing import Staging
     from streamlog.client.groups.consumer_group import ConsumerGroup
     from streamlog.client.groups.member import Lease
     from streamlog.client.groups.rebalance import Listener
@@ -110,6 +111,8 @@ class GroupCalls(PositionCalls):
         self, partitions: Iterable[tuple[str, int]]
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         """Return the consumer group's committed offsets.
+
+        The call waits while an open transaction may still change one of them.
 
         Args:
             partitions: The partitions, as (topic, number) pairs.
@@ -210,6 +213,11 @@ class GroupCalls(PositionCalls):
         self._source.settle()
         if self._group is not None:
             self._group.take_back(record)
+
+    async def _staging(self, offsets: OffsetsToCommit | None) -> Staging:
+        """Return the offsets for `Transaction.commit_offsets`."""
+        self._check_usable()
+        return await self._of_group("commit_offsets").committing.staging(_by_pair(offsets))
 
     def _of_group(self, what: str) -> ConsumerGroup:
         if self._group is None:

@@ -41,6 +41,7 @@ class CommittedOffsets:
             partitions=[
                 pb.GroupPartition(topic_id=topic_id, partition=number) for topic_id, number in names
             ],
+            require_stable=True,
         )
         found: dict[TopicPartition, OffsetAndMetadata] = {}
         from_start: list[TopicPartition] = []

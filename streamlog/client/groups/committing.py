@@ -10,14 +10,21 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from streamlog.client.callbacks import notify
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.consume.placement import Placement
 from streamlog.client.consume.starting import GroupStart
-from streamlog.client.errors import ClientError, CommitRefused, ConnectionLost, TopicUnknown
+from streamlog.client.errors import (
+    ClientError,
+    CommitRefused,
+    ConnectionLost,
+    TopicUnknown,
+    WrongUse,
+)
 from streamlog.client.groups.answer_timeouts import AnswerTimeouts
 from streamlog.client.groups.commits import Commit, Commits, OnOutcome
 from streamlog.client.groups.committed_offsets import CommittedOffsets
@@ -30,8 +37,23 @@ from streamlog.client.records import TopicPartition
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import Clock
 from streamlog.model.errors import DEADLINE_EXCEEDED, Reason
+from streamlog.v1.transaction_service_pb2 import StageOffsetsRequest
 
 Offsets = Mapping[TopicPartition, OffsetAndMetadata]
+
+
+@dataclass(frozen=True, slots=True)
+class Staging:
+    """The offsets that a consumer gives to a transaction."""
+
+    requests: list[StageOffsetsRequest]
+    """There is one for each member epoch. The transaction fills in its own identity."""
+    notes: list[Callable[[], None]]
+
+    def note_committed(self) -> None:
+        """Let the consumer know that the transaction has committed."""
+        for note in self.notes:
+            note()
 
 
 class Committing:
@@ -147,6 +169,43 @@ class Committing:
                     " read; to set a position, seek there first",
                 )
         return dict(offsets)
+
+    # Commits in a transaction.
+
+    async def staging(self, offsets: Offsets | None) -> Staging:
+        """Return what a transaction must stage. Raises CommitRefused or WrongUse."""
+        if self._automatic:
+            raise WrongUse(
+                "automatic commits would cover records whose transaction is aborted; make the"
+                " consumer with auto_commit_ms=None"
+            )
+        if offsets is None:
+            # The transaction may hold results of these records, which the next owner reads again.
+            if (dropped := self._progress.dropped_uncommitted) is not None:
+                why = "it was lost with uncommitted records; close this consumer, and make another"
+                raise _not_held([dropped], why)
+            found = self._chosen(None).items()
+            chosen = {pair: at for pair, at in found if self._progress.is_read_ahead(pair)}
+        else:
+            chosen = self._chosen(offsets)
+        notes = [self._progress.committed_elsewhere(pair, at.offset) for pair, at in chosen.items()]
+        if (member := self.member) is None:
+            ids = await self._metadata.partition_ids(chosen)
+        else:
+            ids = {pair: member.by_pair[pair].partition for pair in chosen}
+        requests: dict[int, StageOffsetsRequest] = {}
+        for pair, at in chosen.items():
+            epoch = member.by_pair[pair].epoch if member else 0
+            if epoch not in requests:
+                requests[epoch] = StageOffsetsRequest(
+                    group=self._group,
+                    member_id=member.member_id if member else "",
+                    member_epoch=epoch,
+                )
+            requests[epoch].offsets.add(
+                topic_id=ids[pair][0], partition=pair.partition, **at._asdict()
+            )
+        return Staging(list(requests.values()), notes)
 
     # Automatic commits.
 

@@ -1,11 +1,12 @@
-"""Finds a consumer group's coordinator, calls it, and follows it when it moves.
+"""Finds the coordinator of a consumer group or a transactional id, and follows it when it moves.
 
 Any node can name the coordinator, and a former coordinator names its successor. Addresses are
-cached per consumer group, so most calls need one round trip.
+cached per name, so most calls need one round trip.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from google.protobuf.message import Message
@@ -16,6 +17,10 @@ from streamlog.client.connections.connection import Connection, ResponseT
 from streamlog.client.errors import ClientError, ConnectionLost, no_leader
 from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
 from streamlog.v1.group_service_pb2 import FindCoordinatorRequest, FindCoordinatorResponse
+from streamlog.v1.transaction_service_pb2 import (
+    FindTransactionCoordinatorRequest,
+    FindTransactionCoordinatorResponse,
+)
 
 GROUP_SERVICE: Final = "/streamlog.v1.GroupService/"
 KNOWN_MAX: Final = 1_000
@@ -38,14 +43,17 @@ class CoordinatorCalls:
         """
         address = self._known.get(group)
         if address is None:
-            found = await self._metadata.call_any(
-                FindCoordinatorRequest(group=group), FindCoordinatorResponse, idempotent=True
-            )
-            address = found.leader_address
-            if not address:
-                raise no_leader(f"no coordinator of group {group} is known now")
+            address = await self._ask_address(group)
             self._remember(group, address)
         return self._metadata.connections.to(address)
+
+    async def _ask_address(self, name: str) -> str:
+        found = await self._metadata.call_any(
+            FindCoordinatorRequest(group=name), FindCoordinatorResponse, idempotent=True
+        )
+        if not found.leader_address:
+            raise no_leader(f"no coordinator of group {name} is known now")
+        return found.leader_address
 
     def failed(self, group: str, error: ClientError) -> None:
         """Forget the cached coordinator after an error, and use the error's hint if it has one."""
@@ -54,16 +62,24 @@ class CoordinatorCalls:
             self._remember(group, error.metadata["leader_address"])
 
     async def call(
-        self, group: str, request: Message, response: type[ResponseT], *, idempotent: bool = True
+        self,
+        group: str,
+        request: Message,
+        response: type[ResponseT],
+        *,
+        idempotent: bool = True,
+        on_failure: Callable[[ClientError], None] | None = None,
     ) -> ResponseT:
         """Send a request to the group's coordinator, and retry until the total timeout.
 
-        With `idempotent=False`, a call that may have taken effect is not retried. Raises the
+        With `idempotent=False`, a call that may have taken effect is not retried. `on_failure` gets
+        the error of each attempt that had found a coordinator. Raises the
         coordinator's refusal, or the last failure to reach it.
         """
         policy = self._metadata.policy
         retries = RetryBudget(self._metadata.environment, policy.total_timeout_ms)
         while True:
+            connection = None
             try:
                 connection = await self.find(group)
                 answer = connection.unary(
@@ -71,6 +87,8 @@ class CoordinatorCalls:
                 )
                 return await (connection.watch.wait(answer) if idempotent else answer)
             except ClientError as error:
+                if on_failure is not None and connection is not None:
+                    on_failure(error)
                 if not may_help(error) or (error.indefinite and not idempotent):
                     raise
                 self.failed(group, error)
@@ -81,6 +99,20 @@ class CoordinatorCalls:
         if len(self._known) >= KNOWN_MAX:
             del self._known[next(iter(self._known))]
         self._known[group] = address
+
+
+class TransactionCalls(CoordinatorCalls):
+    """Routes and retries the calls about transactional ids."""
+
+    async def _ask_address(self, name: str) -> str:
+        found = await self._metadata.call_any(
+            FindTransactionCoordinatorRequest(transactional_id=name),
+            FindTransactionCoordinatorResponse,
+            idempotent=True,
+        )
+        if not found.leader_address:
+            raise no_leader(f"no coordinator of transactional id {name} is known now")
+        return found.leader_address
 
 
 def may_help(error: ClientError) -> bool:

@@ -215,6 +215,10 @@ class MembershipStream:
                 rebalance_timeout_ms=options.rebalance_timeout_ms,
                 client_id=options.client_id,
                 member_epoch=member.epoch,
+                grants=[
+                    pb.HeldGrant(topic_id=topic_id, partition=number, grant_epoch=hold.grant_epoch)
+                    for (topic_id, number), hold in member.holds.items()
+                ],
             )
         )
 

@@ -73,6 +73,10 @@ class Progress:
         self._lost_in_hand: dict[TopicPartition, None] = {}
         self._taken: dict[TopicPartition, None] = {}
         self._taken_before: dict[TopicPartition, None] = {}
+        self._uncovered: dict[TopicPartition, int] = {}
+        """The partitions with returned records that no transaction has covered, and the last ask."""
+        self.dropped_uncommitted: TopicPartition | None = None
+        """A partition that was dropped while it was read ahead, if there ever was one."""
         self._asking: asyncio.Task[Any] | None = None
         self._asks = 0
         self._seen: tuple[int, int] = (0, 0)
@@ -90,6 +94,7 @@ class Progress:
     def handed_out(self, pair: TopicPartition) -> None:
         """Note that records of this partition were returned, or are being iterated over."""
         self._in_hand[pair] = self._taken[pair] = None
+        self._uncovered[pair] = self._asks
         if self._taken_before:
             self._taken_before.pop(pair, None)
 
@@ -124,7 +129,9 @@ class Progress:
         """Stop tracking a partition. Call this while its position is still known."""
         if self.is_in_hand(pair):
             self._lost_in_hand[pair] = None
-        for kept in (self._runs, self._in_hand, self._moved):
+        if self.is_read_ahead(pair):
+            self.dropped_uncommitted = pair
+        for kept in (self._runs, self._in_hand, self._moved, self._uncovered):
             kept.pop(pair, None)
         if pair in self._taken:
             del self._taken[pair]
@@ -181,6 +188,11 @@ class Progress:
         """Return whether the application may be working on records of this partition."""
         return pair in self._in_hand and self.done(pair) != self.handed(pair)
 
+    def is_read_ahead(self, pair: TopicPartition) -> bool:
+        """Return whether records were taken from the partition, and its position is not committed."""
+        run = self._runs.get(pair)
+        return run is not None and pair in self._uncovered and self.handed(pair) != run.committed
+
     def unfinished(self) -> dict[TopicPartition, range]:
         """Return the offsets of the records that the application has in hand.
 
@@ -234,6 +246,20 @@ class Progress:
         return run.stated_at == self._source.position_of(pair)
 
     # Commits.
+
+    def committed_elsewhere(self, pair: TopicPartition, offset: int) -> Callable[[], None]:
+        """Return a function that notes that a transaction has committed this offset."""
+        run, ask = self._runs.get(pair), self._uncovered.get(pair)
+        covers = offset == self.handed(pair) and self._source.iterated_at(pair) is None
+
+        def note() -> None:
+            if run is not None:
+                run.committed = offset
+            # The position may still pass aborted records, which does not make it read ahead.
+            if covers and self._uncovered.get(pair) == ask:
+                self._uncovered.pop(pair, None)
+
+        return note
 
     def uncommitted(
         self, pairs: Iterable[TopicPartition], *, handed: bool

@@ -149,7 +149,7 @@ def frame_header(batch: Batch, routing_epoch: int) -> bytes:
     payload = batch.payload
     assert payload is not None
     queue = batch.queue
-    flags = FORMAT_VERSION | batch.codec << CODEC_SHIFT | batch.flags
+    flags = FORMAT_VERSION | batch.codec << CODEC_SHIFT | batch.flags | queue.flags
     header = RecordBatch(
         partition=queue.partition,
         last_offset_delta=batch.count - 1,

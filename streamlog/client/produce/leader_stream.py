@@ -30,7 +30,6 @@ UNANSWERED_BATCHES_MAX: Final = 64
 MESSAGE_BYTES_WANTED: Final = 1024 * 1024
 """The target size of a message. It keeps the first batches from waiting for many later ones."""
 ENTRY_OVERHEAD_BYTES: Final = 64
-_REPORT_THROTTLING: Final = ProduceRequest(report_throttling=True).SerializeToString()
 
 
 class StreamOwner(Protocol):
@@ -87,7 +86,9 @@ class _OpenStream:
 class LeaderStream:
     """Sends batches to one leader, and opens a call whenever one is needed."""
 
-    def __init__(self, connection: Connection, owner: StreamOwner, clock: Clock) -> None:
+    def __init__(
+        self, connection: Connection, owner: StreamOwner, clock: Clock, transactional_id: str = ""
+    ) -> None:
         self.address = connection.address
         self._connection = connection
         self._owner, self._clock = owner, clock
@@ -95,6 +96,10 @@ class LeaderStream:
         self._wake = asyncio.Event()
         self._open: _OpenStream | None = None
         self._next_request_id = 1
+        self._tail = ProduceRequest(
+            report_throttling=True, transactional_id=transactional_id
+        ).SerializeToString()
+        """The fields of a request that follow its entries."""
         self._tasks = Tasks(owner.on_defect)
         self._tasks.start(self._send_loop())
 
@@ -191,13 +196,13 @@ class LeaderStream:
             self._next_request_id += 1
             head, payload = entry_parts(batch, request_id)
             if parts and size_bytes + len(head) + len(payload) > stream.limits.message_bytes_max:
-                messages.append(b"".join([*parts, _REPORT_THROTTLING]))
+                messages.append(b"".join([*parts, self._tail]))
                 parts.clear()
             parts += (head, payload)
             size_bytes += len(head) + len(payload)
             stream.unanswered[request_id] = batch
             stream.unanswered_bytes += len(payload)
-        return [*messages, b"".join([*parts, _REPORT_THROTTLING])] if parts else []
+        return [*messages, b"".join([*parts, self._tail])] if parts else []
 
     # Receiving -----------------------------------------------------------------------------
 

@@ -140,6 +140,8 @@ class PartitionQueue:
     content_bytes_max: int = BATCH_CONTENT_BYTES_MAX
     """The uncompressed size that certainly fits into one batch of the topic."""
     identity: ProducerIdentity | None = None
+    flags: int = 0
+    """The flags that all its batches get. That is TRANSACTIONAL or none."""
     next_sequence: int = 0
     after_ids: bool = False
     """Whether the last batch sent had record ids."""

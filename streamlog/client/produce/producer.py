@@ -15,7 +15,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, It
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from streamlog.client import compiled
 from streamlog.client.arguments import (
@@ -24,12 +24,20 @@ from streamlog.client.arguments import (
     as_ms,
     check_functions,
     check_range,
+    check_text,
     several,
     whole_number,
 )
 from streamlog.client.connections.backoff import Backoff
 from streamlog.client.connections.cluster_metadata import CallPolicy, ClusterMetadata, TopicView
-from streamlog.client.errors import ClientError, NotReady, RecordRejected, RecordsLost, closed
+from streamlog.client.errors import (
+    ClientError,
+    NotReady,
+    RecordRejected,
+    RecordsLost,
+    WrongUse,
+    closed,
+)
 from streamlog.client.home import Home
 from streamlog.client.produce.accumulator import Accumulator
 from streamlog.client.produce.batch_builder import (
@@ -64,9 +72,14 @@ from streamlog.client.unclosed import report_at_exit
 from streamlog.model.partitioning import default_partitioner
 from streamlog.model.time_units import USUAL_FROM_MS, USUAL_UNTIL_MS, check_timestamp
 
+if TYPE_CHECKING:
+    from streamlog.client.transactions.session import Session
+    from streamlog.client.transactions.transaction import Transaction
+
 IN_FLIGHT_MAX: Final = 5
 """The number of batches that a leader remembers per producer and partition."""
 CLOSE_AFTER_ERROR_MS: Final = 5_000
+TRANSACTION_TIMEOUT_MS_MAX: Final = 86_400_000
 SINGLE_RECORDS: Final = 8
 """The number of records sent one by one after the compiled codec has declined a whole run."""
 
@@ -105,6 +118,11 @@ class Producer:
         max_block_ms: How long a call waits for room in a full buffer before it raises BufferFull, 0
             ms to one day. By default it waits as long as necessary.
         idempotence: If False, a retry may store a record twice. The default is True.
+        transactional_id: A name of 1 to 249 printable characters that makes this producer write in
+            transactions, and only in them. Starting the producer fences any earlier one with the
+            same id, and aborts its open transaction. See `transaction`.
+        transaction_timeout_ms: How long a transaction may stay open after its first write, from 1
+            ms to the nodes' `transaction.max.timeout.ms` (default 60,000).
         key_serializer: A function that converts a key to bytes. It is not called for None. Its
             exceptions propagate from the call that sent the record.
         value_serializer: The same for values.
@@ -151,6 +169,8 @@ class Producer:
         buffer_bytes: int = 64 * 1024 * 1024,
         max_block_ms: Milliseconds | None = None,
         idempotence: bool = True,
+        transactional_id: str | None = None,
+        transaction_timeout_ms: Milliseconds = 60_000,
         key_serializer: Serializer | None = None,
         value_serializer: Serializer | None = None,
         partitioner: Partitioner | None = default_partitioner,
@@ -172,6 +192,11 @@ class Producer:
         check_range("buffer_bytes", buffer_bytes, 32 * 1024, 2**40)
         check_range("max_block_ms", max_block_ms, 0, 86_400_000, none=True)
         level = whole_number("level", level, 1, 19)
+        transaction_timeout_ms = whole_number(
+            "transaction_timeout_ms", as_ms(transaction_timeout_ms), 1, TRANSACTION_TIMEOUT_MS_MAX
+        )
+        if transactional_id is not None:
+            _check_transactional_id(transactional_id, idempotence=idempotence)
         check_functions(
             key_serializer=key_serializer,
             value_serializer=value_serializer,
@@ -228,6 +253,35 @@ class Producer:
         self._started = False
         self._closed = False
         self._broken: ClientError | None = None
+        self._session: Session | None = None
+        if transactional_id is not None:
+            # This import is late because only transactions need it.
+            from streamlog.client.transactions import session
+
+            # Another producer holds the records, so that an abort can discard all of them with it.
+            make_writer = partial(
+                Producer,
+                bootstrap,
+                linger_ms=linger_ms,
+                batch_bytes=batch_bytes,
+                compression="none",
+                compressor=compressor,
+                max_in_flight=max_in_flight,
+                delivery_timeout_ms=min(delivery_timeout_ms, transaction_timeout_ms),
+                request_timeout_ms=request_timeout_ms,
+                retry_backoff_ms=retry_backoff_ms,
+                buffer_bytes=buffer_bytes,
+                max_block_ms=max_block_ms,
+                key_serializer=key_serializer,
+                value_serializer=value_serializer,
+                partitioner=partitioner,
+                client_id=client_id,
+                policy=policy,
+                environment=environment,
+            )
+            self._session = session.Session(
+                transactional_id, transaction_timeout_ms, self._metadata, make_writer
+            )
 
     async def start(self) -> None:
         """Start the background tasks. Entering the context or sending a record also does this."""
@@ -241,11 +295,13 @@ class Producer:
             report_at_exit(self, self._loop)
             self._metadata.on_change(self._on_metadata)
             self._sender.start()
+            if self._session is not None:
+                self._session.settle()
 
     async def close(self, timeout_ms: Milliseconds | None = None) -> None:
         """Send the buffered records, wait for their acknowledgements, and disconnect.
 
-        Closing a closed producer does nothing.
+        An open transaction is aborted. Closing a closed producer does nothing.
 
         Args:
             timeout_ms: How long to wait, as milliseconds or a timedelta. Records that are still
@@ -262,7 +318,9 @@ class Producer:
         self._closed = True
         self._topics.refuse(closed("producer"))
         try:
-            if self._started:
+            if self._session is not None:
+                await self._session.close()
+            elif self._started:
                 async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
                     await self._acknowledged()
         except TimeoutError:
@@ -299,6 +357,38 @@ class Producer:
                 " await producer.flush(), or leave its `async with` block"
             )
             loop.call_exception_handler({"message": message})
+
+    def transaction(self) -> Transaction:
+        """Return a transaction, which commits at the end of its `with` block.
+
+        A producer has one open transaction at a time. A block in another task or thread waits for
+        its turn. An exception in the block aborts the transaction and propagates, except that a
+        ClientError of the transaction's own calls becomes one of the errors below.
+
+        Returns:
+            The transaction. The errors below are raised when its block is entered or left.
+
+        Raises:
+            TransactionAborted: Nothing of the transaction counts.
+            TransactionOutcomeUnknown: The commit was not confirmed, and may have taken effect.
+            ProducerFenced: A newer producer has the same `transactional_id`.
+            WrongUse: The producer has no `transactional_id`, or the block is inside another one.
+            ClientError: The transaction could not begin, and the block did not run.
+
+        Example:
+            ```python
+            payments = client.producer(transactional_id="payments-1")
+            async with payments.transaction() as tx:
+                await tx.send("orders", b"-5", key=b"alice")
+                await tx.send("orders", b"+5", key=b"bob")
+            ```
+        """
+        from streamlog.client.transactions.transaction import Transaction
+
+        if self._session is None:
+            raise WrongUse("transactions need a producer with a transactional_id")
+        self._start()
+        return Transaction(self._session, self._home)
 
     # Sending ---------------------------------------------------------------------------------
 
@@ -699,6 +789,11 @@ class Producer:
 
     def _unloaded_topic(self, topic: str) -> UnloadedTopic:
         """Return the holding area for records of a topic whose metadata is not loaded."""
+        if self._session is not None:
+            raise WrongUse(
+                "a producer with a transactional_id sends only in transactions; call tx.send"
+                " inside `with producer.transaction() as tx`"
+            )
         self._start()
         return self._topics.unloaded(topic)
 
@@ -808,6 +903,14 @@ class Producer:
         """Adapt to topics that have gained partitions or have been recreated."""
         for queue in self._topics.on_metadata():
             self._sender.abandon(queue)
+
+
+def _check_transactional_id(name: str, *, idempotence: bool) -> None:
+    check_text(transactional_id=name)
+    if not (1 <= len(name) <= 249 and name.isprintable()):
+        raise ValueError(f"transactional_id is {name[:60]!r}; give 1 to 249 printable characters")
+    if not idempotence:
+        raise ValueError("a transactional_id needs idempotence=True")
 
 
 def _deliver(

@@ -39,7 +39,7 @@ from streamlog.client.produce.partition_queue import (
     RecordMetadata,
 )
 from streamlog.client.tasks import Tasks
-from streamlog.model.batch import PREFIX_BYTES
+from streamlog.model.batch import PREFIX_BYTES, TRANSACTIONAL
 from streamlog.model.errors import DEADLINE_EXCEEDED, NOT_FOUND, UNAVAILABLE, Reason
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse, ProduceResult
 
@@ -110,6 +110,9 @@ class Sender:
         self._identity: ProducerIdentity | None = None
         self._wanting_identity: dict[PartitionQueue, None] = {}
         self._identity_wanted = asyncio.Event()
+        self._transactional_id = ""
+        self._in_transaction: dict[PartitionQueue, None] = {}
+        """The partitions that have the identity of the current transaction."""
         self._tasks = Tasks(self.on_defect)
         self._on_broken = on_broken
         self._closed = False
@@ -123,6 +126,13 @@ class Sender:
             self._housekeeping_loop(),
         ):
             self._tasks.start(coroutine)
+
+    def begin_transaction(self, transactional_id: str, identity: ProducerIdentity) -> None:
+        """Send all further batches in this transaction. All earlier ones must have been stored."""
+        self._transactional_id, self._identity = transactional_id, identity
+        for queue in self._in_transaction:
+            queue.identity, queue.next_sequence = None, 0
+        self._in_transaction.clear()
 
     async def close(self) -> None:
         """Stop sending, and fail the unresolved batches with ClientClosed."""
@@ -172,6 +182,8 @@ class Sender:
                 self._identity_wanted.set()
                 return
             queue.identity = self._identity
+            if self._transactional_id:
+                queue.flags, self._in_transaction[queue] = TRANSACTIONAL, None
         address = self._metadata.leader_address(queue.topic_id, queue.partition)
         if address is None:
             self._leaderless[queue] = None
@@ -180,7 +192,7 @@ class Sender:
         stream = self._streams.get(address)
         if stream is None:
             stream = self._streams[address] = LeaderStream(
-                self._metadata.connections.to(address), self, self._clock
+                self._metadata.connections.to(address), self, self._clock, self._transactional_id
             )
         stream.submit(queue)
 
@@ -293,6 +305,10 @@ class Sender:
     def _may_retry(self, batch: Batch, error: ClientError) -> bool:
         queue = batch.queue
         if error.reason in _SEQUENCE_REASONS:
+            if self._transactional_id:
+                # A transaction cannot change its identity. It can only fill a gap by a retry.
+                is_gap = error.reason == Reason.OUT_OF_ORDER_SEQUENCE.name
+                return is_gap and queue.in_flight[0] is not batch
             return self._policy.idempotent
         if error.reason == Reason.CORRUPT_BATCH.name:
             return batch.attempts < CORRUPT_ATTEMPTS_MAX

@@ -17,7 +17,7 @@ PUBLIC = {
     for module in (client, sync)
     for name in module.__all__
 }
-ONLY_RETURNED = ("Reading", "TableWatch")
+ONLY_RETURNED = ("Pipeline", "Reading", "TableWatch", "Transaction")
 """Applications do not construct these classes."""
 
 

@@ -35,6 +35,7 @@ from streamlog.v1 import (
     queue_service_pb2,
     record_pb2,
     record_service_pb2,
+    transaction_service_pb2,
 )
 
 PAGE = (Path(__file__).parents[4] / "docs" / "reference" / "protocol.md").read_text()
@@ -50,6 +51,7 @@ FILES: list[FileDescriptor] = [
         queue_service_pb2,
         record_pb2,
         record_service_pb2,
+        transaction_service_pb2,
     )
 ]
 OTHER_NAMES = {

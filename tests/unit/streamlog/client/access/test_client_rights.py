@@ -167,6 +167,11 @@ async def settle(client: Client) -> None:
         assert not await queue.receive(timeout_ms=100)
 
 
+async def transact(client: Client) -> None:
+    async with client.producer(transactional_id="payer").transaction() as tx:
+        await tx.commit_offsets(client.consumer(group="g", auto_commit_ms=None), {PAIR: 1})
+
+
 OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
     "send": ("Produce Login Handshake InitProducer", lambda c: c.producer().send("orders", b"")),
     "partitions_for": ("GetMetadata", lambda c: c.consumer().partitions_for("orders")),
@@ -180,6 +185,10 @@ OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
     "list_scheduled": ("ListScheduled", lambda c: c.list_scheduled("orders")),
     "cancel_scheduled": ("CancelScheduled", lambda c: c.cancel_scheduled("orders", "m")),
     "reschedule": ("Reschedule", lambda c: c.reschedule("orders", "m", delay=1)),
+    "transaction": (
+        "StageOffsets FindTransactionCoordinator InitTransactions EndTransaction",
+        transact,
+    ),
     "worker": ("Membership", work),
 }
 """The call whose rule it has, and others that it must make."""

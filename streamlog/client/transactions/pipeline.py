@@ -1,0 +1,207 @@
+"""Consumes, transforms and produces records exactly once.
+
+Each batch's results and offsets are one transaction. The pipeline keeps no other state. After any
+failure it joins its consumer group again, whose coordinator hands out a partition only when no open
+transaction can change its offset. So it never needs to know the outcome of a transaction.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from inspect import isawaitable
+from typing import Any, Final, Protocol
+
+from streamlog.client.arguments import (
+    Milliseconds,
+    as_ms,
+    check_functions,
+    check_text,
+    topic_name,
+    whole_number,
+)
+from streamlog.client.connections.backoff import Backoff
+from streamlog.client.consume.consumer import Consumer
+from streamlog.client.errors import ClientError, TransactionOutcomeUnknown, WrongUse
+from streamlog.client.groups.options import GroupOptions, subscription
+from streamlog.client.log import LOG
+from streamlog.client.produce.producer import TRANSACTION_TIMEOUT_MS_MAX, Producer
+from streamlog.client.records import ConsumerRecord
+
+POLL_MS: Final = 200
+"""How long an idle pipeline takes to notice `stop`."""
+RETRY_MS_FIRST: Final = 50.0
+RETRY_MS_MAX: Final = 5_000.0
+
+Transform = Callable[[list[ConsumerRecord]], Awaitable[list[Any]]]
+"""Turns a batch of the source into the records for the target."""
+
+
+class Maker(Protocol):
+    """The part of `Client` that a pipeline uses."""
+
+    settings: dict[str, Any]
+
+    def producer(self, **options: Any) -> Producer: ...
+
+    def consumer(self, **options: Any) -> Consumer: ...
+
+
+class Pipeline:
+    """Applies a function to the records of some topics, and writes the results exactly once.
+
+    Get one from `Client.pipeline`. It runs once.
+
+    Example:
+        ```python
+        pipeline = client.pipeline("orders", "order-copies", lambda r: r.value, group="copying")
+        await pipeline.run()
+        ```
+    """
+
+    def __init__(
+        self,
+        client: Maker,
+        source: str | Sequence[str],
+        target: str,
+        function: Callable[[ConsumerRecord], Any],
+        *,
+        group: str,
+        instance_id: str,
+        max_records: int,
+        transaction_timeout_ms: Milliseconds,
+        consumer_options: Mapping[str, Any] | None,
+        producer_options: Mapping[str, Any] | None,
+    ) -> None:
+        check_text(group=group, instance_id=instance_id)
+        check_functions(coroutines=True, function=function)
+        if function is None:
+            raise TypeError("function is None; give a function that takes a record")
+        topics = subscription([source] if isinstance(source, str) else source, "")
+        if not topics:
+            raise ValueError("source is empty; name at least one topic")
+        GroupOptions(group, topics, instance_id)  # This checks the arguments.
+        self._client, self._target, self._function = client, topic_name(target), function
+        self._max_records = whole_number("max_records", max_records, 1, 1_000_000)
+        timeout_ms = whole_number(
+            "transaction_timeout_ms", as_ms(transaction_timeout_ms), 1, TRANSACTION_TIMEOUT_MS_MAX
+        )
+        environment = client.settings["environment"]
+        self._name = f"{group}-{instance_id or environment.random_bytes(12).hex()}"
+        self._consumer_options = _merged(
+            "consumer_options",
+            consumer_options,
+            group=group,
+            topics=topics.topics,
+            instance_id=instance_id,
+            auto_commit_ms=None,
+        )
+        self._consumer_options.setdefault("session_timeout_ms", 10_000)
+        self._producer_options = _merged(
+            "producer_options",
+            producer_options,
+            transactional_id=self._name,
+            transaction_timeout_ms=timeout_ms,
+        )
+        self._backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, environment.random)
+        self._stopping = asyncio.Event()
+        self._has_run = False
+
+    async def run(self) -> None:
+        """Process records until `stop` is called.
+
+        Once it has reached the cluster, the pipeline outlasts timeouts, rebalances and outages. It
+        logs each of them, and continues from the committed offsets.
+
+        Raises:
+            Exception: The function raised it. Nothing of that batch counts.
+            ProducerFenced: Another instance with the same `instance_id` has started.
+            TransactionAborted: The results cannot be written, for example because the target does
+                not exist or a record is too large.
+            ClientError: The cluster was unreachable at the start, or the source cannot be read.
+            WrongUse: The pipeline has run before.
+        """
+        await self._run(self._apply)
+
+    async def _run(self, transform: Transform) -> None:
+        if self._has_run:
+            raise WrongUse("a pipeline runs once; make another one")
+        self._has_run = True
+        async with self._client.producer(**self._producer_options) as producer:
+            async with producer.transaction():
+                pass  # This aborts what an earlier run of this instance has left open.
+            while not self._stopping.is_set():
+                async with self._client.consumer(**self._consumer_options) as consumer:
+                    failure = await self._process(consumer, producer, transform)
+                if failure is not None:
+                    await self._pause_after(failure)
+
+    def stop(self) -> None:
+        """End `run` when the current batch is finished."""
+        self._stopping.set()
+
+    async def _process(
+        self, consumer: Consumer, producer: Producer, transform: Transform
+    ) -> ClientError | None:
+        """Process batches until `stop`, or until a failure that another attempt may not have."""
+        while not self._stopping.is_set():
+            try:
+                arrived = await consumer.getmany(max_records=self._max_records, timeout_ms=POLL_MS)
+            except ClientError as error:
+                return _if_passing(error)
+            if not arrived:
+                continue
+            # The function runs before the transaction begins, so that it holds no reader up.
+            results = await transform([each for part in arrived.values() for each in part])
+            try:
+                async with producer.transaction() as tx:
+                    await tx.send_many(self._target, results)
+                    await tx.commit_offsets(consumer)
+            except ClientError as error:
+                return _if_passing(error)
+            self._backoff.reset()
+        return None
+
+    async def _apply(self, records: list[ConsumerRecord]) -> list[Any]:
+        results: list[Any] = []
+        for record in records:
+            result = self._function(record)
+            results += outputs_of(record, await result if isawaitable(result) else result)
+        return results
+
+    async def _pause_after(self, failure: ClientError) -> None:
+        LOG.warning(
+            "pipeline_restarted",
+            extra={
+                "transactional_id": self._name,
+                "reason": failure.reason,
+                "error": failure.message,
+            },
+        )
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._backoff.next_ms() / 1_000):
+                await self._stopping.wait()
+
+
+def outputs_of(record: ConsumerRecord, result: object) -> list[Any]:
+    """Return the records that a function's result stands for. A bare value keeps the input's key."""
+    if result is None:
+        return []
+    results = result if isinstance(result, list | Iterator) else (result,)
+    return [each if isinstance(each, tuple) else (record.key, each) for each in results]
+
+
+def _if_passing(error: ClientError) -> ClientError:
+    """Return an error after which the pipeline continues, and raise any other."""
+    if error.retriable or isinstance(error, TransactionOutcomeUnknown):
+        return error
+    raise error
+
+
+def _merged(name: str, options: Mapping[str, Any] | None, **own: object) -> dict[str, Any]:
+    if options is not None and not isinstance(options, Mapping):
+        raise TypeError(f"{name} is {options!r}; give a dict of keyword arguments")
+    if taken := sorted(own.keys() & (options or {}).keys()):
+        raise ValueError(f"{name} has {', '.join(taken)}, which the pipeline sets itself")
+    return {**(options or {}), **own}

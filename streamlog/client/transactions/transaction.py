@@ -1,0 +1,335 @@
+"""The `with` block of one transaction.
+
+Invariant: a commit is requested only after every call in the block has succeeded, and every record
+has been acknowledged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from datetime import datetime
+from functools import partial
+from typing import Any, Final, Protocol, Self, runtime_checkable
+
+from streamlog.client.errors import (
+    ClientError,
+    ProducerFenced,
+    RecordsLost,
+    TransactionAborted,
+    TransactionOutcomeUnknown,
+    WrongUse,
+    copy_of,
+)
+from streamlog.client.groups.committing import Staging
+from streamlog.client.groups.options import OffsetAndMetadata
+from streamlog.client.home import Home
+from streamlog.client.produce.record_encoder import Headers, reusable
+from streamlog.client.produce.record_forms import Sendable
+from streamlog.client.transactions.session import Ending, Outcome, Session, Writer
+from streamlog.model.errors import ABORTED, Reason
+from streamlog.v1.transaction_service_pb2 import StageOffsetsResponse
+
+_PASSING: Final = frozenset(
+    reason.name
+    for reason in (
+        Reason.TRANSACTION_TIMED_OUT,
+        Reason.INVALID_TRANSACTION_STATE,
+        Reason.UNKNOWN_TRANSACTIONAL_ID,
+        Reason.OUT_OF_ORDER_SEQUENCE,
+        Reason.PRODUCER_FENCED,
+        Reason.STALE_MEMBER_EPOCH,
+        Reason.UNKNOWN_MEMBER,
+    )
+)
+"""Failures that end one transaction, but need not affect the next."""
+
+
+@runtime_checkable
+class GroupConsumer(Protocol):
+    """The part of `Consumer` that a transaction uses."""
+
+    async def _staging(self, offsets: Any) -> Staging: ...
+
+
+class Transaction:
+    """Records and consumer group offsets that count together or not at all.
+
+    Get one from `Producer.transaction`, and use it once as a context manager. Leaving the block
+    commits the transaction, and an exception aborts it. If a call of the transaction fails or is
+    interrupted, the transaction is aborted even if you catch that error.
+
+    Example:
+        ```python
+        payments = client.producer(transactional_id="payments-1")
+        async with payments.transaction() as tx:
+            await tx.send("orders", b"-5", key=b"alice")
+            await tx.send("orders", b"+5", key=b"bob")
+        print(tx.outcome)
+        ```
+    """
+
+    def __init__(self, session: Session, home: Home) -> None:
+        self._session, self._home = session, home
+        self._ending = Ending()
+        self._writer: Writer | None = None
+        """It is set while the transaction accepts calls."""
+        self._is_used = self._has_turn = False
+        self._is_empty = True
+        self._failure: BaseException | None = None
+        self._calls = 0
+        self._no_calls = asyncio.Event()
+        self._stagings: list[Staging] = []
+
+    @property
+    def outcome(self) -> Outcome:
+        """The state of the transaction: "open", "committed", "aborted" or "unknown".
+
+        It is "unknown" from the request to commit until the coordinator's answer.
+        """
+        return self._ending.outcome
+
+    async def __aenter__(self) -> Self:
+        await self._enter(asyncio.current_task())
+        return self
+
+    async def _enter(self, owner: object) -> None:
+        """Wait for the producer's turn. `owner` identifies the calling task or thread."""
+        self._home.check()
+        session = self._session
+        if self._is_used:
+            raise WrongUse("a transaction is used once; call producer.transaction() again")
+        if session.owner == owner:
+            raise WrongUse("transactions cannot be nested; end the open one first")
+        self._is_used = True
+        try:
+            await session.turn.acquire()
+            session.owner, self._has_turn = owner, True
+            self._writer = await session.begin()
+        except BaseException:
+            self._leave()
+            raise
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        try:
+            if error is None:
+                await self._commit()
+        finally:
+            self._leave()
+        if self.outcome == "aborted":
+            await self._session.settled_briefly()
+        is_failed_call = error is self._failure and isinstance(error, ClientError)
+        if isinstance(error, WrongUse):
+            return
+        if self.outcome != "committed" and (error is None or is_failed_call):
+            raise self._explained()
+
+    async def _commit(self) -> None:
+        writer, self._writer = self._writer, None
+        while self._calls and self._failure is None:
+            self._no_calls.clear()
+            await self._no_calls.wait()
+        if writer is None or self._failure is not None or self.outcome != "open":
+            return
+        try:
+            await writer.flush()
+        except ClientError as error:
+            self._failure = error.first_error if isinstance(error, RecordsLost) else error
+            return
+        if self.outcome == "open":  # Closing the producer has not aborted it meanwhile.
+            if self._is_empty:
+                self._session.wrote_nothing()
+            self._session.end(self._ending, commit=True)
+            await self._session.settled()
+            self._note_offsets()
+
+    def _leave(self) -> None:
+        """Abort unless the commit has begun, and pass the turn on. A second call does nothing."""
+        self._writer = None
+        if self.outcome == "open":
+            self._session.end(self._ending, commit=False)
+        if self._has_turn:
+            self._session.owner, self._has_turn = None, False
+            self._session.turn.release()
+
+    def _note_offsets(self) -> None:
+        while self._stagings and self.outcome == "committed":
+            self._stagings.pop(0).note_committed()
+
+    def _explained(self) -> ClientError:
+        """Return the error for a transaction that is not known to be committed."""
+        name, fatal = self._session.name, self._session.fatal
+        cause = self._failure or self._ending.error or fatal
+        known = cause if isinstance(cause, ClientError) else None
+        error: ClientError
+        if self.outcome == "unknown":
+            error = TransactionOutcomeUnknown(
+                f"the transaction of {name!r} may or may not be committed ({cause}); call its"
+                " resolve() before you repeat the work",
+                reason=known.reason if known else "",
+                code=known.code if known else ABORTED,
+                indefinite=True,
+            )
+        elif isinstance(fatal, ProducerFenced):
+            error = copy_of(fatal)
+        else:
+            error = TransactionAborted(
+                f"the transaction of {name!r} was aborted, and nothing of it counts:"
+                f" {known.message if known else repr(cause)}",
+                reason=known.reason if known else "",
+                code=ABORTED,
+                retriable=known is not None and (known.retriable or known.reason in _PASSING),
+            )
+        error.__cause__ = cause
+        return error
+
+    def _fail(self, error: BaseException) -> None:
+        """Prevent the commit, unless the block has ended."""
+        if self._failure is None and self.outcome == "open":
+            self._failure = error
+
+    @contextmanager
+    def _call(self) -> Iterator[Writer]:
+        """Enclose a call, which the commit waits for and whose failure prevents the commit."""
+        self._home.check()
+        if self._writer is None:
+            raise WrongUse("the transaction is not open; use it inside its `with` block")
+        self._calls += 1
+        try:
+            if self.outcome != "open" or self._session.fatal is not None:
+                raise copy_of(self._session.fatal or WrongUse("the producer is being closed"))
+            yield self._writer
+        except BaseException as error:
+            self._fail(error)
+            raise
+        finally:
+            self._calls -= 1
+            self._no_calls.set()
+
+    async def send(
+        self,
+        topic: str,
+        value: Any,
+        *,
+        key: Any = None,
+        headers: Headers | None = None,
+        timestamp_ms: int | datetime | None = None,
+        partition: int | None = None,
+        expires_at_ms: int | datetime | None = None,
+    ) -> None:
+        """Add a record to the transaction. The call waits only while the buffer is full.
+
+        The commit waits for the record's acknowledgement, and reports a failed delivery.
+
+        Args:
+            topic: The name of the topic.
+            value: The value, as bytes or as an object for the `value_serializer`. None is a
+                tombstone.
+            key: The key, as bytes or as an object for the `key_serializer`.
+            headers: Up to 255 headers, as a dict or as (name, value) pairs.
+            timestamp_ms: The record's timestamp, as Unix milliseconds or a datetime with a time
+                zone. The default is the current time.
+            partition: The partition to use. By default the key chooses it.
+            expires_at_ms: The time from which queues no longer deliver the record, as Unix
+                milliseconds or a datetime with a time zone. By default the record does not expire.
+
+        Raises:
+            BufferFull: The buffer had no room within `max_block_ms`.
+            WrongUse: The transaction is not open.
+            TypeError: The key, the value or a header is not bytes.
+            ValueError: An argument is out of range.
+        """
+        with self._call() as writer:
+            self._session.writes(self._ending)
+            self._is_empty = False
+            send = partial(
+                writer.send_nowait,
+                topic,
+                value,
+                key=key,
+                headers=reusable(headers),
+                timestamp_ms=timestamp_ms,
+                partition=partition,
+                expires_at_ms=expires_at_ms,
+            )
+            await writer._when_room(send)  # noqa: SLF001
+
+    async def send_many(
+        self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable]
+    ) -> int:
+        """Add many records to the transaction, waiting whenever the buffer is full.
+
+        Args:
+            topic: The name of the topic.
+            records: The records, in the forms that `Producer.send_many` takes.
+
+        Returns:
+            The number of records that were added.
+
+        Raises:
+            TopicUnknown: The topic does not exist.
+            BufferFull: The buffer had no room within `max_block_ms`.
+            WrongUse: The transaction is not open.
+        """
+        with self._call() as writer:
+            self._session.writes(self._ending)
+            count = await writer.send_many(topic, records)
+            self._is_empty = self._is_empty and not count
+            return count
+
+    async def commit_offsets(
+        self, consumer: GroupConsumer, offsets: Mapping[Any, int | OffsetAndMetadata] | None = None
+    ) -> None:
+        """Add a consumer's offsets to the transaction, so that they count only if it commits.
+
+        An abort does not rewind the consumer. Close it and create another, which resumes from the
+        committed offsets.
+
+        Args:
+            consumer: A consumer with a `group` and `auto_commit_ms=None`.
+            offsets: The offset of the next record to read for each (topic, number) pair, as an int
+                or an `OffsetAndMetadata`. The default covers all records returned so far.
+
+        Raises:
+            CommitRefused: The consumer has lost a partition since it read the records.
+            WrongUse: The consumer has no `group` or commits automatically, or the transaction is
+                not open.
+        """
+        with self._call():
+            if not isinstance(consumer, GroupConsumer):
+                raise TypeError(f"consumer is {consumer!r}; give a streamlog.client.Consumer")
+            session, epoch = self._session, self._session.epoch
+            staging = await consumer._staging(offsets)  # noqa: SLF001
+            for request in staging.requests:
+                if self.outcome != "open":
+                    raise WrongUse("the transaction was aborted during commit_offsets")
+                session.writes(self._ending)
+                self._is_empty = False
+                request.transactional_id = session.name
+                request.epoch.CopyFrom(epoch)
+                await session.group_calls.call(request.group, request, StageOffsetsResponse)
+            self._stagings.append(staging)
+
+    async def resolve(self) -> bool:
+        """Ask the coordinator for an outcome that is still unknown.
+
+        Use it after TransactionOutcomeUnknown, or after the commit was interrupted. The call repeats
+        the request to commit, so it commits a transaction that is still open at the coordinator.
+
+        Returns:
+            True if the transaction is committed, and False if it is aborted.
+
+        Raises:
+            TransactionOutcomeUnknown: The coordinator did not answer, or no longer knows.
+            WrongUse: The transaction's block has not ended.
+        """
+        self._home.check()
+        if self.outcome == "open":
+            raise WrongUse("the transaction has not ended; call resolve() after its `with` block")
+        if self.outcome == "unknown":
+            await self._session.settled()
+        if self.outcome == "unknown":
+            raise self._explained()
+        self._note_offsets()
+        return self.outcome == "committed"

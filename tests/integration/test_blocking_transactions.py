@@ -2,6 +2,8 @@
 
 # ruff: noqa: PT012, SIM117 - the end of a block is what raises
 
+import asyncio
+import os
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -12,6 +14,7 @@ import pytest
 
 from streamlog.client import TransactionAborted, WrongUse
 from streamlog.client.sync import Client
+from streamlog.client.transactions.session import Session
 from tests.support.patience import PATIENT
 from tests.support.processes.node_processes import until
 
@@ -63,6 +66,24 @@ def test_ctrl_c_and_a_failing_iterator_abort(client):
     with producer.transaction() as tx:
         tx.send(topic, b"kept")
     until(lambda: values(client, topic) == [b"kept"], "the committed record")
+
+
+def test_ctrl_c_during_the_commit_leaves_it_to_be_resolved(client, monkeypatch):
+    topic, end, may_end = new_topic(client), Session._end, threading.Event()
+    producer = client.producer(transactional_id=topic)
+
+    async def interrupted(self, **options):
+        os.kill(os.getpid(), signal.SIGINT)
+        await asyncio.to_thread(may_end.wait, 60)
+        await end(self, **options)
+
+    monkeypatch.setattr(Session, "_end", interrupted)
+    with pytest.raises(KeyboardInterrupt), producer.transaction() as tx:
+        tx.send(topic, b"v")
+    assert tx.outcome == "unknown"
+    may_end.set()
+    assert tx.resolve()
+    until(lambda: values(client, topic) == [b"v"], "the committed record")
 
 
 def test_a_pipeline_continues_where_a_transaction_has_committed(client):

@@ -16,6 +16,7 @@ from streamlog.client import (
     WrongUse,
 )
 from streamlog.client.produce.partition_queue import ProducerIdentity
+from streamlog.transactions import machine
 from tests.support.simulated.client_world import PASSWORD, simulated
 from tests.support.simulated.closed_world import acl
 
@@ -282,6 +283,40 @@ async def test_a_producer_id_does_not_open_another_users_transaction(world, name
             with pytest.raises(ClientError, match=reason):
                 await impostor(bob, name, producer).send("out", b"his", partition=partition)
     assert await world.values() == [b"hers"]
+
+
+@pytest.mark.parametrize("forged", [1, 7])
+@simulated
+async def test_a_plain_batch_with_the_producers_id_cannot_replace_a_record(world, forged):
+    """The leader takes the transaction's next batch for a retry of the forged one."""
+    producer = payer(world.user())
+    with pytest.raises(TransactionAborted, match="another producer"):
+        async with producer.transaction() as tx:
+            forger = impostor(world.root, "", producer)
+            for _ in range(forged):
+                await forger.send("out", b"plain", partition=0)
+            await tx.send("out", b"debit", partition=0)
+            await tx.send("out", b"credit", partition=1)
+    assert await world.values() == [b"plain"] * forged
+
+
+@simulated
+async def test_a_producer_continues_after_its_id_has_expired(world, monkeypatch):
+    producer = payer(world.user())
+    await write(producer, b"a")
+    await asyncio.sleep(1)
+    with monkeypatch.context() as patch:
+        patch.setattr(machine, "is_expired", lambda *_: True)
+        life, routing = world.node(1).life, world.parts(1).transactions.routing
+        life.loop.create_task(
+            routing.call("payer", lambda at: at.execute(machine.Expire("payer", 0, 0)))
+        )
+        await asyncio.sleep(1)
+    with pytest.raises(TransactionAborted, match="UNKNOWN_TRANSACTIONAL_ID") as caught:
+        await write(producer, b"lost")
+    assert caught.value.retriable
+    await write(producer, b"b")
+    assert await world.values() == [b"a", b"b"]
 
 
 @simulated

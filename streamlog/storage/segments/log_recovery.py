@@ -78,6 +78,8 @@ async def _classify_files(log: SegmentLog, checkpoint: SegmentCheckpoint) -> lis
     known = max((end for end in found[STATE] if end <= start), default=0)
     below = [b for b in segments if b <= start]
     floor = max([b for b in below if b <= known] or below[:1], default=None)
+    if last <= start and not checkpoint.position and last in found[STATE]:
+        floor = None  # All segments were deleted. A power cut may have brought back only some.
     if floor is None and checkpoint.end.end > start:
         raise _corrupt(directory, f"no segment holds the start, {start}")
     if checkpoint.position and last not in segments:

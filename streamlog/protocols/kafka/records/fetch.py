@@ -8,6 +8,7 @@ the records. So a consumer that has read everything is at the high watermark.
 
 Invariants:
 - Only the first batch of a response may exceed the `max_bytes` of the request or its partition.
+- The batches of a partition in one response do not overlap.
 - A waiting request holds no records, and runs no code while its partitions are idle.
 - A follower reports a high watermark at least as high as the leader's when the request arrived.
 - A request that is over a quota gets no records, but the true bounds and errors of its partitions.
@@ -23,7 +24,7 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from replication.types import Offset
-from streamlog.model.batch import KAFKA_FORMAT_VERSION, VERSION_AT
+from streamlog.model.batch import KAFKA_FORMAT_VERSION, VERSION_AT, read_place
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.watermarks import Follower
@@ -245,6 +246,8 @@ class _Poll:
 
         This stops before a native batch, which the next read converts.
         """
+        if cursor.size_bytes and frames and read_place(frames, 0)[1] < cursor.offset:
+            return False  # The cleaner has just merged this batch with some that were taken.
         at = 0
         while True:
             run = served_run(

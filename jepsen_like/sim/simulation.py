@@ -169,6 +169,7 @@ class Simulation:
         if options.compaction:
             self.compaction = CompactionClients(self.cluster, self.workload)
             self.invariants.on_committed = self.compaction.replicas.committed
+            self.invariants.on_commit_end = self.compaction.replicas.commit_advanced
         self.nemesis = Nemesis(
             self.scheduler,
             self.fabric,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Final, cast
@@ -85,12 +86,22 @@ class CompactedReplicas:
         self._ordered_ends: set[tuple[int, int]] = set()
         self._starts: Counter[int] = Counter()
         self._recorded_ends: Counter[int] = Counter()
+        self._commits: dict[int, list[tuple[Position, float]]] = defaultdict(list)
+        """Each end that a partition's commit has reached, with the time."""
+
+    def commit_advanced(self, group: ReplicatedGroup, end: Position) -> None:
+        """Note the time of a commit. After a restart, its entries may be readable only later."""
+        if group.creation.topic_id == self.topic_id:
+            self._commits[group.creation.partition].append((end, self._scheduler.now))
 
     def committed(self, group: ReplicatedGroup, _base: int, end: int, frame: bytes) -> None:
         """Record a committed entry. This is the `on_committed` of `Invariants`."""
         creation, now_s = group.creation, self._scheduler.now
         if not self.topic_id or creation.topic_id != self.topic_id:
             return
+        commits = self._commits[creation.partition]
+        if (found := bisect_left(commits, (end,))) < len(commits):
+            now_s = commits[found][1]
         evidence, ((_, header),) = self.evidence[creation.partition], iterate_frames(frame)
         self._recorded_ends[creation.partition] = end
         inside = range(header.base_offset + 1, header.end_offset)
@@ -181,7 +192,7 @@ class CompactedReplicas:
                 return f"{where} has not caught up"
             if backlog := parts.data.cleaner.backlog.get(group.creation.group_id):
                 return f"{where} has {backlog}"
-            if evidence.is_fully_compacted and evidence.log:
+            if evidence.is_fully_compacted and evidence.log and self.is_recorded(number):
                 history, last = partition.log.records.history, evidence.log[-1].offset
                 if max(history.manifest.compacted, partition.start) <= last:
                     return f"{where} is compacted to {history.manifest.compacted}, not past {last}"

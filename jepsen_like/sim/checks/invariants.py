@@ -150,6 +150,8 @@ class Invariants:
 
     def __init__(self, trace: Trace, on_committed: OnCommitted | None = None) -> None:
         self.on_committed = on_committed
+        self.on_commit_end: Callable[[ReplicatedGroup, Position], None] | None = None
+        """Called when a commit first reaches a position, which may be before its entries are read."""
         self.checks = 0
         self.elections = 0
         self.histories_installed = 0
@@ -337,6 +339,8 @@ class Invariants:
                 self._broken(watch, f"committed {end} beyond its log, {log.start} to {log.end}")
             else:
                 canon.commit_end, canon.commit_term = end, term
+                if self.on_commit_end is not None:
+                    self.on_commit_end(watch.group, end)
         if watch.checked_end is None or watch.checked_end >= end:
             return
         frames = self._read(watch, end)

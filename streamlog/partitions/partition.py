@@ -241,9 +241,17 @@ class Partition:
         beyond = self.group.established and offset > self.creation.offset_at(self.log.end.end)
         if offset < self.start or beyond:
             raise OffsetOutOfRange(offset, self.start, end)
-        if offset >= end or uncommitted:
-            return offset < end
-        return (held_at := self.held_at) is None or offset < held_at
+        if offset >= end or (not self.group.established and self._may_miss_removals()):
+            return False
+        return uncommitted or (held_at := self.held_at) is None or offset < held_at
+
+    def _may_miss_removals(self) -> bool:
+        """Return whether a new leader has a trim or an order of whose commit it may not know yet."""
+        log, group = self.log, self.group
+        return group.role is Role.LEADER and (
+            any(start > group.start for _, start in log.log_starts)
+            or (bool(log.orders) and log.orders[-1].position >= group.commit_end)
+        )
 
     def read_nowait(
         self, offset: Offset, max_bytes: int, *, uncommitted: bool = False
@@ -297,6 +305,11 @@ class Partition:
         """The readable end, without the control entries after the last record."""
         end = self.log.data_end_before_nowait(self.group.commit_end)
         return self.readable_end if end is None else Offset(end)
+
+    @property
+    def required_below(self) -> Offset:
+        """The offset below which this replica knows that it must be compacted to serve readers."""
+        return self.log.orders[-1].required_below if self.log.orders else Offset(0)
 
     async def data_start(self) -> Offset:
         """Return the offset after the last deleted record. Raises OFFSET_NOT_AVAILABLE.

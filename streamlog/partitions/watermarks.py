@@ -7,6 +7,8 @@ idle partitions cost nothing.
 Invariants:
 - A follower serves only while its log ends in the term in which the leader answered. Its log is
   then a prefix of the leader's, even after a forced recovery.
+- A follower that has missed a cleaning order does not serve the range that the order requires to be
+  compacted. It could have values there whose tombstones the other replicas have removed.
 - Positions that were learned on a stream are discarded when the stream ends.
 """
 
@@ -60,6 +62,7 @@ async def serve_watermarks(partitions: Partitions, stream: ServerStream) -> None
                 if partition.leads and partition.group.established:
                     mark.term, mark.start = partition.group.term, partition.start
                     mark.end, mark.data_end = partition.readable_end, partition.data_end
+                    mark.required_below = partition.required_below
                 else:
                     del watched[partition]
                     partition.unwatch(note)
@@ -76,7 +79,7 @@ class Follower:
     def __init__(self, partition: Partition) -> None:
         self.partition = partition
         self.term = partition.group.term
-        self.start = self.end = self.data_end = 0
+        self.start = self.end = self.data_end = self.required_below = 0
         self._is_closed = False
         self._due_end, self._due_s = 0, 0.0
 
@@ -91,6 +94,7 @@ class Follower:
             and not (group.installing or partition.log.needs_install)
             and self.term == group.term == partition.log.end.term
             and self.start <= offset <= max(self.end, partition.readable_end)
+            and (offset >= self.required_below or partition.required_below >= self.required_below)
             and not self.lags()
         )
 
@@ -178,7 +182,7 @@ class WatermarkStream:
                 continue
             if mark.term == follower.term:
                 follower.start, follower.end = mark.start, mark.end
-                follower.data_end = mark.data_end
+                follower.data_end, follower.required_below = mark.data_end, mark.required_below
                 self._behind[follower] = None
             else:
                 self._followers.pop(key).close()

@@ -129,20 +129,22 @@ class WatermarksRequest(_message.Message):
     def __init__(self, partitions: _Optional[_Iterable[_Union[WatchedPartition, _Mapping]]] = ...) -> None: ...
 
 class Watermark(_message.Message):
-    __slots__ = ("topic_id", "partition", "term", "start", "end", "data_end")
+    __slots__ = ("topic_id", "partition", "term", "start", "end", "data_end", "required_below")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     DATA_END_FIELD_NUMBER: _ClassVar[int]
+    REQUIRED_BELOW_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     term: int
     start: int
     end: int
     data_end: int
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., term: _Optional[int] = ..., start: _Optional[int] = ..., end: _Optional[int] = ..., data_end: _Optional[int] = ...) -> None: ...
+    required_below: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., term: _Optional[int] = ..., start: _Optional[int] = ..., end: _Optional[int] = ..., data_end: _Optional[int] = ..., required_below: _Optional[int] = ...) -> None: ...
 
 class WatermarksResponse(_message.Message):
     __slots__ = ("watermarks",)

@@ -403,3 +403,40 @@ def test_idle_partitions_run_no_code_and_the_stream_ends_after_the_last_reader(w
 def test_a_rack_is_a_short_text(rack):
     with pytest.raises((TypeError, ValueError), match="rack is"):
         Consumer("127.0.0.1:1", rack=rack)
+
+
+@pytest.mark.long
+def test_a_follower_that_missed_a_compaction_does_not_serve_a_deleted_key(world, monkeypatch):
+    def put(key, value):
+        world.call("Publish", world.admin, topic="t", records=[{"key": key, "value": value}])
+
+    put(b"deleted", b"old")
+    world.run(1)
+    world.starve(monkeypatch)
+    settings = {"max.compaction.lag.ms": "1s", "delete.retention.ms": "1s"}
+    world.call("AlterTopic", world.admin, name="t", set={"cleanup.policy": "compact", **settings})
+    put(b"deleted", None)
+    put(b"other", b"last")
+    world.wait(lambda: world.partition(1).required_below > 0, 300)
+    assert world.partition(2).required_below == 0
+    assert world.fetch(2).error_code == GO_BACK
+
+
+@pytest.mark.long
+def test_a_new_leader_serves_nothing_until_it_knows_whether_a_trim_is_committed(world, monkeypatch):
+    follower = world.partition(2)
+    world.starve(monkeypatch, 3)  # It votes, but never confirms the new leader's first entry.
+    receive = follower.group.receive_append
+
+    def lose_the_leader_after_the_trim(*arguments):
+        result = receive(*arguments)
+        if any(start > follower.group.start for _, start in follower.log.log_starts):
+            world.cut(1, 2, 3)
+        return result
+
+    monkeypatch.setattr(follower.group, "receive_append", lose_the_leader_after_the_trim)
+    trims = [{"topic_id": world.topic_id, "before_offset": 1}]
+    world.loop.create_task(world.calling("TrimPartitions", world.admin, trims=trims))
+    world.wait(lambda: follower.leads)
+    assert (follower.start, follower.readable_end) == (0, 1)
+    assert not follower.has_more(0)

@@ -15,7 +15,7 @@ class World(KafkaWorld, CompactedWorld):
 
 
 def test_a_response_has_no_record_twice_if_its_batches_are_merged_meanwhile(monkeypatch):
-    """librdkafka drops only the records below the offset that it asked for."""
+    """A client may drop only the records below the offset that it asked for."""
     read = fetch._Poll._read
 
     async def one_batch_and_then_a_pause(poll, partition, cursor, _room):

@@ -64,8 +64,6 @@ class _Active:
     is_decided: asyncio.Event = field(default_factory=asyncio.Event)
     is_marked: asyncio.Event = field(default_factory=asyncio.Event)
     task: asyncio.Task[None] | None = None
-    connection: int = 0
-    """The number of the newest connection on which the producer has added to the transaction."""
 
     def finish(self) -> None:
         """End the task, and let the waiting requests go on."""
@@ -77,6 +75,8 @@ class _Active:
 class _Leading:
     def __init__(self, expire: Callable[[], Awaitable[None]]) -> None:
         self.active: dict[str, _Active] = {}
+        self.connected_ms: dict[str, float] = {}
+        """For each id, when its newest connection that added to a transaction was opened."""
         self._expire = expire
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
@@ -132,15 +132,21 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         producer: Producer,
         partitions: Sequence[tuple[int, int]],
         groups: Sequence[str],
-        connection: int = 0,
+        connected_ms: float | None = None,
     ) -> int:
-        """Add to the producer's transaction, which begins if necessary, and return its serial."""
+        """Add to the producer's transaction, which begins if necessary, and return its serial.
+
+        `connected_ms` is the monotonic time at which the producer opened its connection.
+        """
         await self._until_marked(name)
+        if connected_ms is not None and not self.is_outdated(name, connected_ms):
+            # An End that is decided after this command must already find its connection outdated.
+            leading, entry = self.leading(), self.state.get(name)
+            if entry is not None and entry.producer == producer:
+                leading.connected_ms[name] = connected_ms
         added = cast(
             "Added", await self._run(Add(name, self._now_ms(), producer, partitions, groups))
         )
-        if self._lead is not None and (active := self._lead.active.get(name)) is not None:
-            active.connection = max(active.connection, connection)
         if added.is_stored:
             return added.serial
         return await self.confirm(name, producer, partitions, groups)
@@ -156,10 +162,10 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         entry = await self.read(lambda state: state.get(name))
         return machine.serial_of_member(machine.current(entry, name, producer), partitions, groups)
 
-    def is_outdated(self, name: str, connection: int) -> bool:
-        """Return whether the running transaction has used a newer connection than this one."""
-        active = None if self._lead is None else self._lead.active.get(name)
-        return active is not None and connection < active.connection
+    def is_outdated(self, name: str, connected_ms: float) -> bool:
+        """Return whether the producer may have abandoned a connection that it opened at this time."""
+        lead = self._lead
+        return lead is not None and connected_ms < lead.connected_ms.get(name, connected_ms)
 
     async def end(
         self, name: str, producer: Producer, *, commit: bool, new_epoch: bool
@@ -207,6 +213,8 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
             if entry.phase.is_active:
                 elapsed_ms = max(0, self._now_ms() - entry.began_at_ms)
                 self._track(leading, entry, entry.timeout_ms - elapsed_ms)
+            if entry.phase is Phase.OPEN:  # It may have begun on a connection to another node.
+                leading.connected_ms[entry.transactional_id] = self._clock.monotonic_ms()
         return leading
 
     def follow(self, leading: _Leading, records: Sequence[Record], state: State) -> None:
@@ -217,6 +225,8 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
                 leading.active.pop(name).finish()
             if is_active and entry is not None:
                 self._track(leading, entry, entry.timeout_ms)
+            if entry is None:
+                leading.connected_ms.pop(name, None)
 
     def machine_failed(self, failure: StateMachineFailed) -> None:
         report_failure(failure)

@@ -76,8 +76,8 @@ class Request(Generic[MessageT]):
     """For Produce: the reason why none of its batches may be stored."""
     record_bytes_max: int | None = None
     """For Fetch and ShareFetch: a quota's limit. With 0 the answer must have no records."""
-    connection: int = 0
-    """The number of the connection. A node numbers them in the order in which they were opened."""
+    connected_ms: float = 0.0
+    """The monotonic time at which the connection was opened."""
     pause_ms: int = 0
     """How long the client should pause, because a quota refused one of the native calls."""
 

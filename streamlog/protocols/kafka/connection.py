@@ -105,7 +105,6 @@ class Connection:
         self, stream: FramedStream, session: Session, handshake: Handshake, shared: Shared
     ) -> None:
         self.call, self.session = stream.call, session
-        self.number = 0
         self._redirects, self._share_consumer = Redirects(), ShareConsumer()
         self._stream, self._handshake, self._shared = stream, handshake, shared
         self._reset_audit = ResetAudit(session.audit_change, shared.clock)
@@ -268,7 +267,7 @@ class Connection:
             self._shared.methods,
             admitted.over_quota,
             admitted.record_bytes_max,
-            self.number,
+            self._opened_ms,
         )
         counted = self._shared.counted(call.method[1:])
         response: Message | Deferred | None = None

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable
-from itertools import count
 from typing import Final
 
 from replication.errors import invariant
@@ -78,7 +77,6 @@ class KafkaService:
             each.name: each.protocol not in CLEAR_TEXT for each in settings.now.listeners
         }
         self._connections: dict[Connection, None] = {}
-        self._numbers = count(1)
         self._before_login: dict[Connection, str] = {}
         """Connections and their addresses, oldest first. Some may have logged in since."""
         self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
@@ -110,7 +108,6 @@ class KafkaService:
         )
         framed = stream if isinstance(stream, FramedStream) else _WholeFrames(stream)
         connection = Connection(framed, session, handshake, shared)
-        connection.number = next(self._numbers)
         self._connections[connection] = None
         if session.must_log_in:
             self._make_room()

@@ -86,7 +86,7 @@ async def add_partitions(parts: Parts, request: _AddPartitions) -> _PartitionsAd
     name = body.v3_and_below_transactional_id
     producer = producer_of(body.v3_and_below_producer_id, body.v3_and_below_producer_epoch)
     await parts.transactions.routing.call(
-        name, lambda at: at.add(name, producer, partitions, (), request.connection)
+        name, lambda at: at.add(name, producer, partitions, (), request.connected_ms)
     )
     return _partitions_added(request, ErrorCode.NONE, {})
 
@@ -112,7 +112,7 @@ async def add_offsets(parts: Parts, request: _AddOffsets) -> _OffsetsAdded:
     producer = producer_of(body.producer_id, body.producer_epoch)
     await parts.native.group_coordinators.locate(body.group_id)  # This checks the name.
     await parts.transactions.routing.call(
-        name, lambda at: at.add(name, producer, (), (body.group_id,), request.connection)
+        name, lambda at: at.add(name, producer, (), (body.group_id,), request.connected_ms)
     )
     return _OffsetsAdded()
 
@@ -163,12 +163,15 @@ async def end(parts: Parts, request: _End) -> end_txn.EndTxnResponse:
 
     In the older flow, nothing in the request says which transaction it ends. One that was delayed on
     an abandoned connection would end the next transaction early, so it closes that connection.
+    A producer that still uses the connection opens another one, and repeats the request.
     """
     body, name, routing = request.body, request.body.transactional_id, parts.transactions.routing
     producer = producer_of(body.producer_id, body.producer_epoch)
     new_epoch = request.version >= OWN_EPOCHS_SINCE
-    if not new_epoch and (await routing.of(name)).coordinator.is_outdated(name, request.connection):
-        raise CloseConnection("EndTxn came on an older connection than its transaction has used")
+    if not new_epoch:
+        coordinator = (await routing.of(name)).coordinator
+        if coordinator.is_outdated(name, request.connected_ms):
+            raise CloseConnection("EndTxn came on a connection that is older than its transaction")
     producer = await routing.call(
         name, lambda at: at.end(name, producer, commit=body.committed, new_epoch=new_epoch)
     )

@@ -298,11 +298,15 @@ class LogState:
 
     def forget_below(self, start: int) -> None:
         """Forget the terms, orders and aborted transactions that ended before the new start."""
-        if self.transactions is not None:
-            self.transactions = self.transactions.without_aborted_below(start)
+        self.forget_aborted_below(start)
         del self.orders[: max(0, self._orders_below(start) - 1)]
         first = max(0, bisect_right(self._term_starts, start - 1) - 1)
         del self._terms[:first], self._term_starts[:first]
+
+    def forget_aborted_below(self, start: int) -> None:
+        """Forget the aborted transactions before the log's start. `undo` and `adopt` restore some."""
+        if self.transactions is not None:
+            self.transactions = self.transactions.without_aborted_below(start)
 
     def _orders_below(self, position: int) -> int:
         return bisect_left(self.orders, position, key=lambda order: order.position)

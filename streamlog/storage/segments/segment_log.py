@@ -290,6 +290,7 @@ class SegmentLog:
         if first is None:
             self.state.forget()
         self.state.truncate(end)
+        self.state.forget_aborted_below(self.start.end)
         self.states.truncate(end)
         while self.active.base > end:
             self.segments.pop().retire()
@@ -352,6 +353,7 @@ class SegmentLog:
             for at, header in iterate_frames(frame):
                 state.apply(header, frame, at)
         self.state.adopt(state)
+        self.state.forget_aborted_below(self.start.end)
 
     # Writing.
 

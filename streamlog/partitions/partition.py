@@ -243,7 +243,10 @@ class Partition:
             raise OffsetOutOfRange(offset, self.start, end)
         if offset >= end or (not self.group.established and self._may_miss_removals()):
             return False
-        return uncommitted or (held_at := self.held_at) is None or offset < held_at
+        if uncommitted or (held_at := self.held_at) is None or offset < held_at:
+            return True
+        # Nothing wakes a reader when the log's state is rebuilt, so its read must tell it to retry.
+        return not self.log.segment_log.state.exact
 
     def _may_miss_removals(self) -> bool:
         """Return whether a new leader has a trim or an order of whose commit it may not know yet."""

@@ -38,6 +38,8 @@ async def list_offsets(parts: Parts, request: Request[ListOffsetsRequest]) -> Li
             partition = find_leader(parts, request.call, name, wanted.partition_index)
             found.offset, found.timestamp = await _look_up(partition, wanted.timestamp)
             held_at = partition.held_at if request.body.isolation_level else None
+            if held_at is not None:
+                partition.transactions.table()  # This raises if the stable offset is not known.
             if held_at is not None and wanted.timestamp == LATEST:
                 found.offset = min(found.offset, held_at)
             elif held_at is not None and found.timestamp != NONE and found.offset >= held_at:

@@ -1,6 +1,9 @@
+import asyncio
+
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
+from streamlog.transactions.transactions import TransactionalWrites
 from tests.support.simulated.transaction_world import TransactionWorld
 
 
@@ -21,6 +24,19 @@ def make_world():
 @pytest.fixture
 def world(make_world):
     return make_world()
+
+
+@pytest.fixture
+def slow_answers(monkeypatch):
+    """A coordinator's answer that a transaction is running takes two seconds to arrive."""
+    join = TransactionalWrites._join
+
+    async def slowly(*arguments):
+        serial = await join(*arguments)
+        await asyncio.sleep(2)
+        return serial
+
+    monkeypatch.setattr(TransactionalWrites, "_join", slowly)
 
 
 @pytest.fixture(params=[False, True], ids=["older flow", "KIP-890"])

@@ -1,6 +1,5 @@
 """What producers and readers are promised, also when requests are late, repeated or wrong."""
 
-import asyncio
 from copy import copy
 from dataclasses import replace
 
@@ -20,7 +19,6 @@ from streamlog.protocols.kafka.messages.offset_fetch import (
     OffsetFetchRequestTopic,
 )
 from streamlog.transactions import machine
-from streamlog.transactions.transactions import TransactionalWrites
 from tests.support.kafka_batches import read_batches
 from tests.support.simulated.transaction_world import Producer
 
@@ -44,19 +42,6 @@ def group_offset(world, *, stable=True):
     request = OffsetFetchRequest("g", [OffsetFetchRequestTopic("t", [0])], require_stable=stable)
     found = world.connect("__consumer_offsets").ask(request, 7).topics[0].partitions[0]
     return ErrorCode(found.error_code) if found.error_code else found.committed_offset
-
-
-@pytest.fixture
-def slow_answers(monkeypatch):
-    """A coordinator's answer that a transaction is running takes two seconds to arrive."""
-    join = TransactionalWrites._join
-
-    async def slowly(*arguments):
-        serial = await join(*arguments)
-        await asyncio.sleep(2)
-        return serial
-
-    monkeypatch.setattr(TransactionalWrites, "_join", slowly)
 
 
 def test_an_open_transaction_holds_committed_readers_up(world, own_epochs):

@@ -56,14 +56,17 @@ def batch_of(
     timestamp_ms: int,
     producer: tuple[int, int, int],
     keyed: Sequence[Keyed] = (),
+    *,
+    transactional: bool = False,
 ) -> bytes:
     """Encode a record batch. `producer` holds the producer's id, epoch and sequence number."""
-    builder = DefaultRecordBatchBuilder(2, COMPRESSIONS.index(compression), 0, *producer, 1 << 30)
+    codec = COMPRESSIONS.index(compression)
+    builder = DefaultRecordBatchBuilder(2, codec, transactional, *producer, 1 << 30)
     for number, value in enumerate(values):
         key, headers = keyed[number] if keyed else (None, ())
         builder.append(number, timestamp_ms, key, value, list(headers))
     batch = builder.build()
-    if COMPRESSIONS[batch[22]] == "gzip":
+    if COMPRESSIONS[batch[22] & 7] == "gzip":
         batch[65:69] = bytes(4)  # Zero gzip's timestamp, which no seed determines.
     return with_crc(bytes(batch))
 
@@ -85,6 +88,7 @@ def fetched_batches(batches: bytes) -> tuple[list[tuple[int, Any, Any, int, Any]
     while batch := reader.next_batch():
         if not batch.validate_crc():
             raise ValueError("a fetched batch has a wrong CRC")
-        records += ((r.offset, r.key, r.value, r.timestamp, r.headers) for r in batch)
+        if not batch.is_control_batch:
+            records += ((r.offset, r.key, r.value, r.timestamp, r.headers) for r in batch)
         end = batch.next_offset
     return records, end

@@ -1,8 +1,8 @@
 """These checkers verify that all readers see the same records, and only committed ones.
 
-In Jepsen, a precommitted read is a transaction that reads its own write. There are no transactions
-here, so a read is precommitted in two other cases. Either the record's send had not begun, or the
-record later disappeared, which means that it was served before a majority had it.
+In Jepsen, a precommitted read is a transaction that reads its own write. These histories have no
+transactions, so a read is precommitted in two other cases. Either the record's send had not begun, or
+the record later disappeared, which means that it was served before a majority had it.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from jepsen_like.checkers import CHECKERS
 from jepsen_like.checkers.evidence import Evidence
 from jepsen_like.checkers.history import Operation, Violation
 
-ABSENT: Final = ("torn_transactions and write_read_cycles: there are no transactions yet",)
+ABSENT: Final = ("torn_transactions and write_read_cycles: this format has no transactions",)
 """Jepsen's checkers that do not apply here."""
 
 

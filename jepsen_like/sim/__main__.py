@@ -6,7 +6,7 @@ import argparse
 import os
 import sys
 
-from jepsen_like.sim.options import COMPACTION_FROM, QUEUES_FROM, draw_options
+from jepsen_like.sim.options import RANGES, draw_options
 from jepsen_like.sim.runs.narrowing import Narrowing, faults_named, strikes_named
 from jepsen_like.sim.runs.runner import print_shrunk, run_for, run_many, run_twice
 from jepsen_like.sim.runs.shrink import WITHIN_S
@@ -36,6 +36,7 @@ def main() -> int:
     parser.add_argument(
         "--compaction", action="store_true", help="only seeds with a compacted topic"
     )
+    parser.add_argument("--transactions", action="store_true", help="only seeds with transactions")
     one = parser.add_argument_group("one seed, maybe with less of it")
     one.add_argument("--seed", type=int, help="run it twice and print its trace")
     one.add_argument("--shrink", type=int, metavar="SEED", help="shrink a failing seed")
@@ -79,13 +80,10 @@ def main() -> int:
     if narrowing != Narrowing():
         parser.error("a seed is narrowed: give --seed")
     start, processes = arguments.start, arguments.processes
-    if arguments.queues and start < QUEUES_FROM:
-        start += QUEUES_FROM
-    if arguments.compaction and start < COMPACTION_FROM:
-        start += COMPACTION_FROM
-    only = [
-        name for name in ("closed", "kafka", "queues", "compaction") if getattr(arguments, name)
-    ]
+    only = [name for name in ("closed", "kafka", *RANGES) if getattr(arguments, name)]
+    for name, seeds in RANGES.items():
+        if name in only and start < seeds.start:
+            start += seeds.start
     if arguments.minutes is not None:
         green = run_for(start, arguments.minutes, processes, shrink_s=shrink_s, only=only)
     else:

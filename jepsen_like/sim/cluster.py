@@ -395,8 +395,11 @@ def _applied(node: NodeLike, group_id: GroupId) -> Applied | None:
     if group_id == METADATA_GROUP:
         runtime = parts.cluster.runtime
         return None if runtime is None else (runtime.applied, runtime.state)
-    of_queues = parts.queues.coordinators.coordinator(group_id)
-    coordinator = parts.consumer_groups.coordinator(group_id) or of_queues
+    coordinator = (
+        parts.consumer_groups.coordinator(group_id)
+        or parts.queues.coordinators.coordinator(group_id)
+        or parts.transactions.coordinator(group_id)
+    )
     return None if coordinator is None else (coordinator.applied, coordinator.state)
 
 
@@ -441,14 +444,14 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
         replication_message_bytes=64 << 10,
         groups_partitions=options.group_partitions,
     )
-    if options.compaction:
+    if options.compaction or options.transactions:
         config = replace(
             config,
             retention_check_ms=RETENTION_CHECK_MS // 2,
             cleaner_memory_bytes=_key_map_bytes(options.cleaner_keys),
             cleaner_bytes_per_second=options.cleaner_bytes_per_second,
         )
-    if options.kafka or options.compaction:
+    if options.kafka or options.compaction or options.transactions:
         address = f"node{number}:{KAFKA_PORT}"
         listener = ListenerConfig("kafka", KAFKA, address, address)
         config = replace(

@@ -61,8 +61,20 @@ QUEUES_FROM: Final = 1_000_000
 COMPACTION_FROM: Final = 2_000_000
 """The first of the seeds that have a compacted topic instead of the queue."""
 
+TRANSACTIONS_FROM: Final = 3_000_000
+"""The first of the seeds that have transactions instead. One of their topics is compacted too."""
+
+RANGES: Final = {
+    "queues": range(QUEUES_FROM, COMPACTION_FROM),
+    "compaction": range(COMPACTION_FROM, TRANSACTIONS_FROM),
+    "transactions": range(TRANSACTIONS_FROM, 1 << 62),
+}
+"""The seeds of each workload that has its own, by the name of its option."""
+
+TRANSACTION_TOPICS: Final = ("source", "target", "table")
+
 COMPACTION_FAULTS: Final = ("long absence", "interrupt copy", "history rot")
-"""The faults that only those seeds have. See `compaction_faults` and `rot`."""
+"""The faults of seeds with a compacted topic. See `compaction_faults` and `rot`."""
 
 COMPACTION_COUNTED: Final = (
     *COMPACTION_FAULTS,
@@ -80,6 +92,32 @@ COMPACTION_COUNTED: Final = (
     "reader switched replica",
 )
 """The counters of those faults, and of the situations that those seeds must reach."""
+
+TRANSACTION_FAULT: Final = "isolate at a marker"
+"""The fault that only seeds with transactions have. See `transaction_faults`."""
+
+TRANSACTIONS_COUNTED: Final = (
+    TRANSACTION_FAULT,
+    "instance of the older flow",
+    "instance of KIP-890",
+    "zombie left running",
+    "instance crashed",
+    "instance fenced",
+    "resumed after a timeout",
+    "transaction left open",
+    "commit refused",
+    "commit of unknown outcome",
+    "late write",
+    "late EndTxn",
+    "offset was unstable",
+    "producer id renewed",
+    "reader held up",
+    "uncommitted abort marker",
+    "cleaner held up",
+    "aborted records cleaned",
+    "history installed",
+)
+"""The counters of the situations that seeds with transactions must reach."""
 
 CLOCK_FAULTS: Final = ("clock jump", "clock strobe")
 """The faults under which most nodes may agree on a wrong time."""
@@ -159,6 +197,7 @@ COUNTED_LATER: Final = (
     "delete group",
     "add partitions",
     "interrupt copy",
+    TRANSACTION_FAULT,
     *OPERATORS,
 )
 """The faults that a strike only prepares or requests. They are counted when they take effect."""
@@ -238,6 +277,11 @@ class SimOptions:
     """Whether the run has a queue. See `queue_clients`."""
     compaction: bool = False
     """Whether the run has a compacted topic, and Kafka listeners. See `compaction_clients`."""
+    transactions: bool = False
+    """Whether the run has transactions, and Kafka listeners. See `transaction_clients`."""
+    epoch_max: int = 0
+    aborted_to_clean: int = 0
+    """These replace the nodes' limits of the same names, unless they are 0."""
     cleaner_keys: int = 1 << 20
     """The number of keys that fit into the cleaner's key map."""
     cleaner_bytes_per_second: int = 64 << 20
@@ -348,6 +392,8 @@ def draw_options(seed: int) -> SimOptions:
     if seed < QUEUES_FROM:
         return options
     few = replace(options, producers=1, consumers=1, groups=0, appenders=0, faults=faults)
+    if seed >= TRANSACTIONS_FROM:
+        return _with_transactions(draw, _with_compaction(draw, few))
     if seed >= COMPACTION_FROM:
         return _with_compaction(draw, few)
     return replace(few, queues=True, records_per_producer=40, record_pause_ms=load_ms / 40)
@@ -375,6 +421,21 @@ def _with_compaction(draw: _Draw, options: SimOptions) -> SimOptions:
         drift=draw.one("small drift", [0.0, 0.0, 0.01]),
         cleaner_keys=draw.one("cleaner memory", [54, 1 << 20]),
         cleaner_bytes_per_second=draw.one("cleaner rate", [256 << 10, 64 << 20, 64 << 20]),
+    )
+
+
+def _with_transactions(draw: _Draw, options: SimOptions) -> SimOptions:
+    """In half of the clusters with faults, a fifth of the strikes or more aim at markers."""
+    faults = options.faults
+    if faults and options.nodes > 1 and draw.one("aimed at markers", [False, True]):
+        faults += (TRANSACTION_FAULT,) * (1 + len(faults) // 4)
+    return replace(
+        options,
+        compaction=False,
+        transactions=True,
+        faults=faults,
+        epoch_max=draw.one("last epoch", [0, 1, 5]),
+        aborted_to_clean=draw.one("aborted to clean", [0, 2, 6]),
     )
 
 

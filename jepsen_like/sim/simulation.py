@@ -9,6 +9,7 @@
 | own | Every partition of every consumer group has an owner, and every member knows what it owns. |
 | finish | The producers have an outcome for everything that they sent. |
 | work off | If there is a queue, its workers have emptied it. |
+| end transactions | If there are transactions, all have ended, the pipelines have copied everything, and all readers have it. |
 | commit | The consumer groups have committed all acknowledged records, and their members have left. |
 | drain | A reader has read every partition to its end. |
 | rest | No replica is moving between nodes. |
@@ -28,11 +29,13 @@ import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, TypeVar
 
 from jepsen_like.access.load import AccessLoad
 from jepsen_like.checkers import check
 from jepsen_like.checkers.history import Operation, to_json_lines
+from jepsen_like.sim.checks import transactions as transaction_checks
 from jepsen_like.sim.checks.coordinator_replay import CoordinatorReplay
 from jepsen_like.sim.checks.group_rest import behind, unsettled
 from jepsen_like.sim.checks.invariants import InvariantBroken, Invariants
@@ -44,12 +47,20 @@ from jepsen_like.sim.clients.group_load import GroupLoad
 from jepsen_like.sim.clients.group_operator import GroupOperator
 from jepsen_like.sim.clients.queue_clients import QueueClients
 from jepsen_like.sim.clients.recorder import Recorder
+from jepsen_like.sim.clients.transaction_clients import SOURCE, TransactionClients, small_limits
 from jepsen_like.sim.clients.workload import ADMIN_PATIENCE_MS, TOPIC, Workload
 from jepsen_like.sim.cluster import BuildNode, SimCluster, SimNode
 from jepsen_like.sim.faults.group_faults import GroupFaults
 from jepsen_like.sim.faults.nemesis import Nemesis
 from jepsen_like.sim.numbering import new_topics_with
-from jepsen_like.sim.options import COMPACTION_COUNTED, ROT, SimOptions, draw_options
+from jepsen_like.sim.options import (
+    COMPACTION_COUNTED,
+    ROT,
+    TRANSACTION_TOPICS,
+    TRANSACTIONS_COUNTED,
+    SimOptions,
+    draw_options,
+)
 from jepsen_like.sim.ports.fabric import Fabric
 from jepsen_like.sim.ports.scheduler import Livelock, Scheduler, silence
 from jepsen_like.sim.trace import EXPLAINED_BY_ROT, Trace, TraceLog
@@ -71,6 +82,8 @@ OWNED_SLACK_S: Final = 5.0
 """Extra time for members that are waiting between two retries."""
 COMMIT_WITHIN_S: Final = 60.0
 CLEANED_WITHIN_S: Final = 60.0
+STABLE_WITHIN_S: Final = 20.0
+"""The time within which an abandoned transaction must stop holding readers up."""
 ENOUGH_TO_REPAIR: Final = 3
 """The number of nodes with which peers can replace data that one node cannot read."""
 NOT_JUDGED: Final = "not judged"
@@ -170,6 +183,11 @@ class Simulation:
             self.compaction = CompactionClients(self.cluster, self.workload)
             self.invariants.on_committed = self.compaction.replicas.committed
             self.invariants.on_commit_end = self.compaction.replicas.commit_advanced
+        compacted = self.compaction.replicas if self.compaction else None
+        self.transactions: TransactionClients | None = None
+        if options.transactions:
+            self.transactions = TransactionClients(self.cluster, self.workload)
+            compacted = self.transactions.replicas.table
         self.nemesis = Nemesis(
             self.scheduler,
             self.fabric,
@@ -180,7 +198,8 @@ class Simulation:
             groups=lambda fired: GroupFaults(
                 self.groups, self.operator, self.trace, fired
             ).faults(),
-            compacted=self.compaction.replicas if self.compaction else None,
+            compacted=compacted,
+            transactional=self.transactions.replicas if self.transactions else None,
         )
 
     def run(self) -> None:
@@ -199,10 +218,10 @@ class Simulation:
         if self.queues is not None:
             self._complete("found", self.queues.create(), 2 * ADMIN_PATIENCE_MS / 1000)
             self.queues.start()
-        if self.compaction is not None:
+        if (clients := self.compaction or self.transactions) is not None:
             with new_topics_with(options.slot_bits):
-                self._complete("found", self.compaction.create(), 2 * ADMIN_PATIENCE_MS / 1000)
-            self.compaction.start()
+                self._complete("found", clients.create(), 2 * ADMIN_PATIENCE_MS / 1000)
+            clients.start()
         producers = self.workload.start_producers()
         consumers = self.workload.start_consumers()
         self.contention.start()
@@ -230,6 +249,7 @@ class Simulation:
         ):
             self._complete("finish", task, FINISH_WITHIN_S)
         self._work_off()
+        self._end_transactions()
         self._commit()
         self.workload.working = False
         for task in consumers:
@@ -241,6 +261,7 @@ class Simulation:
         self._repair()
         self._have_operator("partitions move still", self.nemesis.membership.bring_to_rest)
         self._clean()
+        self._read_transactions()
         self._compare()
         self.invariants.settle()
 
@@ -300,6 +321,42 @@ class Simulation:
             for node in members:
                 self.cluster.jump_clock(node, 0.0)
         self._complete("work off", self.queues.finish(), WORK_OFF_WITHIN_S)
+
+    def _until(self, failure: str, seconds: float, waiting: Callable[[], str | None]) -> None:
+        """Run until `waiting` describes nothing more to wait for."""
+        deadline = self.scheduler.now + seconds
+        while (what := waiting()) is not None:
+            if self.scheduler.now > deadline:
+                raise StepFailed(f"{failure} within {seconds:.0f} s: {what}")
+            self.scheduler.run(self.scheduler.now + SETTLE_POLL_S)
+
+    def _end_transactions(self) -> None:
+        """Stop the writers, wait for the timeouts of their transactions, and finish the copying."""
+        if (clients := self.transactions) is None:
+            return
+        for task in clients.finish_writers():
+            self._complete("end transactions", task, FINISH_WITHIN_S)
+        read = partial(clients.replicas.read_finals, clients.evidence.finals, [SOURCE])
+        self._until("the sources are not stable", REPAIRED_WITHIN_S, read)
+        for task in clients.finish_pipelines():
+            self._complete("end transactions", task, FINISH_WITHIN_S)
+        self._complete("end transactions", clients.read_group_offsets(), STABLE_WITHIN_S)
+
+    def _read_transactions(self) -> None:
+        """Read every replica once it is cleaned, and wait until the readers have got that far."""
+        if (clients := self.transactions) is None:
+            return
+        replicas, finals = clients.replicas, clients.evidence.finals
+        self._until(
+            "not stable and cleaned",
+            CLEANED_WITHIN_S,
+            lambda: (
+                settled(self.cluster)
+                or replicas.uncleaned()
+                or replicas.read_finals(finals, TRANSACTION_TOPICS)
+            ),
+        )
+        self._until("not read", STABLE_WITHIN_S, clients.reader_behind)
 
     def _clean(self) -> None:
         """Wait until the cleaners have finished, and read the replicas of the compacted topic."""
@@ -456,7 +513,11 @@ def simulate(
 
 def _run(outcome: Outcome, simulation: Simulation) -> None:
     log = TraceLog(simulation.trace)
-    with _logging_to(log), short_waits() if simulation.compaction else nullcontext():
+    with (
+        _logging_to(log),
+        short_waits() if simulation.compaction else nullcontext(),
+        small_limits(simulation.options) if simulation.transactions else nullcontext(),
+    ):
         try:
             simulation.run()
         except (InvariantBroken, StepFailed, Livelock) as violation:
@@ -478,6 +539,8 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
     _conclude(outcome, simulation)
     if simulation.compaction is not None:
         _conclude_compaction(outcome, simulation.compaction, simulation.invariants)
+    if simulation.transactions is not None:
+        _conclude_transactions(outcome, simulation.transactions, simulation.invariants)
     if simulation.access is not None:
         _conclude_access(outcome, simulation.access.load)
     outcome.counts["replicas lost"] = sum(event in DISTRUSTED for _, event, _ in log.errors)
@@ -556,6 +619,17 @@ def _conclude_compaction(
     for name, number in compaction.counts.items():
         (outcome.strikes if name in COMPACTION_COUNTED else outcome.counts)[name] = number
     outcome.traced += hashlib.sha256(repr(compaction.replicas.evidence).encode()).hexdigest()
+
+
+def _conclude_transactions(
+    outcome: Outcome, clients: TransactionClients, invariants: Invariants
+) -> None:
+    outcome.violations.extend(transaction_checks.violations(clients.evidence))
+    clients.count_outcomes()
+    clients.counts["history installed"] = invariants.histories_installed
+    for name, number in clients.counts.items():
+        (outcome.strikes if name in TRANSACTIONS_COUNTED else outcome.counts)[name] = number
+    outcome.traced += hashlib.sha256(repr(clients.evidence).encode()).hexdigest()
 
 
 def _conclude_access(outcome: Outcome, load: AccessLoad) -> None:

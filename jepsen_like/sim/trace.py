@@ -54,8 +54,11 @@ coordinator that failed without cause ends with a state that `coordinator_replay
 """
 
 
-QUEUES_NOT_REPLAYED: Final = "log ERROR: queue_coordinator_failed"
-"""An error that is harmless without a traceback. `replicas` checks that the coordinator catches up.
+NOT_REPLAYED: Final = (
+    "log ERROR: queue_coordinator_failed",
+    "log ERROR: transaction_coordinator_failed",
+)
+"""Errors that are harmless without a traceback. `replicas` checks that the coordinator catches up.
 """
 
 FULL_DISK: Final = "disk is full"
@@ -98,7 +101,7 @@ class TraceLog(logging.Handler):
             and isinstance(loop, SimLoop)
             and loop.alive
             and record.getMessage() not in EXPLAINED
-            and what != QUEUES_NOT_REPLAYED
+            and what not in NOT_REPLAYED
             and FULL_DISK not in getattr(record, "reason", "")
         ):
             self.errors.append((who, record.getMessage(), what))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from jepsen_like.sim.options import COMPACTION_FROM, QUEUES_FROM, draw_options
+from jepsen_like.sim.options import COMPACTION_FROM, QUEUES_FROM, TRANSACTIONS_FROM, draw_options
 from jepsen_like.sim.runs.narrowing import Narrowing
 from jepsen_like.sim.runs.runner import Summary, digest_elsewhere, failure_of
 from jepsen_like.sim.runs.struck import add_struck, never_struck, struck_shown
@@ -33,6 +33,8 @@ COMPACTION_TIERS: dict[int, pytest.MarkDecorator | tuple[()]] = {
     75: (),
 }
 """The seeds that CI runs. The last has a secured cluster."""
+TRANSACTIONS_IN_CI = (2, 12, 19, 75)
+"""The first has one node, and the last a secured cluster."""
 SHRINK_S = 30.0
 
 
@@ -112,11 +114,29 @@ def test_no_seed_breaks_a_promise_of_compaction(seed: int) -> None:
 @pytest.mark.parametrize(
     "seed",
     [
+        pytest.param(
+            TRANSACTIONS_FROM + n, marks=() if n in TRANSACTIONS_IN_CI else pytest.mark.exhaustive
+        )
+        for n in range(100)
+    ],
+)
+def test_no_seed_breaks_a_promise_of_transactions(seed: int) -> None:
+    """See `jepsen_like.sim.checks.transactions`."""
+    outcome = simulate(seed)
+    assert not outcome.violations, failure(outcome, SHRINK_S)
+    if seed - TRANSACTIONS_FROM in TRANSACTIONS_IN_CI:  # Faults leave a few others no time to work.
+        assert outcome.counts["records copied"]
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
         1,
         75,
         89,
         pytest.param(QUEUES_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(COMPACTION_FROM + 2, marks=pytest.mark.exhaustive),
+        pytest.param(TRANSACTIONS_FROM + 9, marks=pytest.mark.exhaustive),
     ],
 )
 def test_a_seed_replays_bit_for_bit(seed: int) -> None:

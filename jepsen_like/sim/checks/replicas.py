@@ -49,10 +49,14 @@ def settled(cluster: SimCluster) -> str | None:
 def _queues_behind(cluster: SimCluster) -> str | None:
     for node in cluster.members():
         parts = None if node.life is None else node.life.node.parts
-        hosts = (parts.queues.coordinators, parts.queues.schedules) if parts else ()
+        hosts = (
+            (parts.queues.coordinators, parts.queues.schedules, parts.transactions) if parts else ()
+        )
         for each in (each for host in hosts for each in host.coordinators()):
             if each.applied != each.group.commit_end:
-                return f"queues on node {node.node_id} are replayed only up to {each.applied}"
+                return (
+                    f"a coordinator on node {node.node_id} has replayed only up to {each.applied}"
+                )
     return None
 
 

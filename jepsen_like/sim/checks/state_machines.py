@@ -16,12 +16,13 @@ from consumer_groups.types import Epoch, MemberId, TopicPartition
 from replication.types import GroupId, Position
 from streamlog.cluster.metadata.state import MetadataState
 from streamlog.queues.core.state import State as QueuesState
+from streamlog.transactions.state import State as TransactionsState
 
 STATES_KEPT: Final = 64
 """The number of recent states that are kept per state machine. Replicas are at most that far apart.
 """
 
-State: TypeAlias = MetadataState | CoordinatorState | QueuesState
+State: TypeAlias = MetadataState | CoordinatorState | QueuesState | TransactionsState
 Applied: TypeAlias = tuple[Position, State]
 """An offset, and the state after all entries below it."""
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from jepsen_like.access.policy import ANONYMOUS, Credential, with_key, with_password
-from jepsen_like.sim.options import SimOptions
+from jepsen_like.sim.options import TRANSACTION_TOPICS, SimOptions
 from streamlog.model.access.entries import AccessEntry, Acl, Operation, ResourceType
 
 RIGHTS: Final = {
@@ -21,12 +21,21 @@ RIGHTS: Final = {
 }
 WITH_QUEUES: Final = {**RIGHTS, "worker": ("ALL TOPIC jobs*", "ALL GROUP jobs.work")}
 WITH_COMPACTION: Final = {**RIGHTS, "keeper": ("ALL TOPIC table",)}
+WITH_TRANSACTIONS: Final = {
+    **RIGHTS,
+    "keeper": (
+        *(f"ALL TOPIC {topic}" for topic in TRANSACTION_TOPICS),
+        "READ GROUP copiers*",
+        "WRITE TRANSACTIONAL_ID writer*",
+        "WRITE TRANSACTIONAL_ID pipeline*",
+    ),
+}
 
 
 def entries(options: SimOptions) -> Iterator[AccessEntry]:
     """Yield each user's password, API key and ACLs."""
     users = WITH_QUEUES if options.queues else WITH_COMPACTION if options.compaction else RIGHTS
-    for user, rights in users.items():
+    for user, rights in (WITH_TRANSACTIONS if options.transactions else users).items():
         yield with_password(user)[0]
         yield with_key(user)[0]
         for operation, kind, name in map(str.split, rights):

@@ -18,14 +18,14 @@ from jepsen_like.sim.checks import compacted_replicas
 from jepsen_like.sim.clients.workload import TOPIC
 from jepsen_like.sim.cluster import Life, SimCluster, SimNode
 from jepsen_like.sim.faults.fault import Fired, Heal, Strike
-from jepsen_like.sim.options import SimOptions
+from jepsen_like.sim.options import TRANSACTION_TOPICS, SimOptions
 from jepsen_like.sim.trace import Trace
 from replication.types import NodeId
 from streamlog.cluster.metadata.records import Assignment
 from streamlog.cluster.metadata.state import MetadataState, NodeCondition
 from streamlog.cluster.operations import Operations
 from streamlog.model.errors import StreamlogError
-from streamlog.model.internal_topics import CONSUMER_OFFSETS, QUEUES, SCHEDULES
+from streamlog.model.internal_topics import CONSUMER_OFFSETS, QUEUES, SCHEDULES, TRANSACTIONS
 
 CONTROLLERS: Final = 3
 COORDINATORS_SHARE: Final = 0.5
@@ -74,6 +74,9 @@ class MembershipFaults:
         options = self._options
         if options.queues:
             topic = rng.choice([QUEUES, SCHEDULES, queue.TOPIC, queue.DEAD_LETTERS])
+            return topic, options.group_partitions if topic.startswith("__") else options.partitions
+        if options.transactions:
+            topic = rng.choice([TRANSACTIONS, CONSUMER_OFFSETS, *TRANSACTION_TOPICS])
             return topic, options.group_partitions if topic.startswith("__") else options.partitions
         if options.compaction:
             return compacted_replicas.TOPIC, options.partitions

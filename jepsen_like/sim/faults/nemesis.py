@@ -10,6 +10,7 @@
 | operators' requests | `membership_faults` |
 | consumer groups | `group_faults` |
 | absent replicas of a compacted topic | `compaction_faults` |
+| leaders that lose a transaction's entries | `transaction_faults` |
 
 A *strike* is one occurrence of a fault. Each fault is a function that strikes and returns a
 function that heals it. Strikes overlap freely. At the end, all are healed and the nodes are
@@ -31,6 +32,7 @@ from collections.abc import Callable, Mapping
 
 from jepsen_like.sim.checks.compacted_replicas import CompactedReplicas
 from jepsen_like.sim.checks.invariants import Invariants
+from jepsen_like.sim.checks.transaction_replicas import TransactionReplicas
 from jepsen_like.sim.cluster import SimCluster
 from jepsen_like.sim.faults.certificate_faults import CertificateFaults
 from jepsen_like.sim.faults.compaction_faults import CompactionFaults
@@ -42,6 +44,7 @@ from jepsen_like.sim.faults.network_faults import NetworkFaults
 from jepsen_like.sim.faults.old_copies import OldCopies
 from jepsen_like.sim.faults.process_faults import ProcessFaults
 from jepsen_like.sim.faults.rot import Rot
+from jepsen_like.sim.faults.transaction_faults import TransactionFaults
 from jepsen_like.sim.options import COUNTED_LATER, STRUCK, SimOptions
 from jepsen_like.sim.ports.fabric import Fabric
 from jepsen_like.sim.ports.scheduler import Scheduler
@@ -65,6 +68,7 @@ class Nemesis:
         options: SimOptions,
         groups: Callable[[Fired], Mapping[str, Strike]] | None = None,
         compacted: CompactedReplicas | None = None,
+        transactional: TransactionReplicas | None = None,
     ) -> None:
         """Collect all faults. `groups` builds those of consumer groups, if there are any."""
         self.strikes: Counter[str] = Counter(dict.fromkeys(STRUCK, 0))
@@ -94,6 +98,10 @@ class Nemesis:
             **(groups(self._fired) if groups is not None else {}),
             **(self._compaction.faults() if self._compaction else {}),
         }
+        if transactional is not None:
+            self._faults |= TransactionFaults(
+                scheduler, fabric, cluster, transactional, trace=trace, fired=self._fired
+            ).faults()
 
     def start(self) -> None:
         """Begin to strike."""

@@ -138,6 +138,10 @@ class KafkaClient:
             self._connections[node, purpose] = found
         return found
 
+    def abandon(self, connection: Connection) -> None:
+        """Stop using a connection without closing it, as if the network had lost the close."""
+        self._connections = {k: v for k, v in self._connections.items() if v is not connection}
+
     async def ask_any(self, body: Message) -> Any:
         """Send a request to random nodes until one responds, and return the response."""
         while True:

@@ -26,10 +26,11 @@ from jepsen_like.checkers.history import to_json_lines
 from jepsen_like.long_runs import RESULTS_DIRECTORY, current_commit, record_run
 from jepsen_like.sim.options import (
     COMPACTION_COUNTED,
-    COMPACTION_FROM,
     FAULTS,
     GROUP_FAULTS,
     QUEUES_FROM,
+    RANGES,
+    TRANSACTIONS_COUNTED,
     SimOptions,
     draw_options,
 )
@@ -133,11 +134,13 @@ class Totals:
     may_have_groups: bool = False
     """Whether a seed without a queue has run. Only such seeds have consumer groups."""
     compaction_seeds: int = 0
+    transaction_seeds: int = 0
 
     def add(self, summary: Summary) -> None:
         """Add the result of one seed."""
         self.may_have_groups |= summary.seed < QUEUES_FROM
-        self.compaction_seeds += summary.seed >= COMPACTION_FROM
+        self.compaction_seeds += summary.seed in RANGES["compaction"]
+        self.transaction_seeds += summary.seed in RANGES["transactions"]
         self.seeds += 1
         self.strikes.update(summary.strikes)
         self.counts.update(summary.counts)
@@ -156,6 +159,8 @@ class Totals:
         never = never_struck(self.strikes)
         if self.compaction_seeds >= COVERAGE_SEEDS:
             never += never_struck(self.strikes, COMPACTION_COUNTED)
+        if self.transaction_seeds >= COVERAGE_SEEDS:
+            never += never_struck(self.strikes, TRANSACTIONS_COUNTED)
         return [name for name in never if name not in impossible]
 
     @property
@@ -170,6 +175,8 @@ class Totals:
         ]
         if self.compaction_seeds:
             lines.append(f"compaction: {struck_shown(self.strikes, COMPACTION_COUNTED)}")
+        if self.transaction_seeds:
+            lines.append(f"transactions: {struck_shown(self.strikes, TRANSACTIONS_COUNTED)}")
         if self.never_struck:
             lines.append(f"NEVER TRIED: {', '.join(self.never_struck)}")
         return "\n".join(lines)
@@ -204,9 +211,8 @@ def run_for(
 
 def _seeds(start: int, only: Sequence[str]) -> Iterator[int]:
     """Iterate over the seeds from `start` on that have all the options in `only` switched on."""
-    drawn: Iterator[SimOptions] = map(draw_options, itertools.count(start))
-    if "queues" in only:
-        drawn = itertools.takewhile(lambda options: options.seed < COMPACTION_FROM, drawn)
+    end = min((RANGES[name].stop for name in only if name in RANGES), default=1 << 62)
+    drawn: Iterator[SimOptions] = map(draw_options, range(start, end))
     return (options.seed for options in drawn if all(getattr(options, name) for name in only))
 
 

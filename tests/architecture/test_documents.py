@@ -129,7 +129,8 @@ def test_every_rule_names_bugs_and_tests_that_exist() -> None:
         names = re.findall(r"`([^`]*)`", bugs)
         planted.update(names)
         named = re.findall(r"`([^`]*)`", tests)
-        assert (names and named) or bugs.strip() == "there are no transactions yet", rule
+        assert names, rule
+        assert named, rule
         for each in named:
             path, _, test = each.partition("::")
             assert path.startswith("tests/"), each

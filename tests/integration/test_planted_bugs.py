@@ -11,13 +11,14 @@ import pytest
 
 from jepsen_like.planted.apart import look_for_apart
 from jepsen_like.planted.bugs import BUGS, BySeeds, PlantedBug
-from jepsen_like.sim.options import COMPACTION_FROM, QUEUES_FROM
+from jepsen_like.sim.options import RANGES
 from tests.integration.test_simulation import SEEDS
 
 ROOT = Path(__file__).parents[2]
 ONE_OF_EACH = {bug.name: bug for bug in BUGS}
 BY_SEEDS = [bug for bug in BUGS if isinstance(bug.way, BySeeds)]
 IN_CI = [
+    ONE_OF_EACH["aborted-records-served"],
     ONE_OF_EACH["acks-before-commit"],
     ONE_OF_EACH["cached-right-outlives-revocation"],
     ONE_OF_EACH["commit-without-epoch-check"],
@@ -66,7 +67,7 @@ def test_enough_bugs_are_caught_by_few_seeds() -> None:
         assert isinstance(bug.way, BySeeds)
         assert bug.way.at_most <= 200, bug.name
         last = bug.way.seeds[-1]
-        assert last < SEEDS or any(0 <= last - n < 100 for n in (QUEUES_FROM, COMPACTION_FROM)), (
+        assert last < SEEDS or any(0 <= last - each.start < 100 for each in RANGES.values()), (
             bug.name
         )
 

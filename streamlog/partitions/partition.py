@@ -138,6 +138,8 @@ class Partition:
         try:
             if has_producer:
                 proposer.flush_producer(draft.producer_id)
+                if draft.format_and_flags & TRANSACTIONAL or self.log.records.transactions:
+                    self.transactions.check(draft)
                 seen = self.log.check_sequence(
                     draft.producer_id, draft.producer_epoch, draft.base_sequence, draft.span
                 )
@@ -147,8 +149,6 @@ class Partition:
                         base_offset=seen.base_offset,
                         duplicate=True,
                     )
-                if draft.format_and_flags & TRANSACTIONAL:
-                    self.transactions.check_open(draft.producer_id, draft.producer_epoch)
             if expected_end_offset is not None and expected_end_offset != self.log.data_end:
                 raise StreamlogError(
                     Reason.CONDITION_FAILED,

@@ -19,10 +19,12 @@ from typing import Final, Protocol
 from replication.errors import NotLeader
 from replication.group import ReplicatedGroup
 from replication.types import Offset, Position
+from streamlog.model.batch import TRANSACTIONAL, BatchDraft
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.proposer import Proposer
 from streamlog.storage.entry_codec import transaction_draft
 from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.segments.log_state import Duplicate
 from streamlog.storage.segments.transactions import NO_TRANSACTIONS, OpenTransaction, Transactions
 from streamlog.v1.batch_pb2 import TransactionBegin, TransactionMarker
 
@@ -116,15 +118,39 @@ class PartitionTransactions:
             epoch,
         )
 
-    def check_open(self, producer_id: int, epoch: int) -> None:
-        """Raise INVALID_TRANSACTION_STATE unless a transactional batch may be appended now."""
-        found = self.table().open.get(producer_id)
-        if found is None or found.epoch != epoch:
-            raise StreamlogError(
-                Reason.INVALID_TRANSACTION_STATE,
-                f"producer {producer_id} with epoch {epoch} has no open transaction in partition"
-                f" {self._partition.number}: it has ended or timed out, so abort it and begin again",
+    def check(self, draft: BatchDraft) -> None:
+        """Raise INVALID_TRANSACTION_STATE unless a producer's batch fits its transaction, if any.
+
+        Any writer can name a producer id. Its plain batch must not pass for a transaction's batch,
+        which would then count as a duplicate and never be stored.
+        """
+        found, number = self.table().open.get(draft.producer_id), self._partition.number
+        if not draft.format_and_flags & TRANSACTIONAL:
+            if found is None:
+                return
+            why = f"has an open transaction in partition {number}, so its batches must belong to it"
+        elif found is None or found.epoch != draft.producer_epoch:
+            why = f"has no open transaction in partition {number}: abort it, and begin again"
+        elif self._repeats_outside(draft, found):
+            why = f"has used this sequence number in partition {number} outside its transaction"
+        else:
+            return
+        raise StreamlogError(
+            Reason.INVALID_TRANSACTION_STATE,
+            f"producer {draft.producer_id} with epoch {draft.producer_epoch} {why}",
+        )
+
+    def _repeats_outside(self, draft: BatchDraft, found: OpenTransaction) -> bool:
+        """Return whether the batch would count as a retry of one that is not in the transaction."""
+        partition = self._partition
+        try:
+            seen = partition.log.check_sequence(
+                draft.producer_id, draft.producer_epoch, draft.base_sequence, draft.span
             )
+        except StreamlogError as error:
+            return error.reason is Reason.DUPLICATE_SEQUENCE
+        first = partition.group.creation.offset_at(found.position)
+        return isinstance(seen, Duplicate) and seen.base_offset < first
 
     async def begin(
         self,
@@ -140,7 +166,7 @@ class PartitionTransactions:
 
         async def question() -> int:
             serial = await ask_coordinator()
-            await self._end_abandoned(producer_id, serial, commit=False)
+            await self._abort_earlier(producer_id, serial)
             return serial
 
         self._check_room()
@@ -168,7 +194,7 @@ class PartitionTransactions:
             self._mark(found, commit=commit)
         else:
             await partition.last_offset()  # A deposed leader would not know what is open.
-            await self._end_abandoned(producer_id, serial, commit=commit)
+            await self._abort_earlier(producer_id, serial)
         if (committed := partition.when_reached(partition.log.end.end)) is not None:
             await committed
 
@@ -178,13 +204,13 @@ class PartitionTransactions:
         if self.table().open.get(abandoned.producer_id) == abandoned:
             await self.end(abandoned.producer_id, abandoned.serial, commit=False)
 
-    async def _end_abandoned(self, producer_id: int, serial: int, *, commit: bool) -> None:
-        """End an earlier transaction that is still open, since a forced recovery lost its marker."""
+    async def _abort_earlier(self, producer_id: int, serial: int) -> None:
+        """Abort an earlier transaction that is still open, since a forced recovery lost its marker."""
         found = self.table().open.get(producer_id)
         if found is not None and found.serial < serial:
             await self._partition.last_offset()  # A deposed leader has merely missed the marker.
             if self.table().open.get(producer_id) == found:
-                self._mark(found, commit=commit)
+                self._mark(found, commit=False)
 
     def _mark(self, ended: OpenTransaction, *, commit: bool) -> None:
         self._propose(

@@ -257,11 +257,7 @@ class Sender:
     def on_result(self, batch: Batch, result: ProduceResult) -> None:
         """Resolve or retry a batch according to its leader's answer."""
         queue = batch.queue
-        if self._transactional_id and _is_displaced(batch, result):
-            error: ClientError = _displaced(queue)
-            self._resolve(batch, error=error)
-            due = queue.on_failed(batch, error)
-        elif not result.HasField("error"):
+        if not result.HasField("error"):
             self._resolve(batch, result.base_offset, result.append_time_ms, result.offsets)
             due = queue.on_stored(batch)
         else:
@@ -554,17 +550,6 @@ class Sender:
             waiter()
         batch.waiters = batch.deliveries = None
         batch.content.clear()
-
-
-def _is_displaced(batch: Batch, result: ProduceResult) -> bool:
-    """Return whether the leader calls a batch a duplicate, although it was never stored before."""
-    is_duplicate = result.duplicate or result.error.reason == Reason.DUPLICATE_SEQUENCE.name
-    return is_duplicate and not batch.indefinite
-
-
-def _displaced(queue: PartitionQueue) -> ClientError:
-    message = f"{queue.topic}/{queue.partition}: another producer has written under this one's id"
-    return rejected(Reason.OUT_OF_ORDER_SEQUENCE, message)
 
 
 def _replaced(queue: PartitionQueue) -> TopicUnknown:

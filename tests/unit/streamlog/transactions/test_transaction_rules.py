@@ -19,7 +19,7 @@ from streamlog.protocols.kafka.messages.offset_fetch import (
     OffsetFetchRequestTopic,
 )
 from streamlog.transactions import machine
-from tests.support.kafka_batches import read_batches
+from tests.support.kafka_batches import batch, read_batches
 from tests.support.simulated.transaction_world import Producer
 
 OK, FENCED = ErrorCode.NONE, ErrorCode.PRODUCER_FENCED
@@ -139,6 +139,21 @@ def test_another_transactional_id_cannot_write_into_a_transaction(world):
     producer.write(b"a")
     other.identity, other.sequences = producer.identity, dict(producer.sequences)
     assert other.produce(b"foreign") == OLD_EPOCH
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+def test_a_plain_batch_with_the_producers_id_never_passes_for_one_of_its_batches(world, is_open):
+    producer = world.producer(own_epochs=True)
+    producer.write(*[b"first"] * is_open)
+    producer_id, epoch = producer.identity
+    request, version = copy(producer).producing(b"")
+    producer.sequences["c"] = int(is_open)
+    request.transactional_id = None
+    forged = batch(producer=producer_id, epoch=epoch, sequence=int(is_open))
+    request.topic_data[0].partition_data[0].records = forged
+    answer = world.connect("c").ask(request, version).responses[0].partition_responses[0]
+    codes = answer.error_code, producer.produce(b"real")
+    assert codes == ((NOT_OPEN, OK) if is_open else (OK, NOT_OPEN))
 
 
 @pytest.mark.usefixtures("slow_answers")

@@ -288,9 +288,9 @@ async def test_a_producer_id_does_not_open_another_users_transaction(world, name
 @pytest.mark.parametrize("forged", [1, 7])
 @simulated
 async def test_a_plain_batch_with_the_producers_id_cannot_replace_a_record(world, forged):
-    """The leader takes the transaction's next batch for a retry of the forged one."""
+    """The leader must not take the transaction's next batch for a retry of the forged one."""
     producer = payer(world.user())
-    with pytest.raises(TransactionAborted, match="another producer"):
+    with pytest.raises(TransactionAborted, match="outside its transaction"):
         async with producer.transaction() as tx:
             forger = impostor(world.root, "", producer)
             for _ in range(forged):

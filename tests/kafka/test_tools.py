@@ -62,7 +62,7 @@ def plan(directory, topic, **fields):
 
 def test_topics_and_their_settings(kafka):
     create = "topics --create --topic tools-a --partitions 2 --config"
-    kafka(f"{create} cleanup.policy=shred", "cleanup.policy = 'shred' is not allowed", code=1)
+    kafka(f"{create} unclean.leader.election.enable=true", "is never elected", code=1)
     kafka(f"{create} min.insync.replicas=2 --config retention.ms=-1", "Created topic tools-a")
     kafka("topics --alter --topic tools-a --partitions 3")
     kafka(

@@ -40,6 +40,11 @@ from streamlog.tools.local_cluster import LocalCluster
 from streamlog.v1 import log_service_pb2 as log
 from tests.compatibility.stored_history import COMPACTED, fill_compacted
 from tests.compatibility.stored_queue import DEAD_LETTERS, fill_queue
+from tests.compatibility.stored_transactions import (
+    TRANSACTIONAL,
+    fill_transactions,
+    leave_transaction_open,
+)
 from tests.support.kafka_batches import COMPRESSIONS, KINDS, Event
 from tests.support.patience import PATIENT
 from tests.support.processes.kafka_traffic import (
@@ -369,6 +374,9 @@ async def make(directory: Path) -> Contents:
         await cluster.start()
         keys = {"early": await add_user(cluster.bootstrap, "early")}
         await fill(writer, cluster.bootstrap)
+        await fill_transactions(cluster)
+        committed = await _read(cluster.bootstrap, TRANSACTIONAL, 0)
+        writer.acknowledged[TRANSACTIONAL, 0] = committed["records"]
         await commit(cluster.bootstrap, 20)
         await writer.send_as_kafka(cluster, KINDS * 5)
         commit_as_kafka(cluster, 20)
@@ -391,6 +399,7 @@ async def make(directory: Path) -> Contents:
         found["killed"] = {**await contents(cluster.bootstrap), "retried": retried, "keys": keys}
         found["killed"]["scheduled"] = await schedule(cluster.bootstrap, "killed")
         writer.check(found["killed"])
+        leave_transaction_open(cluster)
     finally:
         cluster.kill_all()
     _keep(work, directory / "killed")

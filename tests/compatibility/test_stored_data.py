@@ -24,6 +24,7 @@ from tests.compatibility.make_archive import (
 )
 from tests.compatibility.stored_history import COMPACTED, check_compacted
 from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
+from tests.compatibility.stored_transactions import TRANSACTIONAL, check_transactions
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.kafka_traffic import confluent_consumer, confluent_read
@@ -64,6 +65,8 @@ async def test_stored_data_opens_whole(
             await check_queue(cluster.bootstrap)
         if stored["topics"].pop(COMPACTED, None):
             await check_compacted(cluster.bootstrap)
+        if stored["topics"].pop(TRANSACTIONAL, None):
+            await check_transactions(cluster)
 
         writer = Writer(cluster.bootstrap)
         writer.acknowledged = {

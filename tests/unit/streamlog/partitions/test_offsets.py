@@ -29,7 +29,7 @@ from streamlog.partitions.offsets import list_offsets
 from streamlog.partitions.partitions import Partitions
 from streamlog.v1 import log_service_pb2
 from tests.support.fakes.memory_group import MemoryGroup
-from tests.support.fakes.memory_log import MemoryLog
+from tests.support.fakes.memory_log import MemoryLog, MemoryRecords
 
 HERE = NodeId(1)
 BOOTSTRAP_RECORD = BootstrapRecord(77, Membership((Replica(ReplicaId(1), HERE, DirectoryId(101)),)))
@@ -42,12 +42,20 @@ SPECS = [
 """What may be asked of the log of `new_leader`, and what is true of it."""
 
 
-class TimedLog(MemoryLog):
+class TimedRecords(MemoryRecords):
     """Each record's timestamp is ten times its offset."""
 
     async def find(self, offset, end, timestamp_ms=None):
         at = max(offset, -(-(timestamp_ms or 0) // 10))
         return (at, 10 * at) if at < end else None
+
+
+class TimedLog(MemoryLog):
+    """A log whose records can be found by time."""
+
+    @property
+    def records(self):
+        return TimedRecords(self)
 
 
 def created() -> ClusterView:

@@ -309,7 +309,7 @@ def test_the_command_with_the_extra_works(server: Path) -> None:
 
 def test_every_module_finds_what_it_imports(server: Path) -> None:
     """Those of a node, too, which a program may run in itself; the user's modules stay his. Only
-    those for analysts, imports and HTTP need further extras."""
+    those for analysts, imports, HTTP and schema formats need further extras."""
     code = """
 import importlib, pkgutil
 import consumer_groups, replication
@@ -318,6 +318,9 @@ for module in pkgutil.walk_packages(streamlog.__path__, "streamlog."):
     try:
         importlib.import_module(module.name)
     except ModuleNotFoundError as error:
+        if module.name.startswith(tuple(f"streamlog.schemas.{name}." for name in ("avro", "json_schema", "protobuf"))):
+            assert error.name in ("fastavro", "jsonschema_rs", "re2"), error
+            continue
         assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn", "pytest"), error
         assert {"analytics", "arrow", "spark", "imports", "kafka_import", "outbox", "sqs", "registry", "console", "asgi_server", "plugin"} & {*module.name.split(".")}, module.name
 assert replication.OWNER == consumer_groups.OWNER == "user"

@@ -205,7 +205,7 @@ def test_only_the_leader_says_what_is_out_of_range(world, monkeypatch):
 
 
 def damage(world, patch):
-    def read(*_):
+    def read(*_, **__):
         raise LogCorrupt(world.partition(2).group.group_id, "a segment", "checksum")
 
     patch.setattr(world.partition(2), "read_nowait", read)

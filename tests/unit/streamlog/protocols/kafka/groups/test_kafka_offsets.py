@@ -32,7 +32,11 @@ def test_any_node_names_the_coordinator_and_only_that_answers():
         assert (found.error_code, found.node_id, found.port) == (0, world.coordinator, PORT)
         good, bad = other.ask(FindCoordinatorRequest(coordinator_keys=["g", ""])).coordinators
         assert (good.node_id, bad.error_code) == (world.coordinator, Code.INVALID_GROUP_ID)
-        assert "not supported yet" in other.ask(FindCoordinatorRequest("g", 1), 3).error_message
+        of_transactions = FindCoordinatorRequest("g", 1)
+        assert other.ask(of_transactions, 3).error_code == Code.COORDINATOR_NOT_AVAILABLE
+        world.run(5)  # The first question created the coordinators' topic, which now elects.
+        found = other.ask(of_transactions, 3)
+        assert (found.error_code, found.port) == (0, PORT)
         assert other.ask(FindCoordinatorRequest("g", 2), 3).error_code == Code.INVALID_REQUEST
         assert commit(other, T) == committed(other, "t", version=1) == [Code.NOT_COORDINATOR]
         assert committed(other) == delete_offsets(other, "t") == Code.NOT_COORDINATOR

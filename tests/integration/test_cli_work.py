@@ -770,14 +770,14 @@ def test_kafkas_value_for_no_limit_is_accepted(shell: Shell) -> None:
 
 
 def test_records_without_keys_are_refused_with_the_options_that_give_keys(shell: Shell) -> None:
-    shell.create("keyed", "--config=cleanup.policy=compact")
-    refused = shell.decided("produce", "keyed", "-f", "csv", stdin="id,n\na,1\n")
+    shell.create("unkeyed", "--config=cleanup.policy=compact")
+    refused = shell.decided("produce", "unkeyed", "-f", "csv", stdin="id,n\na,1\n")
     assert (refused.returncode, "line 2: INVALID_BATCH" in refused.stderr) == (1, True)
     assert "--key-field" in refused.stderr
     assert "--key-separator" in refused.stderr
     assert "cleanup.policy" not in refused.stderr
-    shell.ok("produce", "keyed", "--key-separator", ":", "--null", "NULL", stdin="bob:NULL\n")
-    tombstone = json.loads(shell.ok("consume", "keyed", "--from=start", "-e", "-o", "json"))
+    shell.ok("produce", "unkeyed", "--key-separator", ":", "--null", "NULL", stdin="bob:NULL\n")
+    tombstone = json.loads(shell.ok("consume", "unkeyed", "--from=start", "-e", "-o", "json"))
     assert (tombstone["key"], tombstone["value"]) == ("bob", None)
 
 

@@ -1,0 +1,220 @@
+"""Fetches schemas from the registry by their ids, and keeps them parsed.
+
+The cache starts no tasks. The first caller that needs a schema fetches it, and the others wait for
+that caller. If it is cancelled, the next one takes over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+from weakref import WeakValueDictionary
+
+from streamlog.client.errors import (
+    ClientError,
+    PermissionDenied,
+    SchemaRejected,
+    SchemaUnknown,
+    copy_of,
+    rejected,
+)
+from streamlog.client.operate.schemas import SchemaDefinition, SchemaOperations, SchemaReference
+from streamlog.model.errors import UNIMPLEMENTED, Reason
+from streamlog.model.internal_topics import SCHEMAS
+from streamlog.model.subjects import REFERENCES_MAX
+from streamlog.schemas import InvalidSchema, Schema, parse
+from streamlog.v1.log_service_pb2 import GetMetadataRequest, GetMetadataResponse
+
+SCHEMAS_MAX: Final = 1_000
+SCHEMAS_BYTES_MAX: Final = 32 << 20
+"""The total size of the cached schemas' texts, including those that they refer to."""
+REFUSALS_MAX: Final = 10_000
+FRESH_MS: Final = 300_000
+"""How long a schema is used before it is fetched again. An import can give its id to another."""
+REFRESH_TIMEOUT_MS: Final = 1_000
+"""How long a caller waits for the registry if an expired schema could serve instead."""
+STALE_MS: Final = 30_000
+"""How long an expired schema is used again after the registry has failed to answer."""
+REFUSAL_MS: Final = 10_000
+"""How long the cache remembers that an id is unknown or forbidden, or that there is no registry."""
+_MAY_EXIST: Final = ("", Reason.PERMISSION_DENIED.name)
+"""The answers about the registry's topic that do not rule out a registry."""
+
+_Sources = dict[tuple[str, int | None], SchemaDefinition]
+"""Referenced schemas by subject and version. Each comes after those that it refers to."""
+
+
+class RegistryAbsent(SchemaUnknown):
+    """The cluster has no schema registry, because it is too old or has never used one."""
+
+
+@dataclass(slots=True)
+class _Entry:
+    schema: Schema
+    size_bytes: int
+    fresh_until_ms: float
+
+
+class _Fetch(asyncio.Lock):
+    """The lock for fetching one schema. It exists while a caller holds it or waits for it."""
+
+    failure: ClientError | None = None
+    """The error of the last attempt, which the callers that waited for that attempt share."""
+
+
+class SchemaCache:
+    """A bounded cache of parsed schemas, for use on one event loop.
+
+    It needs no closing, and it works for as long as the `Admin` is open.
+    """
+
+    def __init__(self, admin: SchemaOperations) -> None:
+        self._admin = admin
+        self._metadata = admin._metadata  # noqa: SLF001  # Both are parts of the client.
+        self._now_ms = self._metadata.environment.clock.monotonic_ms
+        self._entries: dict[int, _Entry] = {}
+        """The schemas by id, in the order in which they were fetched."""
+        self._size_bytes = 0
+        self._refusals: dict[int | None, tuple[float, ClientError]] = {}
+        """Errors by id, with the times at which they expire. The key None stands for all ids."""
+        self._fetching: WeakValueDictionary[int, _Fetch] = WeakValueDictionary()
+        self._registry_exists = False
+
+    def cached(self, schema_id: int) -> Schema | None:
+        """Return a schema without waiting, or None if `get` has to fetch or refresh it."""
+        entry = self._entries.get(schema_id)
+        return entry.schema if entry and self._now_ms() < entry.fresh_until_ms else None
+
+    def has(self, schema_id: int) -> bool:
+        """Return whether `get` can return this schema even if the registry does not answer."""
+        return schema_id in self._entries
+
+    async def get(self, schema_id: int) -> Schema:
+        """Return the schema with an id. An expired one is returned if the registry does not answer.
+
+        Raises:
+            SchemaUnknown: No schema has this id. It is a `RegistryAbsent` if there is no registry.
+            PermissionDenied: The user may not read the schema, or one that it refers to.
+            SchemaRejected: This release cannot parse the schema.
+            ClientError: The registry did not answer.
+            ModuleNotFoundError: The extra `schemas` is not installed.
+        """
+        if schema := self.cached(schema_id):
+            return schema
+        fetch = self._fetching.setdefault(schema_id, _Fetch())
+        earlier_failure = fetch.failure
+        async with fetch:
+            if schema := self.cached(schema_id):
+                return schema
+            if fetch.failure and fetch.failure is not earlier_failure:
+                raise copy_of(fetch.failure)
+            for key in (None, schema_id):
+                if (refusal := self._refusals.get(key)) and self._now_ms() < refusal[0]:
+                    raise copy_of(refusal[1])
+            stale = self._entries.get(schema_id)
+            try:
+                async with asyncio.timeout(REFRESH_TIMEOUT_MS / 1000 if stale else None):
+                    definition = await self._fetch(schema_id)
+                    sources = await self._sources(definition.references, {})
+                return self._keep(schema_id, await self._parse(definition, sources), sources)
+            except (SchemaUnknown, SchemaRejected, PermissionDenied) as error:
+                self._refuse(schema_id, error)
+                raise
+            except (ClientError, TimeoutError) as error:
+                if stale is None:
+                    fetch.failure = copy_of(error) if isinstance(error, ClientError) else None
+                    raise
+                stale.fresh_until_ms = self._now_ms() + STALE_MS
+                return stale.schema
+
+    async def parsed(self, definition: SchemaDefinition) -> Schema:
+        """Parse a schema, after fetching those that it refers to. The result is not cached."""
+        return await self._parse(definition, await self._sources(definition.references, {}))
+
+    async def _fetch(self, schema_id: int) -> SchemaDefinition:
+        if await self._may_have_registry():
+            try:
+                definition = await self._admin.get_schema(schema_id)
+            except ClientError as error:
+                if error.reason != Reason.UNSUPPORTED_VERSION.name and error.code != UNIMPLEMENTED:
+                    raise
+            else:
+                self._registry_exists = True
+                return definition
+        unknown = Reason.UNKNOWN_SCHEMA
+        message = "the schema is unknown, because the cluster has no schema registry"
+        raise RegistryAbsent(message, reason=unknown.name, code=unknown.info.code)
+
+    async def _may_have_registry(self) -> bool:
+        """Look for the registry's topic, because a call to the registry would create it.
+
+        A user who may not describe the topic learns nothing here, and has to make the call.
+        """
+        if not self._registry_exists:
+            request = GetMetadataRequest(topics=[SCHEMAS])
+            answer = await self._metadata.call_any(request, GetMetadataResponse, idempotent=True)
+            self._registry_exists = answer.topics[0].error.reason in _MAY_EXIST
+        return self._registry_exists
+
+    async def _sources(self, references: Iterable[SchemaReference], found: _Sources) -> _Sources:
+        for each in references:
+            if (each.subject, each.version) not in found:
+                registered = await self._admin.get_subject_version(
+                    each.subject, each.version or "latest", include_deleted=bool(each.version)
+                )
+                await self._sources(registered.schema.references, found)
+                found[each.subject, each.version] = registered.schema
+                if len(found) > REFERENCES_MAX:
+                    why = f"the schema refers to more than {REFERENCES_MAX} schemas"
+                    raise rejected(Reason.INVALID_SCHEMA, why)
+        return found
+
+    async def _parse(self, definition: SchemaDefinition, sources: _Sources) -> Schema:
+        try:
+            work = partial(_parse_all, definition, sources)
+            schema: Schema = await self._metadata.environment.offload(work)
+        except InvalidSchema as error:
+            raise rejected(Reason.INVALID_SCHEMA, str(error)) from None
+        return schema
+
+    def _keep(self, schema_id: int, schema: Schema, sources: _Sources) -> Schema:
+        old = self._forget(schema_id)
+        if old is not None and old.fingerprint == schema.fingerprint:
+            schema = old  # Callers may have cached things by the identity of the schema.
+        size_bytes = len(schema.canonical) + sum(len(each.text) for each in sources.values())
+        while self._entries and (
+            len(self._entries) >= SCHEMAS_MAX or self._size_bytes + size_bytes > SCHEMAS_BYTES_MAX
+        ):
+            self._forget(next(iter(self._entries)))
+        self._entries[schema_id] = _Entry(schema, size_bytes, self._now_ms() + FRESH_MS)
+        self._size_bytes += size_bytes
+        return schema
+
+    def _forget(self, schema_id: int) -> Schema | None:
+        if (entry := self._entries.pop(schema_id, None)) is None:
+            return None
+        self._size_bytes -= entry.size_bytes
+        return entry.schema
+
+    def _refuse(self, schema_id: int, error: ClientError) -> None:
+        self._forget(schema_id)
+        key = None if isinstance(error, RegistryAbsent) else schema_id
+        self._refusals.pop(key, None)
+        if len(self._refusals) >= REFUSALS_MAX:
+            del self._refusals[next(iter(self._refusals))]
+        self._refusals[key] = (self._now_ms() + REFUSAL_MS, copy_of(error))
+
+
+def _parse_all(definition: SchemaDefinition, sources: _Sources) -> Schema:
+    parsed: dict[tuple[str, int | None], Schema] = {}
+
+    def one(each: SchemaDefinition) -> Schema:
+        references = {ref.name: parsed[ref.subject, ref.version] for ref in each.references}
+        return parse(each.schema_type.upper(), each.text, references)
+
+    for key, source in sources.items():
+        parsed[key] = one(source)
+    return one(definition)

@@ -1,0 +1,120 @@
+"""Decodes keys and values for tools that show records, and never fails because of one of them.
+
+Any binary value may begin like a header. A tool therefore shows the stored bytes, as it would
+without a registry, unless it gets a `Decoded`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any, Final
+
+from streamlog.client.errors import ClientError, PermissionDenied, SchemaRejected, SchemaUnknown
+from streamlog.client.schemas.cache import REFUSAL_MS, RegistryAbsent, SchemaCache
+from streamlog.schemas import InvalidPayload, Schema, split_header
+
+LOAD_TIMEOUT_MS: Final = 5_000
+"""How long `load` waits for one schema."""
+MISSES_MAX: Final = 8
+"""How many ids of one batch may prove useless before `load` gives up on the higher ones."""
+EARLIER_IDS_MAX: Final = 256
+"""How many ids of earlier batches `decode` still knows."""
+
+
+@dataclass(frozen=True, slots=True)
+class Decoded:
+    """A key or a value that matches its registered schema."""
+
+    schema_id: int
+    value: Any
+    """The decoded fields, or a single value if the schema describes one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Undecoded:
+    """A key or a value that begins like a header, but could not be decoded."""
+
+    schema_id: int
+    problem: str
+    """One or more complete sentences for the user."""
+
+
+class LenientDecoder:
+    """Decodes the keys and values that have a registered schema.
+
+    Call `load` once per batch, and then `decode` for each key and value. Each reader needs its own
+    decoder, and readers may share the cache.
+    """
+
+    def __init__(self, cache: SchemaCache) -> None:
+        self._cache = cache
+        self._known: dict[int, Schema | str | None] = {}
+        """By id, the schema, a problem, or None if the cluster has no registry."""
+        self._outage: tuple[float, str] = (0, "")
+        """Until when, in the loop's time, nothing is fetched, and the problem that caused it."""
+
+    async def load(self, values: Iterable[bytes | None]) -> None:
+        """Fetch the schemas that these keys and values name. Failures surface in `decode`."""
+        headers = {value[:5] for value in values if value and value[0] == 0}
+        ids = sorted(found[0] for found in map(split_header, headers) if found and found[0])
+        misses = 0
+        # Registered ids are small, so they come before the ids that binary values seem to have.
+        for schema_id in ids:
+            self._known.pop(schema_id, None)
+            if (schema := self._cache.cached(schema_id)) is not None:
+                self._known[schema_id] = schema
+            elif misses < MISSES_MAX:
+                outcome = self._known[schema_id] = await self._fetch(schema_id)
+                misses += isinstance(outcome, str)
+        while len(self._known) > len(ids) + EARLIER_IDS_MAX:
+            del self._known[next(iter(self._known))]
+
+    def decode(self, value: bytes | None, *, native: bool = False) -> Decoded | Undecoded | None:
+        """Decode a key or a value of the loaded batch, or return None if it has no schema.
+
+        With `native`, the fields have Python's types. By default, they can be written as JSON.
+        """
+        if not value or value[0] or (found := split_header(value)) is None or not found[0]:
+            return None
+        schema_id, payload = found
+        schema = self._known.get(schema_id, _NOT_LOADED)
+        if schema is None:
+            return None
+        if isinstance(schema, str):
+            return Undecoded(schema_id, schema)
+        try:
+            return Decoded(schema_id, schema.decode(payload, native=native))
+        except InvalidPayload as error:
+            return Undecoded(schema_id, f"The payload does not match schema {schema_id}. {error}")
+
+    async def _fetch(self, schema_id: int) -> Schema | str | None:
+        now = asyncio.get_running_loop().time
+        if now() < self._outage[0] and not self._cache.has(schema_id):
+            return self._outage[1]
+        try:
+            async with asyncio.timeout(LOAD_TIMEOUT_MS / 1000):
+                return await self._cache.get(schema_id)
+        except RegistryAbsent:
+            return None
+        except SchemaUnknown:
+            return f"The registry has no schema with the id {schema_id}."
+        except PermissionDenied:
+            return (
+                f"You may not read schema {schema_id}. You need READ on one of its subjects, "
+                "and on the subjects that it refers to."
+            )
+        except SchemaRejected as error:
+            return f"Schema {schema_id} cannot be parsed. {error.message}"
+        except ModuleNotFoundError as error:
+            problem = f"Schemas cannot be read, because {error}"
+        except ClientError as error:
+            problem = f"The schema registry did not answer: {error.message}."
+        except TimeoutError:
+            problem = f"The schema registry did not answer within {LOAD_TIMEOUT_MS // 1000} s."
+        self._outage = (now() + REFUSAL_MS / 1000, problem)
+        return problem
+
+
+_NOT_LOADED: Final = "The schema was not looked up, because too many other ids were unknown."

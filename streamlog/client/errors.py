@@ -124,8 +124,8 @@ class NotLeader(ClientError):
 
 
 class RecordRejected(ClientError):
-    """A record or batch was refused because it is too large, malformed or out of range, or because
-    a record for a compacted topic has no key.
+    """A record or batch was refused because it is too large, malformed or out of range, because a
+    record for a compacted topic has no key, or because it fails the topic's schema validation.
     """
 
 
@@ -381,6 +381,7 @@ _BY_REASON: Mapping[str, type[ClientError]] = {
     Reason.INVALID_TIMESTAMP.name: RecordRejected,
     Reason.MESSAGE_TOO_LARGE.name: RecordRejected,
     Reason.CORRUPT_BATCH.name: RecordRejected,
+    Reason.SCHEMA_VIOLATION.name: RecordRejected,
     Reason.CORRUPT_LOG.name: DataCorrupt,
     Reason.CONDITION_FAILED.name: ConditionFailed,
     Reason.OUT_OF_ORDER_SEQUENCE.name: SequenceBroken,

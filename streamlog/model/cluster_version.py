@@ -18,6 +18,7 @@ previous release.
 | 9 | compaction, merging of batches, erasure, and trims inside a batch (ADR 57) |
 | 10 | the schema registry, and ACLs on subjects (ADR 59) |
 | 11 | transactions, and ACLs on transactional ids (ADR 58) |
+| 12 | topics that validate records against the schema registry (ADR 60) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -35,7 +36,8 @@ DENSE_OFFSETS: Final = 8
 COMPACTION: Final = 9
 SCHEMA_REGISTRY: Final = 10
 TRANSACTIONS: Final = 11
-NEWEST: Final = 11
+SCHEMA_VALIDATION: Final = 12
+NEWEST: Final = 12
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

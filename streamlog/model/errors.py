@@ -617,8 +617,24 @@ class Reason(Enum):
     )
     SCHEMA_PARSER_MISSING = ReasonInfo(
         FAILED_PRECONDITION,
-        "The node that leads the schema registry lacks a library for this type of schema.",
+        "The node that leads the schema registry, or a node that validates payloads, lacks a library"
+        " for this type of schema.",
         "Install the `schemas` extra on every node, and restart the nodes.",
+    )
+    SCHEMA_VIOLATION = ReasonInfo(
+        INVALID_ARGUMENT,
+        "The topic validates records, and a key or a value has no schema id, has one that is not in"
+        " the topic's subject, or does not match its schema. No record of the batch was stored.",
+        "Correct the record or register its schema, and send the batch's other records again. See"
+        " [Validate records](../developers/schema-validation.md).",
+        metadata=("topic", "subject", "schema_id", "field", "record_index"),
+    )
+    SCHEMA_REGISTRY_UNAVAILABLE = ReasonInfo(
+        UNAVAILABLE,
+        "The topic validates records, and the node cannot ask the schema registry about a schema id"
+        " that it has not seen yet. Nothing was stored.",
+        "Retry after a pause. If the error persists, check that `__schemas` has a leader.",
+        retriable=True,
     )
     # Limits and failures of the node.
     OVERLOADED = ReasonInfo(

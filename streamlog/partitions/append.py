@@ -3,6 +3,7 @@
 A protocol decodes its request into a `BatchDraft` and checks that the bytes are well formed. From
 there on the steps are the same for native producers, Kafka's producers, scheduled records and dead
 letters: check keys, recode, deduplicate, stamp, propose and count. A new rule for appends belongs here.
+Schema validation may have to wait, so it comes before those steps, in `check_schemas`.
 
 Invariant: `Appender.append` never waits, and batches reach the log in the order of its calls.
 """
@@ -30,6 +31,7 @@ from streamlog.partitions.kafka_validation import validated
 from streamlog.partitions.keys import check_index, first_without_key
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.proposer import Append
+from streamlog.partitions.schema_rules import SchemaRules
 from streamlog.partitions.timestamps import check_timestamps
 from streamlog.v1.record_pb2 import RecordSet
 
@@ -76,6 +78,9 @@ def writable_config(topic: Topic) -> TopicConfig:
 class Appender:
     """Appends batches to the partitions that this node leads, under their topics' settings."""
 
+    schemas: SchemaRules
+    """The schema registry is built on partitions, so it sets this later, before the node serves."""
+
     def __init__(
         self,
         view: ClusterView,
@@ -102,6 +107,21 @@ class Appender:
         if topic is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {topic_id}")
         return topic
+
+    def validates_schemas(self, topic_id: int) -> bool:
+        """Return whether a topic exists, and its batches must pass `check_schemas`."""
+        topic = self._view.topic_by_id(topic_id)
+        return topic is not None and topic.config.validates_schemas
+
+    async def check_schemas(self, partition: Partition, draft: BatchDraft) -> None:
+        """Raise StreamlogError unless a well-formed batch passes its topic's schema validation.
+
+        The retry of a stored batch always passes, because a refusal would tell its producer that it
+        was not stored.
+        """
+        topic = self._topic(draft.topic_id)
+        if topic.config.validates_schemas and not partition.has_stored(draft):
+            await self.schemas.check_batch(topic, draft)
 
     def append(
         self,
@@ -147,10 +167,13 @@ class Appender:
     ) -> PendingAppend:
         """Check the records of a batch in Kafka's format, and then append it as `append` does.
 
-        This waits for the worker if the batch is too large to check on the event loop.
+        This waits for the worker if the batch is too large to check on the event loop, and for the
+        topic's schema validation.
         """
         compacted_topic = self._topic(draft.topic_id).name if config.compacts else ""
         draft = await validated(draft, config, self._worker, compacted_topic)
+        if config.validates_schemas:
+            await self.check_schemas(partition, draft)
         # Retention would take records without a time for very old ones.
         lacks_time = draft.max_timestamp_ms == KAFKA_NO_TIMESTAMP
         return self._store(partition, draft, config, None, True, must_stamp=lacks_time)

@@ -166,6 +166,19 @@ class Partition:
         append.append_time_ms = append_time_ms
         return append
 
+    def has_stored(self, draft: BatchDraft) -> bool:
+        """Return whether `append` would take the batch for the retry of one that is in the log."""
+        if not draft.has_producer:
+            return False
+        self.proposer.flush_producer(draft.producer_id)
+        try:
+            seen = self.log.check_sequence(
+                draft.producer_id, draft.producer_epoch, draft.base_sequence, draft.span
+            )
+        except StreamlogError as refusal:
+            return refusal.reason is Reason.DUPLICATE_SEQUENCE
+        return isinstance(seen, Duplicate)
+
     def _check_window(self, producer_id: int) -> None:
         uncommitted = self.proposer.uncommitted_batches(producer_id)
         if uncommitted >= UNCOMMITTED_BATCHES_PER_PRODUCER:

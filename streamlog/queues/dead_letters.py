@@ -105,10 +105,11 @@ class DeadLetters:
         queue, ids = self._queue, sorted(self._queue.open.by_phase[SENDING])
         topic = self._topic_access.view.topic_by_id(queue.head.outbox.topic_id)
         # A batch for a former dead-letter topic must not wait for a permission that may never return,
-        # or for keys that its messages lack.
+        # or for keys and schemas that its messages lack.
         is_former = topic is not None and topic.name != queue.config.dead_letter_topic
+        is_strict = topic is not None and (topic.config.compacts or topic.config.validates_schemas)
         if self._topic_access.is_deleted(queue.head.outbox.topic_id) or (
-            topic and is_former and (self._lacking(topic.name) or topic.config.compacts)
+            topic and is_former and (is_strict or self._lacking(topic.name))
         ):
             for id_ in ids:
                 queue.open.put(id_, queue.open.delivery(id_)._replace(phase=DEAD))
@@ -125,6 +126,7 @@ class DeadLetters:
         if topic.config.compacts and not all(each.HasField("key") for each in letters):
             raise missing_key(topic.name, "a dead message")
         if letters:
+            await self._topic_access.check_schemas(topic, letters, "a dead message")
             await self._topic_access.append(queue.head.outbox, letters)
         for id_ in list(queue.open.by_phase[SENDING]):  # A forced recovery may have closed some.
             queue.open.close(id_)

@@ -42,7 +42,7 @@ class Queues:
         )
         data.retention.gather_holds = Holds(view, calls).gather
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, topic_access)
-        self._schedule_service = ScheduleService(view, calls, self.schedules)
+        self._schedule_service = ScheduleService(view, calls, self.schedules, topic_access)
 
     def services(self, handlers: Handlers) -> list[Service]:
         """Return QueueService and ScheduleService for the listeners."""

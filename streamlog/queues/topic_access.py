@@ -28,6 +28,7 @@ from replication.errors import OffsetOutOfRange
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import Offset
 from streamlog.cluster.cluster import Cluster
+from streamlog.cluster.metadata.state import Topic
 from streamlog.model import batch as format_
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
@@ -153,6 +154,13 @@ class TopicAccess:
         return bool(
             state and topic_id < state.next_topic_id and not self.view.topic_by_id(topic_id)
         )
+
+    async def check_schemas(self, topic: Topic, records: Sequence[Record], which: str) -> None:
+        """Raise StreamlogError if a record, which the message calls `which`, fails the validation."""
+        if topic.config.validates_schemas:
+            refusals = await self._data.appender.schemas.refusals(topic, records, which)
+            if refusals:
+                raise refusals[min(refusals)]
 
     async def end(self, partition: PartitionId) -> int:
         """Return an end offset that covers every record acknowledged before the call."""

@@ -1,7 +1,7 @@
 """Parses and compares schemas on the node's worker, and caches the parsed ones.
 
 One job runs at a time, even after its caller has given up, so the registry never takes all of the
-worker's threads. `streamlog.schemas` is imported on first use, because most nodes never need it.
+worker's threads. A format's libraries are imported on first use, because most nodes never need them.
 """
 
 from __future__ import annotations
@@ -9,20 +9,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 from replication.ports import Worker
 from replication.tasks import TaskOwner
+from streamlog import schemas
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.subjects import ENTRY_BYTES
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.registry import lookups
 from streamlog.registry.lookups import Source
 from streamlog.registry.state import Content, State, Version
+from streamlog.schemas import Schema
 from streamlog.v1 import schema_service_pb2 as pb
-
-if TYPE_CHECKING:
-    from streamlog.schemas import Schema
 
 CACHED_BYTES_MAX: Final = 4 << 20
 """The text of the cached schemas. A parsed schema takes many times the memory of its text."""
@@ -34,7 +33,7 @@ _Key = tuple[int, str, tuple[tuple[str, bytes], ...]]
 
 
 class Parser:
-    """Gives the leader the results of `streamlog.schemas`. Every method raises StreamlogError."""
+    """Gives a node the results of `streamlog.schemas`. Every method raises StreamlogError."""
 
     def __init__(self, worker: Worker, tasks: TaskOwner) -> None:
         self._worker, self._tasks = worker, tasks
@@ -62,7 +61,7 @@ class Parser:
         content = state.content(schema_id)
         if serialized and content.schema_type == pb.SCHEMA_TYPE_PROTOBUF:
             parsed = await self.parse(lookups.stored_source(state, schema_id))
-            content = content._replace(text=await self._run(lambda: parsed.serialized))
+            content = content._replace(text=await self.run(lambda: parsed.serialized))
         return content.message()
 
     async def find(
@@ -121,7 +120,7 @@ class Parser:
                         raise
                     why = f"This release cannot parse version {version.number}, so delete it"
                     return [f"{why} or set the compatibility level NONE. {error.message}"]
-            if problems := await self._run(partial(_compared, name, parsed, earlier)):
+            if problems := await self.run(partial(_compared, name, parsed, earlier)):
                 return problems
         return []
 
@@ -130,7 +129,7 @@ class Parser:
         fingerprints = tuple((name, each.fingerprint) for name, each in references.items())
         key = content.schema_type, content.text, fingerprints
         if (schema := self._cache.get(key)) is None:
-            schema = await self._run(partial(_parsed, content, references))
+            schema = await self.run(partial(_parsed, content, references))
         if self._cache.pop(key, None) is None:
             self._cached_bytes += _cost_bytes(key)
         self._cache[key] = schema
@@ -139,7 +138,8 @@ class Parser:
             self._cached_bytes -= _cost_bytes(oldest)
         return schema
 
-    async def _run(self, work: Callable[[], ResultT]) -> ResultT:
+    async def run(self, work: Callable[[], ResultT]) -> ResultT:
+        """Run a job on the worker, after the earlier jobs of this parser have ended."""
         outcomes: list[ResultT | Exception] = []
 
         async def job() -> None:
@@ -172,15 +172,13 @@ def _cost_bytes(key: _Key) -> int:
 
 
 def _parsed(content: Content, references: dict[str, Schema]) -> Schema:
-    from streamlog.schemas import InvalidSchema, parse
-
     name = pb.SchemaType.Name(content.schema_type).removeprefix("SCHEMA_TYPE_")
     try:
-        schema = parse(name, content.text, references)
-    except InvalidSchema as error:
+        schema = schemas.parse(name, content.text, references)
+    except schemas.InvalidSchema as error:
         raise lookups.invalid_schema(str(error)) from None
     except ModuleNotFoundError as error:
-        why = f"the node that leads the registry cannot parse {name} schemas, because {error}"
+        why = f"a node cannot parse {name} schemas, because {error}"
         raise StreamlogError(Reason.SCHEMA_PARSER_MISSING, why) from None
     # These properties may be computed on first use, which must not happen on the event loop.
     _ = schema.fingerprint, schema.canonical, schema.normalized
@@ -188,8 +186,6 @@ def _parsed(content: Content, references: dict[str, Schema]) -> Schema:
 
 
 def _compared(level: str, new: Schema, newest_first: dict[str, Schema]) -> list[str]:
-    from streamlog.schemas import Compatibility, incompatibilities
-
     names = list(reversed(newest_first))
     earlier = [newest_first[name] for name in names]
-    return incompatibilities(Compatibility(level), new, earlier, names)
+    return schemas.incompatibilities(schemas.Compatibility(level), new, earlier, names)

@@ -27,6 +27,7 @@ from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.registry import changes, lookups, queries
 from streamlog.registry.context import Context
 from streamlog.registry.coordinator import Registry, RegistryCoordinator
+from streamlog.registry.state import Content
 from streamlog.serving.error_mapping import parse
 from streamlog.serving.handlers import Handlers
 from streamlog.v1 import schema_service_pb2 as pb
@@ -69,6 +70,40 @@ class SchemaService(Forwarding[RegistryCoordinator]):
         """Return SchemaService for the listeners."""
         unary = {name: handlers.of_bytes(partial(self._forward, name)) for name in _ANSWERS}
         return Service(SERVICE, unary, {})
+
+    async def ids_of(self, subject: str) -> frozenset[int]:
+        """Return the schema ids of a subject's versions, except the soft-deleted ones."""
+        try:
+            listed = await self._read("ListSubjectVersions", subject=subject)
+        except StreamlogError as error:
+            if error.reason is not Reason.UNKNOWN_SUBJECT:
+                raise
+            return frozenset()
+        return frozenset(each.schema_id for each in listed.versions)
+
+    async def source_of(self, schema_id: int) -> lookups.Source:
+        """Return the schema with an id, and everything that it refers to."""
+        referenced: dict[tuple[str, int], Content] = {}
+
+        async def resolved(schema: pb.Schema) -> Content:
+            content = Content.of(schema)
+            for _, subject, number in content.references:
+                if (subject, number) not in referenced:
+                    found = await self._read(
+                        "GetSubjectVersion", subject=subject, version=number, include_deleted=True
+                    )
+                    referenced[subject, number] = await resolved(found.schema)
+            return content
+
+        content = await resolved((await self._read("GetSchema", schema_id=schema_id)).schema)
+        return lookups.Source(content, tuple(referenced.items()))
+
+    async def _read(self, name: str, **fields: object) -> Any:
+        """Call a method for the node itself, which needs no permission."""
+        request = _class(name, "Request")(**fields)
+        return await self._ask(
+            await self._partition_of(""), name, request, _class(name, "Response")
+        )
 
     async def _forward(self, name: str, call: Call, data: bytes) -> bytes:
         request = parse(_class(name, "Request"), data)

@@ -35,6 +35,7 @@ from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule import service as schedule_service
 from streamlog.queues.workers import RECEIVERS_MAX
 from streamlog.registry import service as registry_service
+from streamlog.registry import validation
 from streamlog.schemas import limits as formats
 from streamlog.schemas.avro import types as avro_types
 from streamlog.schemas.json_schema import documents, patterns
@@ -126,6 +127,8 @@ CONSTANTS = {
     "Versions per subject": subjects.VERSIONS_MAX,
     "Size of the registry": subjects.REGISTRY_BYTES_MAX,
     "Calls in progress at the registry": registry_service.CALLS_BYTES_MAX,
+    "Ids of subjects that a node": validation.SUBJECTS_BYTES_MAX,
+    "Text of the schemas that a node": validation.SOURCES_BYTES_MAX,
     "Connections to a registry gateway": registry_gateway.CONNECTIONS_MAX,
     "Size of a request to a registry": registry_gateway.BODY_BYTES_MAX,
     "Logins whose connections a registry": registry_logins.CLIENTS_MAX,

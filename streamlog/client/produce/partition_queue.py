@@ -117,6 +117,8 @@ class Batch:
     indefinite: bool = False
     resolved: bool = False
     last_error: ClientError | None = None
+    earlier_error: ClientError | None = None
+    """The last error before the present attempt. It only explains a timeout during that attempt."""
 
     def __post_init__(self) -> None:
         self.max_timestamp_ms = self.default_timestamp_ms = self.first_timestamp_ms
@@ -188,7 +190,7 @@ class PartitionQueue:
             batch.frame_header = None
         self.after_ids = batch.has_ids
         batch.attempts += 1
-        batch.last_error = None
+        batch.earlier_error, batch.last_error = batch.last_error, None
         batch.sent_ms = now_ms
         batch.outstanding = True
         self.outstanding += 1

@@ -55,6 +55,7 @@ _BUSY_REASONS: Final = frozenset(
         Reason.TOO_MANY_INFLIGHT.name,
         Reason.DISK_FULL.name,
         Reason.QUOTA_EXCEEDED.name,
+        Reason.SCHEMA_REGISTRY_UNAVAILABLE.name,
     }
 )
 """The reasons that come from the correct leader, so that refreshing metadata would not help."""
@@ -499,8 +500,8 @@ class Sender:
             f"{queue.topic}/{queue.partition}: a batch of {batch.count} records was not "
             f"acknowledged within {self._policy.delivery_timeout_ms:.0f} ms"
         )
-        if batch.last_error is not None:
-            message += f"; the last error: {batch.last_error}"
+        if (cause := batch.last_error or batch.earlier_error) is not None:
+            message += f"; the last error: {cause}"
         error = DeliveryTimedOut(
             message,
             reason=Reason.REQUEST_TIMED_OUT.name,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from streamlog.model.cluster_version import COMPACTION, version_needed
+from streamlog.model.cluster_version import COMPACTION, SCHEMA_VALIDATION, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.kafka_topic import (
     CLEANER_SETTINGS,
@@ -15,7 +15,15 @@ from streamlog.model.settings.kafka_topic import (
     is_declaration,
 )
 from streamlog.model.settings.setting import readable, unknown_key
-from streamlog.model.settings.topic import MAX_LAG, MIN_LAG, POLICY, TOPIC_SETTINGS, TopicConfig
+from streamlog.model.settings.topic import (
+    KEY_VALIDATION,
+    MAX_LAG,
+    MIN_LAG,
+    POLICY,
+    TOPIC_SETTINGS,
+    VALUE_VALIDATION,
+    TopicConfig,
+)
 
 TOPIC_NAME_CHARACTERS_MAX = 249
 PARTITIONS_PER_TOPIC_MAX = 10_000
@@ -29,6 +37,13 @@ ADDRESS_CHARACTERS_MAX = 255
 RACK_CHARACTERS_MAX = 255
 
 _NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
+_VERSIONS_NEEDED = {
+    POLICY: COMPACTION,
+    "merge.batches": COMPACTION,
+    KEY_VALIDATION: SCHEMA_VALIDATION,
+    VALUE_VALIDATION: SCHEMA_VALIDATION,
+}
+"""The cluster version that a topic needs to give each of these settings another value than its default."""
 
 
 def check_topic_name(name: str) -> None:
@@ -118,12 +133,12 @@ def changed_overrides(
 
 
 def _check_version(config: TopicConfig, cluster_version: int) -> None:
-    """Raise INVALID_CONFIG if the topic needs the cleaner while a node may not have one.
+    """Raise INVALID_CONFIG if the topic has a setting that a node may not know.
 
-    Such a node would ignore the policy, and delete a compacted topic's records by their age.
+    Such a node would ignore it. It would delete a compacted topic's records by their age, or store
+    records without validating them.
     """
-    if cluster_version < COMPACTION and (config.compacts or config.merge_batches):
-        key = POLICY if config.compacts else "merge.batches"
-        value = config.value_text(key)
-        why = version_needed(f"topics with {key}={value}", COMPACTION, cluster_version)
-        raise StreamlogError(Reason.INVALID_CONFIG, why, {"key": key, "value": value})
+    for key, value in config.overrides().items():
+        if cluster_version < (needed := _VERSIONS_NEEDED.get(key, 0)):
+            why = version_needed(f"topics with {key}={value}", needed, cluster_version)
+            raise StreamlogError(Reason.INVALID_CONFIG, why, {"key": key, "value": value})

@@ -32,11 +32,13 @@ from streamlog.model.settings.setting import (
     unknown_key,
 )
 from streamlog.model.settings.topic import (
+    KEY_VALIDATION,
     MAX_LAG,
     MIN_LAG,
     POLICY,
     TOPIC_SETTINGS,
     UNLIMITED,
+    VALUE_VALIDATION,
     TopicConfig,
 )
 
@@ -69,7 +71,7 @@ _RENAMED: Final = {
     "max.batch.bytes": "max.message.bytes",
     "compression.level": "compression.zstd.level",
 }
-_NATIVE_ONLY: Final = ("deduplication.window.ms", "merge.batches")
+_NATIVE_ONLY: Final = ("deduplication.window.ms", "merge.batches", KEY_VALIDATION, VALUE_VALIDATION)
 """The settings that are hidden from Kafka's clients. Kafka has nothing like them, so tools that
 copy settings to Kafka would fail on these keys.
 """

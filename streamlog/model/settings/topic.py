@@ -30,6 +30,8 @@ BATCH_BYTES_MAX = 16 * MIB
 POLICY: Final = "cleanup.policy"
 MIN_LAG: Final = "min.compaction.lag.ms"
 MAX_LAG: Final = "max.compaction.lag.ms"
+KEY_VALIDATION: Final = "key.schema.validation"
+VALUE_VALIDATION: Final = "value.schema.validation"
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +149,17 @@ class TopicConfig:
         " stores no other record with the same id. With 0, the topic refuses records that have an"
         " id. Set it longer than the time for which senders may retry.",
     )
+    value_schema_validation: str = setting(
+        ChoiceSetting("none", ("none", "id", "payload")),
+        "Which values the topic refuses. With id, a value must start with the id of a schema that is"
+        " registered in the subject TOPIC-value. With payload, its content must also match that"
+        " schema, which costs the leader CPU time for each record. Null values are always accepted.",
+    )
+    key_schema_validation: str = setting(
+        ChoiceSetting("none", ("none", "id", "payload")),
+        "Which keys the topic refuses. It works like value.schema.validation, with the subject"
+        " TOPIC-key.",
+    )
 
     def __post_init__(self) -> None:
         """Raise StreamlogError(INVALID_CONFIG) if a value is out of range."""
@@ -160,6 +173,11 @@ class TopicConfig:
     def compacts(self) -> bool:
         """Whether the cleaner keeps only the latest record of each key."""
         return self.cleanup_policy != "delete"
+
+    @property
+    def validates_schemas(self) -> bool:
+        """Whether keys or values are checked against the schema registry."""
+        return self.value_schema_validation != "none" or self.key_schema_validation != "none"
 
     @property
     def deletes(self) -> bool:

@@ -34,6 +34,7 @@ from streamlog.protocols.native.transactions import TransactionService
 from streamlog.queues.queues import Queues
 from streamlog.registry.coordinator import Registry
 from streamlog.registry.service import SchemaService
+from streamlog.registry.validation import SchemaValidator
 from streamlog.serving.handlers import Handlers
 from streamlog.storage.store import NodeStore
 from streamlog.transactions.admin_service import TransactionAdminService
@@ -97,7 +98,11 @@ class NativeApi:
             RecoveryService(settings, metadata, view, raft),
             self._history,
         )
-        self.records = RecordService(settings, replace(ports, clock=clock), [log, admin], view)
+        schemas = SchemaService(view, data.leader_calls, registry)
+        data.appender.schemas = validator = SchemaValidator(schemas, ports.worker, self._tasks)
+        self.records = RecordService(
+            settings, replace(ports, clock=clock), [log, admin], view, validator
+        )
         self.services = [
             log,
             admin,
@@ -108,7 +113,7 @@ class NativeApi:
             AccessService(cluster, settings.now.authentication, login).service(handlers),
             self.records.service(handlers),
             *queues.services(handlers),
-            SchemaService(view, data.leader_calls, registry).service(handlers),
+            schemas.service(handlers),
             TransactionAdminService(view, data, transactions, consumer_groups, clock).service(
                 handlers
             ),

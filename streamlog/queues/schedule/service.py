@@ -26,6 +26,7 @@ from streamlog.partitions.partition import Partition
 from streamlog.queues.schedule import decisions, holds
 from streamlog.queues.schedule.coordinator import ScheduleCoordinator, ScheduleCoordinators
 from streamlog.queues.schedule.state import EMPTY, PENDING
+from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.topics import require_topics
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.schedules_pb2 import ScheduleEntry
@@ -45,9 +46,14 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
     """Forwards calls to the topic's coordinator, and answers those forwarded to this node."""
 
     def __init__(
-        self, view: ClusterView, calls: LeaderCalls, coordinators: ScheduleCoordinators
+        self,
+        view: ClusterView,
+        calls: LeaderCalls,
+        coordinators: ScheduleCoordinators,
+        topic_access: TopicAccess,
     ) -> None:
         super().__init__("scheduled messages", view, calls, coordinators)
+        self._topic_access = topic_access
         for name, method in _METHODS.items():
             calls.register_with_owner(name, method.request, partial(self._answer, method))
 
@@ -72,7 +78,7 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
         topic = self._view.topic(request.topic)
         assert topic is not None
         return await method.answer(
-            _Context(self._coordinator(at), topic, owner, self._view), request
+            _Context(self._coordinator(at), topic, owner, self._topic_access), request
         )
 
 
@@ -82,7 +88,7 @@ class _Context(NamedTuple):
     at: ScheduleCoordinator
     topic: Topic
     caller: Owner | None
-    view: ClusterView
+    topic_access: TopicAccess
 
 
 async def _schedule(context: _Context, asked: pb.ScheduleRequest) -> object:
@@ -98,6 +104,8 @@ async def _schedule(context: _Context, asked: pb.ScheduleRequest) -> object:
         fingerprint=zlib.crc32(asked.SerializeToString(deterministic=True)),
         owner=context.caller,
     )
+    which = f"the scheduled message {asked.id!r}"
+    await context.topic_access.check_schemas(topic, [entry.record], which)
     return await at.execute(partial(decisions.add, topic.topic_id, entry))
 
 
@@ -125,7 +133,7 @@ async def _list(context: _Context, asked: pb.ListScheduledRequest) -> object:
     entries = list(islice(schedule.pending.starting_at(start), limit + 1))
     sender = at.leading().running.get(topic.topic_id)
     now_ms = at.unconfirmed_now_ms()
-    due = holds.find_due(context.view, topic, schedule, now_ms)
+    due = holds.find_due(context.topic_access.view, topic, schedule, now_ms)
     problems = (sender.problem if sender else "", due.problem())
     page = pb.ListScheduledResponse(
         total=len(schedule.pending), problem="; ".join(filter(None, problems))

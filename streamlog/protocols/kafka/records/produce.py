@@ -26,6 +26,7 @@ from streamlog.partitions.partition import Partition
 from streamlog.protocols.kafka.api import CloseConnection, Deferred, Parts, Request
 from streamlog.protocols.kafka.errors import ErrorCode, code_of
 from streamlog.protocols.kafka.messages.produce import (
+    BatchIndexAndErrorMessage,
     PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
@@ -259,6 +260,8 @@ class Producers:
         error = to_streamlog_error(failure)
         self._parts.counters.refuse("Kafka/Produce", error.reason.name)
         answer.error_code, answer.error_message = _code(error, before), error.message
+        if (index := error.metadata.get("record_index")) is not None:
+            answer.record_errors = [BatchIndexAndErrorMessage(int(index), error.message)]
 
 
 def _code(error: StreamlogError, before: Answer | None) -> int:

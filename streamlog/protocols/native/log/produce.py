@@ -3,7 +3,7 @@
 One task reads, validates and proposes batches. Commit callbacks build the results, and
 `serving.results` sends them. Nothing waits for a commit, so a stream accepts as many batches as its
 byte budget allows, and many streams share one fsync of the journal. The batches of a transaction pass
-through `transactional` first.
+through `transactional` first. Reading pauses while a batch is validated against its schemas.
 
 Invariants:
 - The results of one partition, including refusals, are sent in the order of its requests.
@@ -99,6 +99,7 @@ class _ProduceStream:
     # Reading.
 
     async def _read(self) -> None:
+        appender = self._data.appender
         while (data := await self._results.receive()) is not None:
             request = parse(log_service_pb2.ProduceRequest, data)
             if not 1 <= len(request.entries) <= ENTRIES_PER_REQUEST_MAX:
@@ -112,7 +113,9 @@ class _ProduceStream:
                 writes = self._service.writes
                 self._admissions = Admissions(self._call, self._data, writes, self._admitted)
             for count, entry in enumerate(request.entries, start=1):
-                size = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES
+                size, refusal = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES, None
+                if appender.validates_schemas(entry.topic_id):
+                    refusal = await self._schema_refusal(entry, TRANSACTIONAL if name else 0)
                 await self._budget.take(size)
                 try:
                     await self._data.produce_budget.take(size, self._user)
@@ -121,14 +124,32 @@ class _ProduceStream:
                     raise
                 self._results.expect()
                 if self._admissions is None:
-                    self._accept(entry, size, received_ms)
+                    self._accept(entry, size, received_ms, 0, refusal)
                 else:
-                    self._admissions.add(Arrival(entry, size, received_ms, name))
+                    self._admissions.add(Arrival(entry, size, received_ms, name, refusal))
                 if count % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
 
+    async def _schema_refusal(
+        self, entry: log_service_pb2.ProduceEntry, allowed_flags: int
+    ) -> StreamlogError | None:
+        """Validate a batch against its schemas, if the caller may write it and it is well formed."""
+        appender = self._data.appender
+        try:
+            partition = self._partitions.find_leader(entry.topic_id, entry.batch.partition)
+            draft = self._service.validator.validate(
+                entry.batch,
+                topic_id=entry.topic_id,
+                max_batch_bytes=appender.config_of(entry.topic_id).max_batch_bytes,
+                allowed_flags=allowed_flags,
+            )
+            await appender.check_schemas(partition, draft)
+        except StreamlogError as refusal:
+            return refusal
+        return None
+
     def _admitted(self, arrival: Arrival, refusal: StreamlogError | None) -> None:
-        entry, size_bytes, received_ms, name = arrival
+        entry, size_bytes, received_ms, name, _ = arrival
         self._accept(entry, size_bytes, received_ms, TRANSACTIONAL if name else 0, refusal)
 
     def _accept(

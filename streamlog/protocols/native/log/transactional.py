@@ -38,6 +38,8 @@ class Arrival(NamedTuple):
     received_ms: float
     transactional_id: str
     """It is empty for a plain batch, which may have to wait behind a transactional one."""
+    refusal: StreamlogError | None
+    """If it is set, the batch only waits so that its result is sent in order."""
 
 
 class Admissions:
@@ -113,6 +115,8 @@ class Admissions:
     def _question(self, arrival: Arrival) -> tuple[Partition, Writer] | None:
         """Return what the coordinator must be asked, if anything. Raises StreamlogError."""
         entry, batch, name = arrival.entry, arrival.entry.batch, arrival.transactional_id
+        if arrival.refusal is not None:
+            raise arrival.refusal
         if not name:
             return None
         require(self._call, WRITE_TRANSACTIONS, name)

@@ -7,8 +7,8 @@ Invariants:
 - The bytes of unanswered records are bounded per stream, which is not read at its limit. They are
   also bounded per node by the producer's buffer, which logged-in users divide among them.
 - An invalid record gets its error at once, and does not affect the others in its request. It may be
-  too large, lack the key that a compacted topic needs, or name an unknown or forbidden topic or an
-  unknown partition.
+  too large, lack the key that a compacted topic needs, fail the topic's schema validation, or name an
+  unknown or forbidden topic or an unknown partition.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from operator import attrgetter
 from typing import Final
 
 from replication.ports import Call, ServerStream
@@ -26,6 +27,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import limit_within
 from streamlog.partitions.keys import missing_key
+from streamlog.partitions.schema_rules import SchemaRules
 from streamlog.protocols.native.records.errors import from_value_error, to_proto
 from streamlog.serving import error_mapping
 from streamlog.serving.budget import ByteBudget
@@ -52,10 +54,15 @@ class PublishService:
     """Serves Publish and PublishStream."""
 
     def __init__(
-        self, producer: Producer, view: ClusterView, buffer_bytes: int, stream_budget_bytes: int
+        self,
+        producer: Producer,
+        view: ClusterView,
+        schemas: SchemaRules,
+        buffer_bytes: int,
+        stream_budget_bytes: int,
     ) -> None:
         """Take the producer, with the size of its buffer in `buffer_bytes`."""
-        self.producer, self._view = producer, view
+        self.producer, self._view, self._schemas = producer, view, schemas
         self.buffer_bytes = buffer_bytes
         self.stream_budget_bytes = stream_budget_bytes
         self._users_budget = ByteBudget(limit_within(buffer_bytes))
@@ -65,16 +72,49 @@ class PublishService:
         _check(request)
         loop = asyncio.get_running_loop()
         futures: list[asyncio.Future[PublishResult]] = []
-        for record in request.records:
+        refused = await self.refused_by_schemas(call, request)
+        for index, record in enumerate(request.records):
             future: asyncio.Future[PublishResult] = loop.create_future()
             futures.append(future)
-            await self.send(call, record, request.topic, partial(_resolve, future))
+            if index in refused:
+                future.set_result(refused[index])
+            else:
+                await self.send(call, record, request.topic, partial(_resolve, future))
         return PublishResponse(results=await asyncio.gather(*futures))
 
     async def serve(self, stream: ServerStream) -> None:
         """Serve one stream until the client has finished sending and every record is answered."""
         publishing = _PublishStream(self, stream)
         await publishing.results.serve(publishing.read())
+
+    async def refused_by_schemas(
+        self, call: Call, request: PublishRequest
+    ) -> dict[int, PublishResult]:
+        """Return the results of the records that fail their topic's schema validation, by index.
+
+        The leader validates them again, because this node may not know the topic's settings yet. But
+        it would refuse the records of other callers with them.
+        """
+        names = dict.fromkeys(map(attrgetter("topic"), request.records))
+        topics = [self._view.topic(name or request.topic) for name in names]
+        validating = {each.name: each for each in topics if each and each.config.validates_schemas}
+        if not validating:
+            return {}
+        by_topic: dict[str, list[int]] = {}
+        for index, record in enumerate(request.records):
+            by_topic.setdefault(record.topic or request.topic, []).append(index)
+        refused = {}
+        for name, topic in validating.items():
+            records = [request.records[index] for index in by_topic[name]]
+            try:
+                call.permit.require(name)
+                errors = await self._schemas.refusals(topic, records)
+            except StreamlogError as denial:
+                errors = dict.fromkeys(range(len(records)), denial)
+            for at, error in errors.items():
+                wire = error_mapping.to_proto(error)
+                refused[by_topic[name][at]] = PublishResult(id=records[at].id, error=wire)
+        return refused
 
     async def send(self, call: Call, record: PublishRecord, topic: str, done: Done) -> None:
         """Hand a record to the producer, waiting while the caller's share of its buffer is full.
@@ -155,13 +195,16 @@ class _PublishStream:
         while (data := await self.results.receive()) is not None:
             request = error_mapping.parse(PublishRequest, data)
             _check(request)
-            for record in request.records:
+            refused = await self._service.refused_by_schemas(self._call, request)
+            for index, record in enumerate(request.records):
                 size_bytes = len(record.value) + len(record.key) + RECORD_OVERHEAD_BYTES
                 await self._budget.take(size_bytes)
                 self.results.expect()
-                await self._service.send(
-                    self._call, record, request.topic, partial(self._done, size_bytes)
-                )
+                if index in refused:
+                    self._done(size_bytes, refused[index])
+                else:
+                    done = partial(self._done, size_bytes)
+                    await self._service.send(self._call, record, request.topic, done)
 
     def _done(self, size_bytes: int, result: PublishResult) -> None:
         self._budget.give(size_bytes)

@@ -16,6 +16,7 @@ from streamlog.client.transport import Environment
 from streamlog.cluster.view import ClusterView
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
+from streamlog.partitions.schema_rules import SchemaRules
 from streamlog.protocols.native.records.connector import NodeConnector
 from streamlog.protocols.native.records.publish import PublishService
 from streamlog.protocols.native.records.subscribe import (
@@ -43,6 +44,7 @@ class RecordService:
         ports: Ports,
         local: Sequence[Service],
         view: ClusterView,
+        schemas: SchemaRules,
     ) -> None:
         """Take in `local` the services of this node that the internal client may call."""
         config = settings.now
@@ -61,7 +63,11 @@ class RecordService:
             environment=environment,
         )
         self._publish = PublishService(
-            self._producer, view, config.publish_buffer_bytes, config.connection_inflight_bytes
+            self._producer,
+            view,
+            schemas,
+            config.publish_buffer_bytes,
+            config.connection_inflight_bytes,
         )
         settings.on_change(self._apply_settings)
         self._subscribe = SubscribeService(

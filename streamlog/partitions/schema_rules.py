@@ -1,0 +1,45 @@
+"""Defines how the ways into a topic ask whether records meet its schema validation.
+
+`streamlog.registry.validation` implements it. Callers first test `TopicConfig.validates_schemas`,
+so a topic without validation never gets here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal, Protocol
+
+from streamlog.cluster.metadata.state import Topic
+from streamlog.model.batch import BatchDraft
+from streamlog.model.errors import StreamlogError
+
+
+class KeyAndValue(Protocol):
+    """A Protobuf message with an optional key and an optional value, such as a record."""
+
+    @property
+    def key(self) -> bytes: ...
+
+    @property
+    def value(self) -> bytes: ...
+
+    def HasField(self, field_name: Literal["key", "value"], /) -> bool: ...  # noqa: N802
+
+
+class SchemaRules(Protocol):
+    """Checks records against the subjects of their topic.
+
+    A record that breaks the rules gets SCHEMA_VIOLATION. If the verdict cannot be reached, the error
+    is SCHEMA_REGISTRY_UNAVAILABLE, which is retriable, or says why this node cannot parse the schema.
+    """
+
+    async def check_batch(self, topic: Topic, draft: BatchDraft) -> None:
+        """Raise StreamlogError unless all records of a well-formed batch may be stored."""
+
+    async def refusals(
+        self, topic: Topic, records: Sequence[KeyAndValue], which: str = "the record"
+    ) -> dict[int, StreamlogError]:
+        """Return an error for each record that may not be stored, by the record's index.
+
+        `which` names the record in the error's message.
+        """

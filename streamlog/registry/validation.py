@@ -1,0 +1,222 @@
+"""Refuses records that break a topic's `key.schema.validation` or `value.schema.validation`.
+
+A key or a value must start with the id of a schema that is a version of the subject `TOPIC-key` or
+`TOPIC-value`. With the level "payload", the rest of its bytes must match that schema, too. Null keys
+and values always pass, so that tombstones work.
+
+Only the ids of small batches are examined on the event loop. Payloads are checked on the worker, one
+slice at a time for the whole node, so producers take turns and the other threads stay free.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import Final, Literal, NamedTuple, TypeVar
+
+from replication.ports import Worker
+from replication.tasks import TaskOwner
+from streamlog.client import compiled
+from streamlog.cluster.metadata.state import Topic
+from streamlog.model.batch import KAFKA_FORMAT_VERSION, VERSION_MASK, BatchDraft
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.kafka_compression import decompress
+from streamlog.model.kafka_records import kafka_to_native
+from streamlog.model.record_set import inflate, new_decompressor
+from streamlog.model.subjects import ENTRY_BYTES
+from streamlog.partitions.schema_rules import KeyAndValue
+from streamlog.registry.answers import Answers
+from streamlog.registry.lookups import Source
+from streamlog.registry.parsing import Parser
+from streamlog.registry.service import SchemaService
+from streamlog.schemas import InvalidPayload, Schema, split_header
+from streamlog.schemas.header import HEADER_BYTES
+from streamlog.v1.record_pb2 import RecordSet
+
+ON_LOOP_RECORDS_MAX: Final = 200
+ON_LOOP_BYTES_MAX: Final = 64 << 10
+"""Finding the ids of a batch within these limits costs less than handing it to a thread."""
+SLICE_BYTES: Final = 32 << 10
+"""The payloads that one job checks. It takes a few milliseconds, unless a single one is larger."""
+PAYLOAD_OVERHEAD_BYTES: Final = 32
+SUBJECTS_BYTES_MAX: Final = 8 << 20
+ID_BYTES: Final = 100
+SOURCES_BYTES_MAX: Final = 16 << 20
+
+Part = Literal["key", "value"]
+ResultT = TypeVar("ResultT")
+
+
+class _Column(NamedTuple):
+    """The keys or the values of some records, grouped by the schema id that they start with."""
+
+    part: Part
+    checks_payloads: bool
+    records: Sequence[KeyAndValue]
+    indexes: dict[int | None, list[int]]
+    """The indexes of the records. The id is None for those that have no header."""
+
+
+class _Violation(NamedTuple):
+    """Why one record is refused."""
+
+    index_: int
+    part: Part
+    problem: str
+    """The end of a sentence about the key or the value."""
+    schema_id: int | None = None
+    field: str = ""
+
+    def error(self, topic: Topic, which: str, **metadata: str) -> StreamlogError:
+        metadata |= {"topic": topic.name, "subject": f"{topic.name}-{self.part}"}
+        if self.schema_id is not None:
+            metadata["schema_id"] = str(self.schema_id)
+        if self.field:
+            metadata["field"] = self.field
+        why = f"topic {topic.name!r} refuses {which}, because its {self.part} {self.problem}"
+        return StreamlogError(Reason.SCHEMA_VIOLATION, why, metadata)
+
+
+class SchemaValidator:
+    """Implements `streamlog.partitions.schema_rules.SchemaRules` for one node."""
+
+    def __init__(self, registry: SchemaService, worker: Worker, tasks: TaskOwner) -> None:
+        self._worker = worker
+        self._parser = Parser(worker, tasks)
+        """It is separate from the registry's, so that registrations never wait for producers."""
+        self._ids = Answers(
+            registry.ids_of,
+            lambda ids: ENTRY_BYTES + ID_BYTES * len(ids),
+            SUBJECTS_BYTES_MAX,
+            tasks,
+        )
+        self._sources = Answers(registry.source_of, _size_bytes, SOURCES_BYTES_MAX, tasks)
+
+    async def check_batch(self, topic: Topic, draft: BatchDraft) -> None:
+        """Raise StreamlogError unless all records of a well-formed batch may be stored."""
+        is_small = (
+            draft.record_count <= ON_LOOP_RECORDS_MAX
+            and draft.uncompressed_bytes <= ON_LOOP_BYTES_MAX
+        )
+        pieces, first = _pieces(draft), 0
+        while first < draft.record_count:
+            columns = await self._run(lambda: _columns(topic, next(pieces)), on_loop=is_small)
+            async with aclosing(self._violations(topic, columns)) as violations:
+                async for violation in violations:
+                    index = first + violation.index_
+                    which = f"the record at index {index} of the batch"
+                    raise violation.error(topic, which, record_index=str(index))
+            first += len(columns[0].records)
+
+    async def refusals(
+        self, topic: Topic, records: Sequence[KeyAndValue], which: str = "the record"
+    ) -> dict[int, StreamlogError]:
+        """Return an error for each record that may not be stored, by the record's index."""
+        is_small = len(records) <= ON_LOOP_RECORDS_MAX
+        columns = await self._run(partial(_columns, topic, records), on_loop=is_small)
+        try:
+            return {
+                violation.index_: violation.error(topic, which)
+                async for violation in self._violations(topic, columns)
+            }
+        except StreamlogError as error:
+            return dict.fromkeys(range(len(records)), error)
+
+    async def _run(self, work: Callable[[], ResultT], *, on_loop: bool) -> ResultT:
+        return work() if on_loop else await self._worker.run(work)
+
+    async def _violations(
+        self, topic: Topic, columns: list[_Column]
+    ) -> AsyncGenerator[_Violation, None]:
+        for column in columns:
+            part, subject = column.part, f"{topic.name}-{column.part}"
+            wanted = {each for each in column.indexes if each is not None}
+            registered = await self._ids.get(subject, wanted.issubset) if wanted else wanted
+            for schema_id, indexes in column.indexes.items():
+                if schema_id is None or schema_id not in registered:
+                    problem = _not_registered(subject, schema_id, has_versions=bool(registered))
+                    for index in indexes:
+                        yield _Violation(index, part, problem, schema_id)
+                elif column.checks_payloads:
+                    schema = await self._parser.parse(await self._sources.get(schema_id))
+                    left = indexes[::-1]
+                    while left:
+                        check = partial(_check_slice, column, schema_id, schema, left)
+                        for violation in await self._parser.run(check):
+                            yield violation
+
+
+def _pieces(draft: BatchDraft) -> Iterator[Sequence[KeyAndValue]]:
+    """Return the batch's records in pieces. A batch in Kafka's format may have a million."""
+    if draft.format_and_flags & VERSION_MASK != KAFKA_FORMAT_VERSION:
+        plain = draft.payload
+        if draft.codec:
+            plain = inflate(plain, draft.codec, draft.uncompressed_bytes, new_decompressor())
+        yield RecordSet.FromString(plain).records
+        return
+    plain, at = decompress(draft.payload, draft.codec), 0
+    while at < len(plain):
+        piece = compiled.codec.kafka_to_native(plain, at) if compiled.codec else None
+        serialized, _, _, at = piece or kafka_to_native(plain, at)
+        yield RecordSet.FromString(serialized).records
+
+
+def _columns(topic: Topic, records: Sequence[KeyAndValue]) -> list[_Column]:
+    """Group the keys, the values or both by their ids, according to the topic's settings."""
+    columns, config = [], topic.config
+    levels: dict[Part, str] = {
+        "key": config.key_schema_validation,
+        "value": config.value_schema_validation,
+    }
+    for part, level in levels.items():
+        if level == "none":
+            continue
+        by_header: dict[bytes, list[int]] = {}
+        for index, record in enumerate(records):
+            if (header := getattr(record, part)[:HEADER_BYTES]) or record.HasField(part):
+                by_header.setdefault(header, []).append(index)
+        indexes: dict[int | None, list[int]] = {}
+        for header, found in by_header.items():
+            split = split_header(header)
+            indexes.setdefault(None if split is None else split[0], []).extend(found)
+        columns.append(_Column(part, level == "payload", records, indexes))
+    return columns
+
+
+def _not_registered(subject: str, schema_id: int | None, *, has_versions: bool) -> str:
+    if schema_id is None:
+        return (
+            "does not start with a schema id; write it with a serializer that uses the schema"
+            f" registry and the subject {subject!r}"
+        )
+    if not has_versions:
+        return (
+            f"has the schema id {schema_id}, and subject {subject!r} has no versions; register one"
+        )
+    return (
+        f"has the schema id {schema_id}, which is not a version of subject {subject!r}, or a deleted"
+        " one; register the schema in that subject"
+    )
+
+
+def _check_slice(
+    column: _Column, schema_id: int, schema: Schema, left: list[int]
+) -> list[_Violation]:
+    """Check the payloads whose indexes are at the end of `left`, and remove those indexes."""
+    violations, room_bytes = [], SLICE_BYTES
+    while left and room_bytes > 0:
+        payload = getattr(column.records[index := left.pop()], column.part)[HEADER_BYTES:]
+        room_bytes -= len(payload) + PAYLOAD_OVERHEAD_BYTES
+        try:
+            schema.validate(payload)
+        except InvalidPayload as error:
+            what = f"the field {error.field!r}" if error.path else "the payload"
+            problem = f"does not match the schema with the id {schema_id}: {what} {error.problem}"
+            violations.append(_Violation(index, column.part, problem, schema_id, error.field))
+    return violations
+
+
+def _size_bytes(source: Source) -> int:
+    contents = (source.content, *(content for _, content in source.referenced))
+    return sum(ENTRY_BYTES + each.size_bytes() for each in contents)

@@ -199,6 +199,8 @@ class StagedOffsets:
     catalog_version: int
     transactional_id: str = ""
     staged_at_ms: int = 0
+    ranks: tuple[int, ...] = ()
+    """One number for each offset, which is higher if it was staged later. Empty means all are 0."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,13 +12,13 @@
 | StoreOffsets | GroupCreated, OffsetsCommitted | GROUP_NOT_EMPTY, UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
 | ResetOffsets | PartitionsFenced, OffsetsCommitted, EpochBumped, TargetAssigned, MembersReconciled | UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
 | StageOffsets | GroupCreated, OffsetsStaged | as the commit of its kind of caller |
-| EndStaging | StagingEnded, OffsetsCommitted | nothing |
+| EndStaging | StagingEnded, OffsetsCommitted, OffsetsStaged | nothing |
 | DeleteOffsets, ExpireOffsets | OffsetsForgotten, GroupDeleted | UNKNOWN_GROUP, GROUP_SUBSCRIBED |
 | DeleteGroup | GroupDeleted | UNKNOWN_GROUP, GROUP_NOT_EMPTY |
 | ClassicJoin, ClassicSync, ClassicLeave, ClassicCommit | RebalanceBegan, ProtocolsOffered, GenerationBegan, AssignmentsSent, and some of the above | see `classic` |
 
 The caller must append the records of one decision as one entry. A command that would change nothing
-produces no records.
+produces no records. A commit is followed by OffsetsStaged or StagingEnded if it removes staged offsets.
 
 Invariant: `decide` and `replay` are pure, `replay` is total, and a group is the fold of its
 records.
@@ -123,9 +123,9 @@ def _decided(state: CoordinatorState, command: Command) -> tuple[Sequence[Record
         case TopicsChanged():
             return membership.topics_changed(state, command)
         case CommitOffsets():
-            return offsets.commit(state, command)
+            return staging.overriding(state, offsets.commit(state, command))
         case StoreOffsets():
-            return offsets.store(state, command)
+            return staging.overriding(state, offsets.store(state, command))
         case ResetOffsets():
             return offsets.reset(state, command)
         case DeleteOffsets():
@@ -141,9 +141,9 @@ def _decided(state: CoordinatorState, command: Command) -> tuple[Sequence[Record
         case ClassicLeave():
             return classic.leave(state, command)
         case ClassicCommit():
-            return offsets.commit_classic(state, command)
+            return staging.overriding(state, offsets.commit_classic(state, command))
         case GatheredCommits():
-            return offsets.commit_gathered(state, command)
+            return staging.overriding(state, offsets.commit_gathered(state, command))
         case StageOffsets():
             return staging.stage(state, command)
         case EndStaging():

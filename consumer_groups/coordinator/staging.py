@@ -2,9 +2,16 @@
 
 Such offsets are *staged*: they are checked and stored like a commit, but count only when the
 transaction's marker arrives. Until then, a reader that needs exact results must wait for them.
+
+Invariant: of the offsets that count for a partition, the one that arrived last stays, as in Kafka. An
+offset that comes to count therefore removes those that were staged before it.
 """
 
 from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from math import inf
 
 from consumer_groups.commands import CommitOffsets, EndStaging, StageOffsets
 from consumer_groups.coordinator.checks import check_group_name, check_in_catalog, checked_offsets
@@ -22,8 +29,8 @@ from consumer_groups.records import (
     StagedOffsets,
     StagingEnded,
 )
-from consumer_groups.responses import OffsetsStored
-from consumer_groups.types import Epoch
+from consumer_groups.responses import OffsetsStored, Response
+from consumer_groups.types import Epoch, TopicPartition
 
 
 def stage(state: CoordinatorState, command: StageOffsets) -> tuple[list[Record], OffsetsStored]:
@@ -45,8 +52,11 @@ def stage(state: CoordinatorState, command: StageOffsets) -> tuple[list[Record],
     check_catalog(draft.group, command.catalog)
     check_in_catalog([partition for partition, *_ in offsets], command.catalog)
     newest = {each.partition: each for each in offsets}
+    rank = 1 + max((max(each.ranks, default=0) for each in draft.group.staged), default=0)
+    ranks = dict.fromkeys(newest, rank)
     if (before := _staged_by(draft.group, command.producer_id)) and before.serial == command.serial:
         newest = {each.partition: each for each in before.offsets} | newest
+        ranks = _ranks(before) | ranks
     merged = tuple(sorted(newest.values()))
     check_room(state, draft.group, merged)
     others = sum(len(each.offsets) for each in draft.group.staged if each is not before)
@@ -64,6 +74,7 @@ def stage(state: CoordinatorState, command: StageOffsets) -> tuple[list[Record],
         command.catalog.version,
         command.transactional_id,
         command.now_ms,
+        tuple(ranks[each.partition] for each in merged),
     )
     draft.emit(OffsetsStaged(name, staged))
     return draft.records, OffsetsStored(name, len(offsets))
@@ -73,14 +84,46 @@ def end(state: CoordinatorState, command: EndStaging) -> tuple[list[Record], Off
     """Decide an EndStaging. The response counts the offsets that were staged, which may be none."""
     group = state.groups.get(command.group)
     staged = None if group is None else _staged_by(group, command.producer_id)
-    if staged is None or staged.serial > command.serial:
+    if group is None or staged is None or staged.serial > command.serial:
         return [], OffsetsStored(command.group, 0)
     records: list[Record] = [StagingEnded(command.group, command.producer_id)]
     if command.commit and staged.serial == command.serial:
         records.append(
             OffsetsCommitted(command.group, command.now_ms, staged.offsets, staged.catalog_version)
         )
+        records += _without_earlier(group, _ranks(staged))
     return records, OffsetsStored(command.group, len(staged.offsets))
+
+
+def overriding(
+    state: CoordinatorState, decided: tuple[Sequence[Record], Response]
+) -> tuple[Sequence[Record], Response]:
+    """Extend the decision of plain commits, so that they remove the offsets staged before them."""
+    records, response = decided
+    for record in decided[0]:
+        group = state.groups.get(record.group)
+        if group is not None and group.staged and isinstance(record, OffsetsCommitted):
+            ranks = {each.partition: inf for each in record.offsets}
+            records = [*records, *_without_earlier(group, ranks)]
+    return records, response
+
+
+def _without_earlier(group: Group, ranks: Mapping[TopicPartition, float]) -> Iterator[Record]:
+    """Yield the records that remove the staged offsets whose ranks are below these."""
+    for staged in group.staged:
+        kept = {p: rank for p, rank in _ranks(staged).items() if rank >= ranks.get(p, 0)}
+        if not kept:
+            yield StagingEnded(group.name, staged.producer_id)
+        elif len(kept) < len(staged.offsets):
+            offsets = tuple(each for each in staged.offsets if each.partition in kept)
+            yield OffsetsStaged(
+                group.name, replace(staged, offsets=offsets, ranks=tuple(kept.values()))
+            )
+
+
+def _ranks(staged: StagedOffsets) -> dict[TopicPartition, int]:
+    ranks = staged.ranks or (0,) * len(staged.offsets)
+    return {each.partition: rank for each, rank in zip(staged.offsets, ranks, strict=True)}
 
 
 def _staged_by(group: Group, producer_id: int) -> StagedOffsets | None:

@@ -594,6 +594,7 @@ def staged_offsets_from_proto(message: pb.StagedOffsets) -> StagedOffsets:
         message.catalog_version,
         message.transactional_id,
         message.staged_at_ms,
+        tuple(message.ranks),
     )
 
 
@@ -605,6 +606,7 @@ def staged_offsets_to_proto(value: StagedOffsets, message: pb.StagedOffsets) -> 
     message.catalog_version = value.catalog_version
     message.transactional_id = value.transactional_id
     message.staged_at_ms = value.staged_at_ms
+    message.ranks.extend(value.ranks)
 
 
 def staging_ended_from_proto(message: pb.StagingEnded, group: GroupName) -> StagingEnded:

@@ -257,20 +257,22 @@ class OffsetsCommitted(_message.Message):
     def __init__(self, at_ms: _Optional[int] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., catalog_version: _Optional[int] = ...) -> None: ...
 
 class StagedOffsets(_message.Message):
-    __slots__ = ("producer_id", "serial", "positions", "catalog_version", "transactional_id", "staged_at_ms")
+    __slots__ = ("producer_id", "serial", "positions", "catalog_version", "transactional_id", "staged_at_ms", "ranks")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     SERIAL_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     CATALOG_VERSION_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
     STAGED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    RANKS_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     serial: int
     positions: _containers.RepeatedCompositeFieldContainer[TopicPositions]
     catalog_version: int
     transactional_id: str
     staged_at_ms: int
-    def __init__(self, producer_id: _Optional[int] = ..., serial: _Optional[int] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., catalog_version: _Optional[int] = ..., transactional_id: _Optional[str] = ..., staged_at_ms: _Optional[int] = ...) -> None: ...
+    ranks: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, producer_id: _Optional[int] = ..., serial: _Optional[int] = ..., positions: _Optional[_Iterable[_Union[TopicPositions, _Mapping]]] = ..., catalog_version: _Optional[int] = ..., transactional_id: _Optional[str] = ..., staged_at_ms: _Optional[int] = ..., ranks: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class OffsetsStaged(_message.Message):
     __slots__ = ("staged",)

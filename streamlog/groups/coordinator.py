@@ -32,13 +32,12 @@ from consumer_groups.coordinator import queries
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.errors import GroupError
 from consumer_groups.errors import Reason as GroupReason
-from consumer_groups.records import Record, StagingEnded
+from consumer_groups.records import OffsetsStaged, Record, StagingEnded
 from consumer_groups.responses import (
     Changed,
     CommitsDecided,
     MemberAssignment,
     OffsetsRemoved,
-    OffsetsStored,
     Polled,
     Response,
 )
@@ -226,8 +225,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
 
     async def end_staging(self, command: EndStaging) -> None:
         """Commit or discard the offsets of a transaction, if it has any."""
-        if not cast("OffsetsStored", await self._execute(command)).count:
-            await self.read(lambda _: None)  # A deposed coordinator would not know of them.
+        await self._execute(command)
 
     async def reset(self, name: GroupName, offsets: Sequence[OffsetToCommit]) -> Epoch:
         """Set committed offsets, and return the group's resulting epoch."""
@@ -388,7 +386,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         leading.classic.follow(records)
         if leading.awaiting_offsets:
             for record in records:
-                if isinstance(record, StagingEnded):
+                if isinstance(record, StagingEnded | OffsetsStaged):  # Either may release offsets.
                     for session in leading.awaiting_offsets.pop(record.group, ()):
                         session.tell_assignment()
         self._counters.applied(records)

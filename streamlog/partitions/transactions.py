@@ -198,11 +198,11 @@ class PartitionTransactions:
         if (committed := partition.when_reached(partition.log.end.end)) is not None:
             await committed
 
-    async def abort_abandoned(self, abandoned: OpenTransaction) -> None:
-        """Abort a transaction that its coordinator no longer knows."""
-        await self._partition.last_offset()
+    async def end_abandoned(self, abandoned: OpenTransaction, *, commit: bool) -> None:
+        """End a transaction for which its coordinator will send no more markers, if it is open."""
+        await self._partition.last_offset()  # A deposed leader has merely missed the marker.
         if self.table().open.get(abandoned.producer_id) == abandoned:
-            await self.end(abandoned.producer_id, abandoned.serial, commit=False)
+            await self.end(abandoned.producer_id, abandoned.serial, commit=commit)
 
     async def _abort_earlier(self, producer_id: int, serial: int) -> None:
         """Abort an earlier transaction that is still open, since a forced recovery lost its marker."""

@@ -25,7 +25,6 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.transactions import machine
 from streamlog.transactions.machine import (
     Add,
-    Added,
     Command,
     Complete,
     End,
@@ -144,12 +143,7 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
             leading, entry = self.leading(), self.state.get(name)
             if entry is not None and entry.producer == producer:
                 leading.connected_ms[name] = connected_ms
-        added = cast(
-            "Added", await self._run(Add(name, self._now_ms(), producer, partitions, groups))
-        )
-        if added.is_stored:
-            return added.serial
-        return await self.confirm(name, producer, partitions, groups)
+        return cast("int", await self._run(Add(name, self._now_ms(), producer, partitions, groups)))
 
     async def confirm(
         self,
@@ -159,6 +153,7 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         groups: Sequence[str],
     ) -> int:
         """Return the serial of the transaction if, at some time during the call, it ran with these."""
+        # Without the barrier, a deposed coordinator would let a transaction begin after its marker.
         entry = await self.read(lambda state: state.get(name))
         return machine.serial_of_member(machine.current(entry, name, producer), partitions, groups)
 
@@ -180,25 +175,23 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
 
     # Requests of operators.
 
-    async def interrupt(self, name: str, producer_id: int, serial: int) -> bool:
-        """Abort a transaction, and return False if this coordinator will send no marker for it.
+    async def interrupt(self, name: str, producer_id: int, serial: int) -> Phase | None:
+        """Abort a transaction if it is running, and return its phase, or None if it is not known.
 
         Raises INVALID_TRANSACTION_STATE if it is being committed.
         """
         entry = await self.read(lambda state: state.get(name))
-        if entry is None or not entry.phase.is_active or entry.writer is None:
-            return False
-        if (entry.writer.producer_id, entry.serial) != (producer_id, serial):
-            return False
-        await self._run(Interrupt(name, self._now_ms(), serial))
-        entry = self.state.get(name)
-        if entry is not None and entry.serial == serial and entry.phase.commits:
+        if entry is not None and entry.is_about(producer_id, serial) and entry.phase is Phase.OPEN:
+            entry = cast("Entry | None", await self._run(Interrupt(name, self._now_ms(), serial)))
+        if entry is None or not entry.is_about(producer_id, serial):
+            return None
+        if entry.phase is Phase.COMMITTING:
             raise StreamlogError(
                 Reason.INVALID_TRANSACTION_STATE,
                 f"the transaction of {name!r} is committed, so it cannot be aborted any more",
             )
         await self._until_marked(name)
-        return True
+        return entry.phase
 
     def active(self) -> list[Entry]:
         """Return the transactions that are running or ending, if this replica leads."""
@@ -213,7 +206,7 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
             if entry.phase.is_active:
                 elapsed_ms = max(0, self._now_ms() - entry.began_at_ms)
                 self._track(leading, entry, entry.timeout_ms - elapsed_ms)
-            if entry.phase is Phase.OPEN:  # It may have begun on a connection to another node.
+            if entry.writer == entry.producer:  # It may have added on a connection to another node.
                 leading.connected_ms[entry.transactional_id] = self._clock.monotonic_ms()
         return leading
 
@@ -292,15 +285,12 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
     # Helpers.
 
     async def _run(self, command: Command) -> object:
+        """Execute a command. A majority confirms every answer, including a refusal."""
         try:
             return await self.execute(command)
         except ProducerIdNeeded:
             assert isinstance(command, Init | End | Interrupt)
             return await self._run(replace(command, spare_id=await self._new_producer_id()))
-        except StreamlogError as refusal:
-            if not refusal.reason.info.retriable:
-                await self.read(lambda _: None)  # A deposed coordinator must not fence anybody.
-            raise
 
     async def _until_marked(self, name: str) -> bool:
         """Wait a while for the markers of an ending transaction. Return False if some are missing."""

@@ -58,9 +58,7 @@ class Place(NamedTuple):
 
     def belongs_to(self, entry: Entry | None) -> bool:
         """Return whether this is a part of the entry's latest transaction."""
-        if entry is None or entry.writer is None:
-            return False
-        return (entry.writer.producer_id, entry.serial) == (self.producer_id, self.serial)
+        return entry is not None and entry.is_about(self.producer_id, self.serial)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,8 @@ An instance is *fenced* by giving its transactional id a newer epoch. An instanc
 received its own newer epoch stays the entry's `predecessor`, so that it can ask again.
 
 Invariants:
-- A transaction's outcome is decided once, and a repeated End gets the same answer.
+- A transaction's outcome is decided once, and a repeated End gets the same answer. For a commit, that
+  holds even after other instances have written, because the entry keeps its latest `committers`.
 - No transaction begins before all markers of the one before it are stored.
 """
 
@@ -15,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Final, NamedTuple, assert_never
+from typing import Final, assert_never
 
 from google.protobuf.message import DecodeError
 
@@ -34,6 +35,8 @@ IDS_MAX: Final = 100_000
 PARTITIONS_MAX: Final = 10_000
 GROUPS_MAX: Final = 16
 """The partitions and the consumer groups of one transaction."""
+COMMITTERS_MAX: Final = 16
+"""The replaced instances of one transactional id that can still have their commit confirmed."""
 SNAPSHOT_FORMAT_VERSION: Final = 1
 
 
@@ -56,7 +59,7 @@ class Init(_Command):
 
 @dataclass(frozen=True, slots=True)
 class Add(_Command):
-    """A transaction is about to touch these. The response is an Added."""
+    """A transaction is about to touch these. The response is its serial."""
 
     producer: Producer
     partitions: Sequence[tuple[int, int]]
@@ -76,7 +79,7 @@ class End(_Command):
 
 @dataclass(frozen=True, slots=True)
 class Interrupt(_Command):
-    """The coordinator aborts a transaction if it is still running."""
+    """The coordinator aborts a transaction if it is still running. The response is the Entry, if any."""
 
     serial: int
     spare_id: int | None = None
@@ -97,14 +100,6 @@ class Expire(_Command):
 
 
 Command = Init | Add | End | Interrupt | Complete | Expire
-
-
-class Added(NamedTuple):
-    """The response to an Add."""
-
-    serial: int
-    is_stored: bool
-    """Whether the command wrote a record. Otherwise a deposed coordinator may have answered."""
 
 
 class ProducerIdNeeded(Exception):
@@ -129,7 +124,7 @@ class TransactionMachine(StateMachine[State, Command, Record]):
                 return _end(entry, command)
             case Interrupt() | Complete() | Expire():
                 record = _own_step(entry, command) if entry else None
-                return Decision((record,) if record else (), None)
+                return Decision((record,) if record else (), record or entry)
             case _:
                 assert_never(command)
 
@@ -240,8 +235,16 @@ def _init(entry: Entry, command: Init) -> Decision[Record]:
         changed_at_ms=command.now_ms,
         phase=Phase.ABORTING if entry.phase is Phase.OPEN else entry.phase,
         was_interrupted=False,
+        committers=_committers(entry),
     )
     return Decision((entry,), entry)
+
+
+def _committers(entry: Entry) -> tuple[Producer, ...]:
+    """Return the entry's `committers` for the time after its present instance."""
+    if entry.writer is None or not entry.phase.commits or entry.writer in entry.committers:
+        return entry.committers
+    return (*entry.committers, entry.writer)[-COMMITTERS_MAX:]
 
 
 def _add(entry: Entry, command: Add) -> Decision[Record]:
@@ -256,11 +259,11 @@ def _add(entry: Entry, command: Add) -> Decision[Record]:
             raise StreamlogError(Reason.INVALID_REQUEST, why)
     if entry.phase is not Phase.OPEN:
         begun = replace(_next_transaction(entry, command), partitions=partitions, groups=groups)
-        return Decision((begun,), Added(begun.serial, is_stored=True))
+        return Decision((begun,), begun.serial)
     if not (partitions or groups):
-        return Decision((), Added(entry.serial, is_stored=False))
+        return Decision((), entry.serial)
     extended = Extended(entry.transactional_id, partitions, groups)
-    return Decision((extended,), Added(entry.serial, is_stored=True))
+    return Decision((extended,), entry.serial)
 
 
 def _end(entry: Entry | None, command: End) -> Decision[Record]:
@@ -288,6 +291,8 @@ def _end(entry: Entry | None, command: End) -> Decision[Record]:
 
 def _is_repeated(entry: Entry, command: End) -> bool:
     """Return whether the producer's latest transaction already has the outcome that it asks for."""
+    if command.commit and command.producer in entry.committers:
+        return True
     is_decided = entry.phase not in (Phase.EMPTY, Phase.OPEN)
     return is_decided and command.producer == entry.writer and command.commit == entry.phase.commits
 

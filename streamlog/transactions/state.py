@@ -66,6 +66,12 @@ class Entry:
     groups: tuple[str, ...] = ()
     predecessor: Producer | None = None
     was_interrupted: bool = False
+    committers: tuple[Producer, ...] = ()
+
+    def is_about(self, producer_id: int, serial: int) -> bool:
+        """Return whether these numbers name the id's latest transaction."""
+        writer = self.writer
+        return writer is not None and (writer.producer_id, self.serial) == (producer_id, serial)
 
 
 @dataclass(frozen=True, slots=True)

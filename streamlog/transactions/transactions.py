@@ -31,7 +31,7 @@ from streamlog.partitions.partition import Partition
 from streamlog.storage.segments.transactions import OpenTransaction
 from streamlog.transactions.coordinator import Counters, TransactionCoordinator, report_failure
 from streamlog.transactions.markers import Markers
-from streamlog.transactions.state import Entry, Producer
+from streamlog.transactions.state import Entry, Phase, Producer
 from streamlog.transactions.v1 import transactions_pb2 as pb
 
 ID_CHARACTERS_MAX: Final = 249
@@ -149,16 +149,26 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
     async def abort(self, partition: Partition, found: OpenTransaction) -> None:
         """Abort a transaction that is open in a partition, for an operator.
 
-        Its coordinator aborts it everywhere. Only if that has lost it does the partition act alone.
+        Its coordinator aborts it everywhere. If no marker comes, the partition acts alone. If the
+        transaction is committed, this completes the commit, and raises INVALID_TRANSACTION_STATE.
         """
-        if not await self.interrupt(found.transactional_id, found.producer_id, found.serial):
-            await partition.transactions.abort_abandoned(found)
+        answer = await self._abandon(found.transactional_id, found.producer_id, found.serial)
+        await partition.transactions.end_abandoned(found, commit=answer.is_committed)
+        if answer.is_committed:
+            raise StreamlogError(
+                Reason.INVALID_TRANSACTION_STATE,
+                f"the transaction of {found.transactional_id!r} is committed, so it was completed"
+                " instead of aborted",
+            )
 
     async def interrupt(self, name: str, producer_id: int, serial: int) -> bool:
         """Have a coordinator abort a transaction. Return False if it will send no marker for it."""
+        return not (await self._abandon(name, producer_id, serial)).is_unknown
+
+    async def _abandon(self, name: str, producer_id: int, serial: int) -> pb.AbandonResponse:
         request = pb.AbandonRequest(transactional_id=name, producer_id=producer_id, serial=serial)
         to = await self._partition_of(name)
-        return not (await self._ask(to, _ABANDON, request, pb.AbandonResponse)).is_unknown
+        return await self._ask(to, _ABANDON, request, pb.AbandonResponse)
 
     async def _join(self, writer: Writer, request: pb.JoinRequest) -> int:
         name, producer, request.add = writer
@@ -181,7 +191,9 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
     async def _serve_abandon(
         self, partition: Partition, request: pb.AbandonRequest
     ) -> pb.AbandonResponse:
-        is_known = await self._coordinator(partition).interrupt(
+        phase = await self._coordinator(partition).interrupt(
             request.transactional_id, request.producer_id, request.serial
         )
-        return pb.AbandonResponse(is_unknown=not is_known)
+        return pb.AbandonResponse(
+            is_unknown=phase is not Phase.ABORTING, is_committed=phase is Phase.COMMITTED
+        )

@@ -136,6 +136,7 @@ CONSTANTS = {
     "Denials beyond that limit": access.EXTRA_DENIALS_MAX,
     "Length of a transactional id": transactions.ID_CHARACTERS_MAX,
     "Transactional ids per coordinator": transaction_machine.IDS_MAX,
+    "Replaced producers of one transactional id": transaction_machine.COMMITTERS_MAX,
     "Partitions per transaction": transaction_machine.PARTITIONS_MAX,
     "Consumer groups per transaction": transaction_machine.GROUPS_MAX,
     "Offsets of one consumer group in open": groups.STAGED_MAX,

@@ -334,13 +334,13 @@ class LogState:
         if not self.exact:
             raise _rebuilding_error()
         known = self._producers.get(producer_id)
-        if known is not None and epoch < known.epoch:
+        if known is not None and epoch < known.epoch and not self._is_admitted(producer_id, epoch):
             raise StreamlogError(
                 Reason.PRODUCER_FENCED,
                 f"producer {producer_id} has epoch {known.epoch}, the batch has {epoch}",
                 {"producer_epoch": str(known.epoch)},
             )
-        if known is None or epoch > known.epoch:
+        if known is None or epoch != known.epoch:
             if base_sequence != 0:
                 raise _out_of_order(producer_id, epoch, base_sequence, 0)
             return Fresh()
@@ -360,6 +360,14 @@ class LogState:
                 {"expected_sequence": str(expected)},
             )
         raise _out_of_order(producer_id, epoch, base_sequence, expected)
+
+    def _is_admitted(self, producer_id: int, epoch: int) -> bool:
+        """Return whether a coordinator has confirmed this epoch for an open transaction.
+
+        That overrides a higher epoch in the table, because any writer can put one in a plain batch.
+        """
+        found = (self.transactions or NO_TRANSACTIONS).open.get(producer_id)
+        return found is not None and found.epoch == epoch
 
     def freeze(self, end_offset: int) -> FrozenLogState | None:
         """Return a copy of the current state, or None while it is being rebuilt."""

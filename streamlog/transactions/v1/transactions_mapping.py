@@ -27,6 +27,7 @@ def entry_from_proto(message: pb.Entry) -> Entry:
         tuple(message.groups),
         producer_from_proto(message.predecessor) if message.HasField("predecessor") else None,
         message.was_interrupted,
+        tuple(map(producer_from_proto, message.committers)),
     )
 
 
@@ -52,6 +53,8 @@ def entry_to_proto(value: Entry, message: pb.Entry | None = None) -> pb.Entry:
     if value.predecessor is not None:
         producer_to_proto(value.predecessor, message.predecessor)
     message.was_interrupted = value.was_interrupted
+    for producer in value.committers:
+        producer_to_proto(producer, message.committers.add())
     return message
 
 

@@ -40,7 +40,7 @@ class TopicPartition(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ...) -> None: ...
 
 class Entry(_message.Message):
-    __slots__ = ("transactional_id", "producer", "timeout_ms", "user", "changed_at_ms", "phase", "serial", "began_at_ms", "writer", "partitions", "groups", "predecessor", "was_interrupted")
+    __slots__ = ("transactional_id", "producer", "timeout_ms", "user", "changed_at_ms", "phase", "serial", "began_at_ms", "writer", "partitions", "groups", "predecessor", "was_interrupted", "committers")
     TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -54,6 +54,7 @@ class Entry(_message.Message):
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     PREDECESSOR_FIELD_NUMBER: _ClassVar[int]
     WAS_INTERRUPTED_FIELD_NUMBER: _ClassVar[int]
+    COMMITTERS_FIELD_NUMBER: _ClassVar[int]
     transactional_id: str
     producer: Producer
     timeout_ms: int
@@ -67,7 +68,8 @@ class Entry(_message.Message):
     groups: _containers.RepeatedScalarFieldContainer[str]
     predecessor: Producer
     was_interrupted: bool
-    def __init__(self, transactional_id: _Optional[str] = ..., producer: _Optional[_Union[Producer, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., user: _Optional[str] = ..., changed_at_ms: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., serial: _Optional[int] = ..., began_at_ms: _Optional[int] = ..., writer: _Optional[_Union[Producer, _Mapping]] = ..., partitions: _Optional[_Iterable[_Union[TopicPartition, _Mapping]]] = ..., groups: _Optional[_Iterable[str]] = ..., predecessor: _Optional[_Union[Producer, _Mapping]] = ..., was_interrupted: bool = ...) -> None: ...
+    committers: _containers.RepeatedCompositeFieldContainer[Producer]
+    def __init__(self, transactional_id: _Optional[str] = ..., producer: _Optional[_Union[Producer, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., user: _Optional[str] = ..., changed_at_ms: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., serial: _Optional[int] = ..., began_at_ms: _Optional[int] = ..., writer: _Optional[_Union[Producer, _Mapping]] = ..., partitions: _Optional[_Iterable[_Union[TopicPartition, _Mapping]]] = ..., groups: _Optional[_Iterable[str]] = ..., predecessor: _Optional[_Union[Producer, _Mapping]] = ..., was_interrupted: bool = ..., committers: _Optional[_Iterable[_Union[Producer, _Mapping]]] = ...) -> None: ...
 
 class Extended(_message.Message):
     __slots__ = ("transactional_id", "partitions", "groups")
@@ -150,7 +152,9 @@ class AbandonRequest(_message.Message):
     def __init__(self, transactional_id: _Optional[str] = ..., producer_id: _Optional[int] = ..., serial: _Optional[int] = ...) -> None: ...
 
 class AbandonResponse(_message.Message):
-    __slots__ = ("is_unknown",)
+    __slots__ = ("is_unknown", "is_committed")
     IS_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
+    IS_COMMITTED_FIELD_NUMBER: _ClassVar[int]
     is_unknown: bool
-    def __init__(self, is_unknown: bool = ...) -> None: ...
+    is_committed: bool
+    def __init__(self, is_unknown: bool = ..., is_committed: bool = ...) -> None: ...

@@ -133,9 +133,11 @@ class Producer:
         assert self.own_epochs or self.add(topic) == ErrorCode.NONE
         assert [self.produce(value, topic, key) for value in values] == [0] * len(values)
 
+    def adding_group(self):
+        return AddOffsetsToTxnRequest(self.name, *self.identity, "g")
+
     def add_group(self):
-        request = AddOffsetsToTxnRequest(self.name, *self.identity, "g")
-        return self._ask("__transactions", request).error_code
+        return self._ask("__transactions", self.adding_group()).error_code
 
     def staging(self, offset, by=()):
         """Return the request for partition 0 of "t" in the group "g", and its version."""

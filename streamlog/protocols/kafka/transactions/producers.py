@@ -85,6 +85,7 @@ async def add_partitions(parts: Parts, request: _AddPartitions) -> _PartitionsAd
         return _partitions_added(request, ErrorCode.OPERATION_NOT_ATTEMPTED, refused)
     name = body.v3_and_below_transactional_id
     producer = producer_of(body.v3_and_below_producer_id, body.v3_and_below_producer_epoch)
+    await _check_connection(parts, request, name)
     await parts.transactions.routing.call(
         name, lambda at: at.add(name, producer, partitions, (), request.connected_ms)
     )
@@ -111,6 +112,7 @@ async def add_offsets(parts: Parts, request: _AddOffsets) -> _OffsetsAdded:
     body, name = request.body, request.body.transactional_id
     producer = producer_of(body.producer_id, body.producer_epoch)
     await parts.native.group_coordinators.locate(body.group_id)  # This checks the name.
+    await _check_connection(parts, request, name)
     await parts.transactions.routing.call(
         name, lambda at: at.add(name, producer, (), (body.group_id,), request.connected_ms)
     )
@@ -159,19 +161,12 @@ def _offsets_committed(request: _Commit, code: int, refused: _Refused) -> _Commi
 
 
 async def end(parts: Parts, request: _End) -> end_txn.EndTxnResponse:
-    """Commit or abort the transaction.
-
-    In the older flow, nothing in the request says which transaction it ends. One that was delayed on
-    an abandoned connection would end the next transaction early, so it closes that connection.
-    A producer that still uses the connection opens another one, and repeats the request.
-    """
+    """Commit or abort the transaction."""
     body, name, routing = request.body, request.body.transactional_id, parts.transactions.routing
     producer = producer_of(body.producer_id, body.producer_epoch)
     new_epoch = request.version >= OWN_EPOCHS_SINCE
     if not new_epoch:
-        coordinator = (await routing.of(name)).coordinator
-        if coordinator.is_outdated(name, request.connected_ms):
-            raise CloseConnection("EndTxn came on a connection that is older than its transaction")
+        await _check_connection(parts, request, name)
     producer = await routing.call(
         name, lambda at: at.end(name, producer, commit=body.committed, new_epoch=new_epoch)
     )
@@ -180,6 +175,18 @@ async def end(parts: Parts, request: _End) -> end_txn.EndTxnResponse:
 
 def end_refused(request: _End, error: StreamlogError) -> end_txn.EndTxnResponse:
     return end_txn.EndTxnResponse(error_code=_code(request, error))
+
+
+async def _check_connection(parts: Parts, request: Request[Any], name: str) -> None:
+    """Close a connection that the producer may have abandoned. If it has not, it reconnects.
+
+    In the older flow, nothing in a request says which transaction it belongs to. A delayed EndTxn
+    would end the next transaction early. A delayed add would begin an empty transaction, whose abort
+    would then be reported to a producer that repeats its commit.
+    """
+    coordinator = (await parts.transactions.routing.of(name)).coordinator
+    if coordinator.is_outdated(name, request.connected_ms):
+        raise CloseConnection("the request came on a connection that is older than its transaction")
 
 
 def producer_of(producer_id: int, epoch: int) -> Producer:

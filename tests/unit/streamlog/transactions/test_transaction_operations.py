@@ -18,6 +18,7 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.node.operations import Operations
 from streamlog.partitions import transactions as in_partitions
 from streamlog.protocols.kafka.errors import ErrorCode
+from streamlog.protocols.kafka.messages import write_txn_markers as markers
 from streamlog.tools.console.group_state import state_of
 from streamlog.tools.doctor import cleaning, stalls
 from streamlog.tools.doctor.checks import transactions as checks
@@ -246,6 +247,24 @@ def test_a_lost_marker_of_a_known_commit_is_stored_as_a_commit(world, monkeypatc
     assert world.type("streamlog transaction abort p --yes").startswith("committed the lost")
     assert world.values() == [b"open"]
     assert [e.offset for e in world.complete(world.operator.group_offsets("g")).values()] == [1]
+
+
+def abort_by_kafka(world, identity):
+    topics = [markers.WritableTxnMarkerTopic("c", [0])]
+    marker = markers.WritableTxnMarker(identity[0], identity[1], topics=topics)
+    request = markers.WriteTxnMarkersRequest([marker])
+    return world.connect("c").ask(request).markers[0].topics[0].partitions[0].error_code
+
+
+@pytest.mark.parametrize("commit", [True, False, None])
+def test_kafkas_abort_ends_a_lost_part_as_its_coordinator_has_decided(world, monkeypatch, commit):
+    producer = running(world)
+    identity = producer.identity
+    lose_markers(monkeypatch)
+    assert commit is None or producer.end(commit) == OK
+    world.put((b"k", b"after"))
+    assert abort_by_kafka(world, identity) == (ErrorCode.INVALID_TXN_STATE if commit else OK)
+    assert world.values() == ([b"open", b"after"] if commit else [b"after"])
 
 
 @proves("transaction_holds_readers", "transaction abort")

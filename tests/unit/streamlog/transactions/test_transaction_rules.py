@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from replication.runtime.runtime import StateMachineRuntime
 from streamlog.partitions import transactions as in_partitions
 from streamlog.partitions.proposer import Proposer
 from streamlog.protocols.kafka.errors import ErrorCode
@@ -13,6 +14,11 @@ from streamlog.protocols.kafka.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsTopic,
+)
+from streamlog.protocols.kafka.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
 )
 from streamlog.protocols.kafka.messages.offset_fetch import (
     OffsetFetchRequest,
@@ -90,6 +96,71 @@ def test_a_repeated_end_gets_the_same_answer_and_the_opposite_one_fails(world, o
     assert late.commit() == OK  # It was committed, so no answer may say otherwise.
     assert late.identity != successor.identity
     assert world.values() == [b"a"]
+
+
+def test_a_commit_is_confirmed_again_after_successors_have_written(world, own_epochs, monkeypatch):
+    monkeypatch.setattr(machine, "EPOCH_MAX", 3)
+    monkeypatch.setattr(machine, "COMMITTERS_MAX", 2)
+    retries = []
+    for commit in (True, True, False, None, True, None):
+        producer = world.producer(own_epochs=own_epochs)
+        producer.write(b"a")
+        retries.append(copy(producer))
+        assert commit is None or producer.end(commit) == OK
+    world.stop(1)
+    world.start(1)
+    forgotten = FENCED
+    assert [each.commit() for each in retries[:-1]] == [forgotten, OK, FENCED, FENCED, OK]
+    assert [retries[1].abort(), retries[1].produce(b"late")] == [FENCED, OLD_EPOCH]
+    assert (producer.abort(), world.values()) == (OK, [b"a"] * 3)
+
+
+def test_a_late_add_does_not_hide_a_commit_behind_another_transaction(world):
+    producer = world.producer()
+    abandoned = [world.connect("__transactions") for _ in range(2)]
+    producer.write(b"a")
+    assert producer.commit() == OK
+    assert abandoned[0].ask(producer.adding("c")) is None
+    assert abandoned[1].ask(producer.adding_group()) is None
+    world.producer()
+    assert producer.commit() == OK
+
+
+def test_a_marker_does_not_undo_a_later_commit_of_offsets(world):
+    producer = world.producer(own_epochs=True)
+    assert producer.stage(5) == OK
+    topics = [OffsetCommitRequestTopic("t", [OffsetCommitRequestPartition(0, 9)])]
+    answer = world.connect("__consumer_offsets").ask(OffsetCommitRequest("g", topics=topics), 8)
+    assert answer.topics[0].partitions[0].error_code == OK
+    assert (producer.commit(), group_offset(world)) == (OK, 9)
+
+
+@pytest.mark.parametrize("epochs_ahead", [1, 30_000])
+def test_a_plain_batch_with_a_higher_epoch_fences_no_transactional_producer(
+    world, own_epochs, epochs_ahead
+):
+    producer = world.producer(own_epochs=own_epochs)
+    producer_id, epoch = producer.identity
+    request, version = copy(producer).producing(b"")
+    request.transactional_id, producer.sequences = None, {}
+    forged = batch(producer=producer_id, epoch=epoch + epochs_ahead, sequence=0)
+    request.topic_data[0].partition_data[0].records = forged
+    answer = world.connect("c").ask(request, version).responses[0].partition_responses[0]
+    assert answer.error_code == OK
+    before = world.values()
+    for _ in range(2):
+        producer.write(b"a", b"b")
+        producer.sequences["c"] -= 1
+        assert (producer.produce(b"b"), producer.commit()) == (OK, OK)
+    assert world.values() == before + [b"a", b"b"] * 2
+
+
+def test_commands_need_no_read_besides_their_own_confirmation(world, monkeypatch):
+    """The runtime confirms every answer to a command, so a read would only add a round trip."""
+    producer = world.producer()
+    monkeypatch.delattr(StateMachineRuntime, "read")
+    assert [producer.commit(), producer.add("c"), producer.add("c")] == [NOT_OPEN, OK, OK]
+    assert [producer.add_group(), producer.commit(), producer.add("c")] == [OK] * 3
 
 
 def test_a_new_instance_fences_the_old_one_everywhere(world, own_epochs):

@@ -5,6 +5,8 @@ from copy import copy
 
 import pytest
 
+from consumer_groups.commands import EndStaging
+from consumer_groups.types import GroupName
 from replication.errors import ReplicationError
 from streamlog.model.errors import StreamlogError
 from streamlog.partitions import append
@@ -76,6 +78,41 @@ def test_a_late_end_does_not_end_a_transaction_whose_beginning_is_not_committed_
     current.answer()
     assert abandoned.answer() is None
     assert (producer.produce(b"second"), producer.abort(), world.values()) == (OK, OK, [b"first"])
+
+
+def test_a_late_add_begins_nothing_at_a_new_coordinator(make_world):
+    world = make_world(nodes=3)
+    producer, first = world.producer(), world.leader_of("__transactions")
+    abandoned = greeted(world)
+    hand_over(world, "__transactions", first % 3 + 1)
+    producer.write(b"a")
+    assert producer.commit() == OK
+    hand_over(world, "__transactions", first)
+    assert abandoned.ask(producer.adding("c")) is None
+
+
+@pytest.mark.parametrize("call", ["repeated add", "refusal", "marker without offsets"])
+def test_a_coordinator_without_a_majority_answers_nothing(make_world, call):
+    world = make_world(nodes=3)
+    assert world.producer().add("c") == OK
+    deposed = world.leader_of("__transactions")
+    if world.leader_of("__consumer_offsets") != deposed:
+        hand_over(world, "__consumer_offsets", deposed)
+    (coordinator,) = world.parts(deposed).transactions.coordinators()
+    (of_groups,) = world.parts(deposed).consumer_groups.coordinators()
+    entry = coordinator.state.get("p")
+    for number in world.up():
+        if number != deposed:
+            world.cluster.pause(world.node(number))
+    calls = {
+        "repeated add": lambda: coordinator.add("p", entry.producer, entry.partitions, ()),
+        "refusal": lambda: coordinator.add("unknown", entry.producer, entry.partitions, ()),
+        "marker without offsets": lambda: of_groups.end_staging(
+            EndStaging(GroupName("g"), 1, 1, True, 0)
+        ),
+    }
+    with pytest.raises(ReplicationError):
+        world.at(deposed, calls[call]())
 
 
 @pytest.mark.parametrize("is_open", [False, True])

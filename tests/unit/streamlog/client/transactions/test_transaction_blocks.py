@@ -161,17 +161,20 @@ async def test_an_unconfirmed_commit_is_unknown_until_resolved(world, lost, time
     assert await world.values() == [b"a"] * commits + [b"b"]
 
 
-@pytest.mark.parametrize("successor_writes", [False, True])
+@pytest.mark.parametrize("successors", [0, 1, 2])
 @simulated
-async def test_being_fenced_after_a_lost_answer_is_not_an_abort(world, successor_writes):
+async def test_being_fenced_after_a_lost_answer_is_not_an_abort(world, successors, monkeypatch):
+    monkeypatch.setattr("streamlog.transactions.machine.COMMITTERS_MAX", 2)
     client = world.user()
     producer = payer(client)
     tx = await doubtful(client, producer, "answer")
-    await write(payer(world.user()), *[b"b"] * successor_writes)
+    for _ in range(successors):
+        await write(payer(world.user()), b"b")
+    await write(payer(world.user()))
     client.lose.clear()
     with suppress(TransactionOutcomeUnknown):
         await tx.resolve()
-    assert tx.outcome == ("unknown" if successor_writes else "committed")
+    assert tx.outcome == ("unknown" if successors == 2 else "committed")
     with pytest.raises(ProducerFenced):
         await write(producer)
 

@@ -21,12 +21,14 @@ from __future__ import annotations
 import asyncio
 from asyncio import Task
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from replication.background import is_defect, start_background
 from replication.errors import DiskFull, LogCorrupt, StateMachineFailed, invariant
 from replication.group import ReplicatedGroup
 from replication.log import EntryCodec
+from replication.ports import Worker
 from replication.runtime.limits import RuntimeLimits
 from replication.runtime.machine import StateMachine
 from replication.types import LogPosition, Position, Term
@@ -68,10 +70,11 @@ class AppliedState(Generic[State, Record]):
         machine: StateMachine[State, Any, Record],
         codec: EntryCodec,
         limits: RuntimeLimits,
+        worker: Worker,
         on_failure: Callable[[StateMachineFailed], None],
     ) -> None:
         self._group, self._machine, self._codec, self._limits = group, machine, codec, limits
-        self._on_failure = on_failure
+        self._worker, self._on_failure = worker, on_failure
         self.state: State = machine.initial()
         self.end = Position(0)
         self._end_term = Term(0)
@@ -178,17 +181,19 @@ class AppliedState(Generic[State, Record]):
                 # install before it has registered.
                 self._needs_copy, self._replaced = True, False
             return
+        start, state = self._group.log.start.end, self._machine.initial()
+        if loaded is not None and generation == self._replacements:
+            state = await self._worker.run(partial(self._machine.restore, loaded[1]))
         if generation != self._replacements:
             return  # The log was replaced again. `_replaced` is set, so the loop retries.
-        start = self._group.log.start.end
         if loaded is None:
             invariant(start == 0, "a trimmed log has no snapshot", start=start)
-            self.state, self.end = self._machine.initial(), Position(0)
+            self.state, self.end = state, Position(0)
             self._end_term = Term(0)
         else:
-            through, data = loaded
+            through = loaded[0]
             invariant(start <= through.end, "the snapshot ends below the log", start=start)
-            self.state, self.end = self._machine.restore(data), through.end
+            self.state, self.end = state, through.end
             self._end_term = through.term
         self._needs_copy = self._replaced = False
         self._snapshot_end = self.end
@@ -242,8 +247,11 @@ class AppliedState(Generic[State, Record]):
         if term is None or self._replaced or not (is_newer or is_wanted):
             return
         position = LogPosition(term, self.end)
+        data = await self._worker.run(partial(self._machine.snapshot, self.state))
+        if self._replaced or self._group.log.term_at(self.end) != term:
+            return  # An install has brought another log meanwhile, with its own snapshot.
         try:
-            await self._group.log.save_snapshot(position, self._machine.snapshot(self.state))
+            await self._group.log.save_snapshot(position, data)
         except DiskFull:
             return  # Keep the log for now, and retry after another snapshot interval.
         self._snapshot_end = position.end

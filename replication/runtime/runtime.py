@@ -42,7 +42,7 @@ from replication.errors import (
 )
 from replication.group import Proposal, ReplicatedGroup
 from replication.log import EntryCodec
-from replication.ports import Clock
+from replication.ports import Clock, Worker
 from replication.raft.effects import Role
 from replication.runtime.applied import AppliedListener, AppliedState
 from replication.runtime.limits import ENTRY_RECORDS_MAX, RuntimeLimits
@@ -112,12 +112,19 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         *,
         limits: RuntimeLimits | None = None,
         on_failure: Callable[[StateMachineFailed], None] | None = None,
+        worker: Worker | None = None,
     ) -> None:
-        """Create the runtime. `on_failure` is called once if the machine fails on this node."""
+        """Create the runtime. `on_failure` is called once if the machine fails on this node.
+
+        With a `worker`, snapshots are serialized and parsed off the event loop. Give one only if no
+        part of a state is ever changed in place.
+        """
         self._group, self._machine, self._codec, self._clock = group, machine, codec, clock
         self._limits = limits or RuntimeLimits()
         self._on_failure = on_failure
-        self._applied = AppliedState(group, machine, codec, self._limits, self._failed)
+        self._applied = AppliedState(
+            group, machine, codec, self._limits, worker or Worker(), self._failed
+        )
         self._applied.subscribe(self)
         self._queue: deque[_Pending[Command]] = deque()
         self._parked: deque[_Batch[Command]] = deque()

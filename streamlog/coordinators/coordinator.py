@@ -20,7 +20,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from replication.errors import NotLeader, ReplicationError, StateMachineFailed
 from replication.group import ReplicatedGroup
 from replication.log import EntryCodec
-from replication.ports import Clock
+from replication.ports import Clock, Worker
 from replication.raft.effects import Role
 from replication.runtime.limits import RuntimeLimits
 from replication.runtime.machine import StateMachine
@@ -67,7 +67,9 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         codec: EntryCodec,
         clock: Clock,
         settings: LiveSettings,
+        worker: Worker | None = None,
     ) -> None:
+        """Take a `worker` for snapshots if the state is large, and immutable throughout."""
         self.group = group
         self._clock, self._settings = clock, settings
         self._runtime = StateMachineRuntime(
@@ -81,6 +83,7 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
                 snapshot_records=settings.now.snapshot_records,
             ),
             on_failure=self._machine_failed,
+            worker=worker,
         )
         self._runtime.subscribe(self)
         self._tasks = TaskOwner(self.task_failed)

@@ -90,7 +90,9 @@ class Registry(Coordinators[RegistryCoordinator]):
     ) -> None:
         topic = InternalTopic(SCHEMAS, settings, cluster, partition_count=1)
         super().__init__(topic, cluster, host)
-        self._make = partial(RegistryCoordinator, codec=codec, clock=clock, settings=settings)
+        self._make = partial(
+            RegistryCoordinator, codec=codec, clock=clock, settings=settings, worker=worker
+        )
         self.parser = Parser(worker, self._tasks)
 
     async def start(self) -> None:

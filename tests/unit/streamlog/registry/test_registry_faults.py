@@ -233,6 +233,34 @@ def test_a_restart_from_a_snapshot_restores_everything_without_parsing(world, mo
     assert world.complete(admin.register_schema("b", FIRST)).schema_id == 4
 
 
+@pytest.mark.parametrize("world", [THREE], indirect=True)
+@pytest.mark.long
+def test_snapshots_are_made_and_read_on_the_worker_while_replicas_come_and_go(world, monkeypatch):
+    jobs, run = [], Worker.run
+
+    async def slowly(self, work):
+        name = getattr(getattr(work, "func", None), "__qualname__", "")
+        if name.startswith("RegistryMachine") and self is nodes_worker:
+            jobs.append(name)
+            await asyncio.sleep(0.3)
+        return await run(self, work)
+
+    async def change(times):
+        for level in ("FULL", "NONE") * times:
+            await world.admin.alter_subject_config("a", compatibility=level)
+
+    nodes_worker = world.parts(1).registry.parser._worker  # All simulated nodes share it.
+    monkeypatch.setattr(Worker, "run", slowly)
+    world.complete(change(6))
+    away = next(node for node in map(world.node, (2, 3)) if node is not leader(world))
+    world.cluster.kill(away, power_cut=True)
+    world.complete(change(12))
+    world.cluster.start(away)
+    world.complete(world.admin.register_schema("a", FIRST))
+    world.wait(lambda: [len(each.state.schemas) for each in replicas(world).values()] == [1] * 3)
+    assert set(jobs) == {"RegistryMachine.snapshot", "RegistryMachine.restore"}
+
+
 def test_nothing_new_is_stored_until_the_cluster_version_is_raised(monkeypatch):
     monkeypatch.setattr(membership_rules, "NEWEST", SCHEMA_REGISTRY - 1)
     acl = Acl("User:alice", Operation.READ, ResourceType.SUBJECT, "a")

@@ -6,12 +6,14 @@ import time
 from pathlib import Path
 
 import pytest
+from confluent_kafka import OFFSET_BEGINNING, KafkaError, TopicPartition
 
 from benchmarks.peers import kafka
 from benchmarks.peers.peer import CACHE, install_jars
 from streamlog.client.sync import Client
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.patience import PATIENT
+from tests.support.processes.kafka_traffic import confluent_consumer
 
 HERE = Path(__file__).parent
 LIBS = CACHE / f"kafka-applications-{kafka.VERSION}"
@@ -22,7 +24,7 @@ LOG_END_CHARACTERS = 3_000
 class Program:
     """A JVM whose output goes to a file."""
 
-    def __init__(self, log, arguments):
+    def __init__(self, log, arguments, class_path):
         self.log = log
         flags = [
             *kafka.QUICK_START,
@@ -31,7 +33,7 @@ class Program:
         ]
         with log.open("wb") as output:
             self.process = subprocess.Popen(
-                ["java", "-cp", f"{LIBS}/*", *flags, *map(str, arguments)],
+                ["java", "-cp", class_path, *flags, *map(str, arguments)],
                 stdin=subprocess.PIPE,
                 stdout=output,
                 stderr=subprocess.STDOUT,
@@ -68,8 +70,8 @@ class Site:
         self.client = Client(self.cluster.bootstrap, policy=PATIENT)
         self.admin = self.client.admin()
 
-    def start(self, name, *arguments):
-        self.programs.append(Program(self.directory / f"{name}.log", arguments))
+    def start(self, name, *arguments, class_path=f"{LIBS}/*"):
+        self.programs.append(Program(self.directory / f"{name}.log", arguments, class_path))
         return self.programs[-1]
 
     def properties(self, name, settings):
@@ -102,6 +104,21 @@ class Site:
     def records(self, topic):
         exists = topic in {each.name for each in self.admin.list_topics()}
         return list(self.client.read(topic)) if exists else []
+
+    def values(self, topic, isolation):
+        """Return the values that librdkafka reads with this isolation level."""
+        values, unread = [], set(range(len(self.admin.describe_topic(topic).partitions)))
+        settings = {"isolation.level": isolation, "log_level": 0}
+        with confluent_consumer(self.cluster, **settings) as consumer:
+            consumer.assign([TopicPartition(topic, each, OFFSET_BEGINNING) for each in unread])
+            while unread:
+                message = consumer.poll(PATIENCE_S)
+                if message.error() is None:
+                    values.append(message.value())
+                else:
+                    assert message.error().code() == KafkaError._PARTITION_EOF
+                    unread.discard(message.partition())
+        return values
 
     def config(self, topic):
         return {each.key: each.value for each in self.admin.describe_topic(topic).config}

@@ -138,8 +138,11 @@ class ReplicatedGroup(Protocol):
         """
         ...
 
-    def propose_control(self, draft: EntryDraft) -> Proposal:
+    def propose_control(self, draft: EntryDraft, *, gather: bool = False) -> Proposal:
         """Append a control entry that Raft does not interpret. It takes one position.
+
+        With `gather`, it is sent in the next iteration of the event loop. Entries that are proposed
+        until then share its message, and thus each follower's fsync.
 
         It is accepted on a full disk too. Raises NotLeader or StorageFailed.
         """

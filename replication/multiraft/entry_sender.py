@@ -52,7 +52,15 @@ class EntrySender:
     `_parked` holds the effects that wait for the next iteration or for room.
     """
 
-    __slots__ = ("_answering", "_awaited", "_group", "_has_appended", "_parked", "_recent")
+    __slots__ = (
+        "_answering",
+        "_awaited",
+        "_group",
+        "_has_appended",
+        "_parked",
+        "_recent",
+        "is_gathering",
+    )
 
     def __init__(self, group: DrivenReplica) -> None:
         self._group = group
@@ -61,6 +69,8 @@ class EntrySender:
         self._parked: dict[ReplicaId, SendEntries] = {}
         self._recent: list[tuple[Position, Position, int]] = []
         self._has_appended = False
+        self.is_gathering = False
+        """While this is set, every peer counts as busy."""
 
     def appended(self, entry: EntryMeta) -> None:
         """Record an entry, or all entries of a proposal as one, at the end of the log."""
@@ -84,6 +94,8 @@ class EntrySender:
 
     def idle_peers(self) -> tuple[ReplicaId, ...]:
         """Return the peers that have accepted all they were sent, and can be sent more now."""
+        if self.is_gathering:
+            return ()
         group, awaited = self._group, self._awaited
         takes_entries = group.node.peers.takes_entries
         return tuple(
@@ -109,7 +121,7 @@ class EntrySender:
 
     def send(self, effect: SendEntries) -> None:
         """Carry out SendEntries. The core asks for no more for this peer until that is done."""
-        if effect.to in self._awaited:
+        if effect.to in self._awaited or self.is_gathering:
             self._parked[effect.to] = effect
             asyncio.get_running_loop().call_soon(self._resume, effect, self._group.term)
         else:

@@ -118,9 +118,13 @@ class Group(ReplicaDriver):
         base = self.log.end.end
         return self._propose(drafts, self.creation.batch_end(base, span) - base, size_bytes, False)
 
-    def propose_control(self, draft: EntryDraft) -> Proposal:
+    def propose_control(self, draft: EntryDraft, *, gather: bool = False) -> Proposal:
         self._check_leading()
-        return self._propose((draft,), 1, draft.size_bytes, True)
+        self.sender.is_gathering = gather
+        try:
+            return self._propose((draft,), 1, draft.size_bytes, True)
+        finally:
+            self.sender.is_gathering = False
 
     def _propose(
         self, drafts: tuple[EntryDraft, ...], positions: int, size_bytes: int, is_control: bool

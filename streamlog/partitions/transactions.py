@@ -224,7 +224,9 @@ class PartitionTransactions:
         partition.proposer.flush()  # A batch that waits there must not end up behind its marker.
         clock = partition.log.segment_log.directory.resources.clock
         draft = transaction_draft(partition.group.creation, body, clock.wall_ms())
-        partition.group.propose_control(draft).committed.add_done_callback(_ignore)
+        # Sent alone, a begin entry would make the batch behind it wait for a second fsync.
+        proposal = partition.group.propose_control(draft, gather=isinstance(body, TransactionBegin))
+        proposal.committed.add_done_callback(_ignore)
 
     def _check_room(self) -> None:
         table, number = self.table(), self._partition.number

@@ -108,7 +108,7 @@ class MemoryGroup:
     def ask_for_snapshot(self, through: Position) -> bool:
         return self.snapshots is not None and self.snapshots.save_snapshot_soon(through)
 
-    def propose_control(self, draft: EntryDraft) -> Proposal:
+    def propose_control(self, draft: EntryDraft, *, gather: bool = False) -> Proposal:
         raise NotImplementedError
 
     async def move_log_start(self, start: Position) -> None:

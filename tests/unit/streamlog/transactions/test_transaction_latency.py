@@ -1,0 +1,36 @@
+"""A transaction waits for no more fsyncs than it needs. Time is virtual, so they can be counted."""
+
+from statistics import median
+
+from jepsen_like.sim.ports.disk import DiskLatency
+
+FSYNC_MS = 4
+"""It is shorter than the pause after which an idle journal writes a mark."""
+HOP_MS = 0.01, 0.05
+
+
+def test_each_step_of_a_busy_producer_waits_for_the_fewest_fsyncs(make_world):
+    """A begin entry shares the fsync of its batch. A commit needs its decision and then its marker."""
+    world = make_world(nodes=3)
+    producer = world.producer()
+    coordinator, leader = world.connect("__transactions"), world.connect("c")
+    world.fabric.conditions.delay_ms = HOP_MS
+    for node in world.cluster.nodes.values():
+        node.disk.latency = DiskLatency(sync_ms=(FSYNC_MS, FSYNC_MS))
+
+    def fsyncs(connection, *request):
+        begin_s = world.loop.time()
+        connection.ask(*request)
+        return round((world.loop.time() - begin_s) * 1_000 / FSYNC_MS)
+
+    def transaction():
+        return (
+            fsyncs(coordinator, producer.adding("c")),
+            fsyncs(leader, *producer.producing(b"v")),
+            fsyncs(coordinator, *producer.ending(True)),
+        )
+
+    # Background work of the nodes delays a few of the requests.
+    steps = zip(*(transaction() for _ in range(11)), strict=True)
+    assert list(map(median, steps)) == [2, 1, 2]
+    assert world.values() == [b"v"] * 11

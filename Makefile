@@ -251,9 +251,9 @@ fuzz: install
 	$(BIN)/python -m jepsen_like.fuzz $(if $(MINUTES),--minutes $(MINUTES)) \
 	  $(if $(TARGET),--target $(TARGET)) $(if $(SEED),--seed $(SEED))
 
-bench: install  ## Compare with Kafka, RabbitMQ and NATS: QUICK=1 (ten minutes), KAFKA=1, QUEUES=1, CLEANER=1, SECURE=1, JSON=file.
+bench: install  ## Compare with Kafka, RabbitMQ and NATS: QUICK=1 (ten minutes), KAFKA=1, QUEUES=1, CLEANER=1, TRANSACTIONS=1, SECURE=1, JSON=file.
 	$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(if $(SECURE),--secure) $(if $(KAFKA),--kafka) $(if $(QUEUES),--queues) \
-	  $(if $(CLEANER),--cleaner) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(JSON),--json $(JSON))
+	  $(if $(CLEANER),--cleaner) $(if $(TRANSACTIONS),--transactions) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(JSON),--json $(JSON))
 
 cluster: install  ## Run three nodes on loopback until Ctrl-C.
 	$(BIN)/streamlog dev --nodes 3

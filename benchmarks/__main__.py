@@ -89,6 +89,7 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     add("--kafka", action="store_true", help="Run the workloads of Kafka's clients.")
     add("--queues", action="store_true", help="Run the workloads of queues.")
     add("--cleaner", action="store_true", help="Run the workloads of the cleaner.")
+    add("--transactions", action="store_true", help="Run the workloads of transactions.")
     add("--rounds", type=int, default=ROUNDS, help="Run this many rounds (default %(default)s).")
     add("--json", type=Path, metavar="FILE", help="Replace this file with the run's figures.")
     add = parser.add_mutually_exclusive_group().add_argument
@@ -101,6 +102,8 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
         arguments.workloads += suite.QUEUES
     if arguments.cleaner:
         arguments.workloads += suite.CLEANER
+    if arguments.transactions:
+        arguments.workloads += suite.QUICK_TRANSACTIONS if arguments.quick else suite.TRANSACTIONS
     known = secure.SUITE if arguments.secure else suite.SUITE
     for name in arguments.workloads:
         if name not in known:

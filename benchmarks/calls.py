@@ -1,6 +1,6 @@
 """This module counts the Python calls that three simulated nodes make for one record or message.
 
-In the case `commits`, the unit is one offset commit.
+In the case `commits`, the unit is one offset commit. A transaction has one record.
 
     python -m benchmarks.calls               # the counts, beside the recorded ones
     python -m benchmarks.calls kafka queue   # the counts of these cases, by function
@@ -29,8 +29,10 @@ from typing import Final
 from unittest.mock import patch
 
 from jepsen_like.kafka_wire import batch_of
+from jepsen_like.sim.checks.transactions import Transaction, Write
 from jepsen_like.sim.clients.workload import TOPIC, Client
 from jepsen_like.sim.kafka.client import KafkaClient, expect
+from jepsen_like.sim.kafka.transactional import Requests, TransactionalProducer
 from jepsen_like.sim.options import draw_options
 from jepsen_like.sim.ports.disk import DiskLatency
 from jepsen_like.sim.ports.scheduler import silence
@@ -131,6 +133,23 @@ async def _kafka(simulation: Simulation, client: Client, producers: int) -> Asyn
         yield times * producers
 
 
+async def _transactions(
+    simulation: Simulation, client: Client, *, own_epochs: bool
+) -> AsyncIterator[int]:
+    """One Kafka producer commits one transaction at a time. With `own_epochs`, it follows KIP-890."""
+    kafka = KafkaClient(client.network, OPTIONS, "", simulation.scheduler.random("kafka"))
+    requests = Requests(kafka, Counter(), late_probability=0)
+    producer = TransactionalProducer(requests, "payer", 60_000, own_epochs=own_epochs)
+    await producer.init()
+    for transactions in PARTITIONS, 4 * PARTITIONS:
+        for number in range(transactions):
+            write = Write(Transaction("payment"), (TOPIC, number % PARTITIONS))
+            await producer.add([write.place])
+            await producer.send([write], [VALUE])
+            await producer.end(write.transaction, commit=True)
+        yield transactions
+
+
 async def _queue(simulation: Simulation, client: Client, *, paced: bool) -> AsyncIterator[int]:
     """Workers receive and acknowledge messages, which are published one by one or all at once."""
     addresses, environment = simulation.cluster.addresses, client.environment
@@ -186,6 +205,8 @@ CASES: Final[dict[str, Case]] = {
     "native": _native,
     "kafka": partial(_kafka, producers=1),
     "kafka-crowd": partial(_kafka, producers=30),
+    "transaction": partial(_transactions, own_epochs=False),
+    "transaction-kip-890": partial(_transactions, own_epochs=True),
     "queue": partial(_queue, paced=True),
     "queue-backlog": partial(_queue, paced=False),
     "commits": _commits,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from benchmarks import compaction, kafka_clients, queue_features, queues, workloads
+from benchmarks import compaction, kafka_clients, queue_features, queues, transactions, workloads
 from benchmarks.cleaners import CleaningKafka, CleaningPlatform, UnthrottledPlatform
 from benchmarks.groups.kafka import CLASSIC, NEW, NEW_FASTEST, Variant
 from benchmarks.kafka_drivers import CONFLUENT, JAVA
@@ -80,6 +80,24 @@ KAFKA_CLIENTS = {
         (STREAMLOG, KAFKA),
     ),
 }
+
+
+def _transactions(client: str, size: int) -> Workload:
+    title = f"{client}: transactions of {size:,} [1/s]"
+    return Workload(
+        partial(transactions.rate, client=client, size=size),
+        [Line(title, "per_s", _at_least(1, KAFKA)), Line("  p50 [ms]", "p50_ms"), P99, *_cpu()],
+        (STREAMLOG, KAFKA, KAFKA_FSYNC),
+    )
+
+
+TRANSACTIONS = {
+    f"{client}-transactions-{size}": _transactions(client, size)
+    for client in (JAVA, CONFLUENT)
+    for size in transactions.SIZES
+}
+QUICK_TRANSACTIONS = [name for name in TRANSACTIONS if name.startswith(CONFLUENT)]
+"""The Java client would spend most of a quick run warming up."""
 
 
 def _crowd(clients: int, goal: float) -> Workload:
@@ -327,6 +345,7 @@ OTHERS = {
 
 TABLES = {
     "Kafka's clients on both sides": KAFKA_CLIENTS,
+    "Transactions": TRANSACTIONS,
     "Each system's own client": NATIVE_CLIENT,
     "Queues": QUEUES,
     "The cleaner": CLEANER,

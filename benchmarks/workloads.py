@@ -37,6 +37,7 @@ class Amounts:
     crowd_s_max: float
     """Producers of confluent-kafka that send one record at a time are timed for at most this long."""
     commits_s: float
+    transactions_s: float
     queue_s: float
     history_phase_s: float
     cleaner_quiet_s: float
@@ -57,6 +58,7 @@ QUICK = Amounts(
     changelog=1_500_000,
     crowd_s_max=2.5,
     commits_s=3.0,
+    transactions_s=1.5,
     queue_s=1.5,
     history_phase_s=2.0,
     cleaner_quiet_s=8.0,
@@ -76,6 +78,7 @@ FULL = Amounts(
     changelog=4_000_000,
     crowd_s_max=120.0,
     commits_s=5.0,
+    transactions_s=10.0,
     queue_s=4.0,
     history_phase_s=10.0,
     cleaner_quiet_s=20.0,

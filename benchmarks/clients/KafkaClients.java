@@ -1,5 +1,5 @@
-// This program has the functions of kafka.py for Kafka's Java client, and is called as process.py
-// describes. Each function works for warm_up_s before it is timed, which Kafka 4.1's tools cannot do.
+// This program has the functions of kafka.py and transactions.py for Kafka's Java client, and is called as
+// process.py describes. Each function works for warm_up_s before it is timed, which Kafka 4.1's tools cannot do.
 
 import com.fasterxml.jackson.databind.*;
 import java.nio.file.*;
@@ -29,9 +29,14 @@ public class KafkaClients {
         topic = given.get("topic").asText();
         values = Files.lines(Path.of(given.get("values").asText())).map(String::getBytes).toList();
         boolean reads = words[0].equals("consume");
-        Work work = reads ? consume() : words[0].equals("produce") ? produce() : crowd(given.get("clients").asInt());
+        Work work = switch (words[0]) {
+            case "consume" -> consume();
+            case "produce" -> produce();
+            case "transact" -> transact(given.get("size").asInt(), given.get("seconds").asDouble());
+            default -> crowd(given.get("clients").asInt());
+        };
 
-        int records = given.get("records").asInt(), untimed = 0;
+        int records = given.path("records").asInt(), untimed = 0;
         long warmNs = System.nanoTime() + (long) (given.get("warm_up_s").asDouble() * 1e9);
         do untimed += work.run(records / 10); while (System.nanoTime() < warmNs);
         latenciesNs.clear();
@@ -46,7 +51,7 @@ public class KafkaClients {
             .put("nodes_cpu_us", (cpuUs(pids) - nodesCpu) / timed);
         Collections.sort(latenciesNs);
         if (!latenciesNs.isEmpty())
-            for (int p : List.of(50, 99)) figures.put("p" + p + "_ms", latenciesNs.get(timed * p / 100) / 1e6);
+            for (int p : List.of(50, 99)) figures.put("p" + p + "_ms", latenciesNs.get(latenciesNs.size() * p / 100) / 1e6);
         System.out.println(figures);
     }
 
@@ -88,6 +93,33 @@ public class KafkaClients {
             for (var task : tasks) new Thread(task).start();
             for (var task : tasks) task.get();
             return each * clients;
+        };
+    }
+
+    /** Each run lasts `seconds`, however many records it is asked for. */
+    static Work transact(int size, double seconds) {
+        var producer = producer();
+        producer.initTransactions();
+        int partitions = producer.partitionsFor(topic).size();
+        var indexes = IntStream.iterate(0, index -> index + 1).iterator();
+        Runnable write = () -> {
+            producer.beginTransaction();
+            for (int left = size; left > 0; left--) {
+                int index = indexes.nextInt();
+                producer.send(new ProducerRecord<>(topic, index % partitions, null, values.get(index % values.size())));
+            }
+        };
+        write.run();
+        producer.flush();
+        producer.abortTransaction();
+        return ignored -> {
+            int records = 0;
+            for (long begin, until = System.nanoTime() + (long) (seconds * 1e9); (begin = System.nanoTime()) < until; records += size) {
+                write.run();
+                producer.commitTransaction();
+                latenciesNs.add(System.nanoTime() - begin);
+            }
+            return records;
         };
     }
 

@@ -24,6 +24,7 @@ from benchmarks.system import REPLICAS
 CLUSTER_ID = "AAAAAAAAAAAAAAAAAAAAAA"
 VERSION = "4.1.1"
 HEAP_MB = 1_024
+TRANSACTION_LOG = "__transaction_state"
 LIBS = CACHE / f"kafka-{VERSION}"
 JAVA = ("java", "-cp", f"{LIBS}/*")
 QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx512m")
@@ -54,11 +55,13 @@ class Kafka(Peer):
     def __init__(self, directory: Path, nodes: int) -> None:
         super().__init__(directory, nodes)
         self.kafka_bootstrap = self.bootstrap
+        self.has_had_transactions = False
 
     def description(self) -> str:
         return (
             f"Kafka {VERSION} has {HEAP_MB:,} MiB of heap, and acknowledges without an fsync."
-            ' "Kafka with fsync" is the same cluster with flush.messages=1 on the topic.'
+            ' "Kafka with fsync" is the same cluster with flush.messages=1 on the topic'
+            " and on the log of transactions."
         )
 
     async def _install(self) -> None:
@@ -114,6 +117,17 @@ class Kafka(Peer):
         admin = self._admin()
         await asyncio.wrap_future(admin.delete_topics([topic])[topic])
 
+    async def flush_transaction_log_like_topics(self) -> None:
+        """Make the coordinators fsync their log exactly if new topics do. The log must exist."""
+        value = self.topic_settings.get("flush.messages")
+        operation = AlterConfigOpType.DELETE if value is None else AlterConfigOpType.SET
+        entry = ConfigEntry("flush.messages", value, incremental_operation=operation)
+        await self._alter(ConfigResource("topic", TRANSACTION_LOG, incremental_configs=[entry]))
+
+    async def _alter(self, resource: ConfigResource) -> None:
+        admin = self._admin()
+        await asyncio.wrap_future(admin.incremental_alter_configs([resource])[resource])
+
     async def fail_over(self, topic: str) -> float:
         """Kill broker 2, and return the seconds until other brokers lead all partitions."""
         begin = time.perf_counter()
@@ -150,5 +164,4 @@ class KafkaWithShareGroups(Kafka):
         entry = ConfigEntry(
             "share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET
         )
-        admin, resource = self._admin(), ConfigResource("group", group, incremental_configs=[entry])
-        await asyncio.wrap_future(admin.incremental_alter_configs([resource])[resource])
+        await self._alter(ConfigResource("group", group, incremental_configs=[entry]))

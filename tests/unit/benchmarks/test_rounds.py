@@ -140,6 +140,12 @@ def test_the_quick_run_names_only_workloads_that_exist():
     assert set(choose(parse(["--quick"]))) == set(suite.QUICK_RUN)
 
 
+def test_transactions_of_each_size_are_in_the_full_run_and_have_their_own_switch():
+    quick = choose(parse(["--transactions", "--quick"]))
+    assert list(quick) == [f"confluent-transactions-{size}" for size in (1, 100, 10_000)]
+    assert set(quick) < set(choose(parse(["--transactions"]))) < set(choose(parse([])))
+
+
 @pytest.mark.parametrize("words", ["nothing", "--rounds 0", "--json /", "--json /no/such/file"])
 def test_a_wrong_command_line_is_refused_before_the_run(words):
     with pytest.raises(SystemExit, match="2"):

@@ -1,4 +1,4 @@
-"""Two workers of Kafka Connect run Debezium's connector on a real PostgreSQL."""
+"""Workers of Kafka Connect run Debezium's connector on a real PostgreSQL."""
 
 import asyncio
 import json
@@ -16,6 +16,7 @@ from tests.support.processes.postgres import running_postgres
 DEBEZIUM = CACHE / "debezium-3.7.1"
 CHANGES, OFFSETS = "shop.public.accounts", "connect-offsets"
 STORES = {"config": "connect-configs", "offset": OFFSETS, "status": "connect-status"}
+HOUR_MS = 3_600_000
 JSON = "org.apache.kafka.connect.json.JsonConverter"
 
 
@@ -34,7 +35,7 @@ def plugins(tmp_path):
 
 
 class Worker:
-    def __init__(self, site, name, plugins, port):
+    def __init__(self, site, name, plugins, port, more_settings=()):
         self.address = f"{HOST}:{port}"
         settings = {
             "bootstrap.servers": site.bootstrap,
@@ -46,6 +47,7 @@ class Worker:
             "scheduled.rebalance.max.delay.ms": 0,
             "offset.storage.partitions": 2,
             "status.storage.partitions": 2,
+            **dict(more_settings),
         }
         for part in ("key", "value"):
             settings |= {f"{part}.converter": JSON, f"{part}.converter.schemas.enable": "false"}
@@ -146,3 +148,50 @@ def test_debezium_follows_a_table_while_a_node_and_the_workers_are_replaced(
     site.until(is_copied, "a new worker continues")
     assert site.until(last.task_owner, "the task runs")
     assert snapshot_of_first_row() == snapshot, "the connector has taken a second snapshot"
+
+
+def test_an_exactly_once_source_writes_no_row_twice_after_its_worker_is_killed(
+    site, postgres, plugins
+):
+    """The worker dies with rows in an open transaction, and a node dies too."""
+
+    def start_worker(name):
+        exactly_once = {"exactly.once.source.support": "enabled"}
+        return Worker(site, name, plugins, free_ports(1)[0], exactly_once)
+
+    def configure(worker, commit_every_ms):
+        wanted = connector(site, postgres) | {
+            "exactly.once.support": "required",
+            "transaction.boundary": "interval",
+            "transaction.boundary.interval.ms": commit_every_ms,
+            "producer.override.transaction.timeout.ms": HOUR_MS,
+        }
+        site.until(lambda: worker.ask("PUT", "/connectors/shop/config", wanted), "it is configured")
+
+    def insert(ids):
+        postgres.sql(f"INSERT INTO accounts SELECT generate_series({ids[0]}, {ids[-1]}), 0")
+
+    def ids(isolation):
+        return sorted(json.loads(each)["after"]["id"] for each in site.values(CHANGES, isolation))
+
+    site.admin.create_topic(CHANGES, partitions=2)  # Compaction would hide duplicates.
+    postgres.sql("CREATE TABLE accounts (id int PRIMARY KEY, balance int)")
+    insert(range(100))
+    first = start_worker("first")
+    configure(first, commit_every_ms=HOUR_MS)
+    site.until(lambda: len(ids("read_uncommitted")) >= 100, "the snapshot is written")
+    first.program.kill()
+    assert ids("read_committed") == []
+
+    site.restart(site.kill_leader_of(CHANGES))
+    second = start_worker("second")
+    site.until(lambda: len(ids("read_uncommitted")) >= 200, "the snapshot is written again")
+    configure(second, commit_every_ms=500)
+    insert(range(100, 200))
+    site.until(lambda: 199 in ids("read_committed"), "the new rows are committed")
+    second.program.stop()
+
+    insert(range(200, 300))
+    start_worker("third")
+    site.until(lambda: set(ids("read_committed")) == set(range(300)), "all rows are committed")
+    assert ids("read_committed") == list(range(300))

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
         RecordsLost,
         RecordUndecodable,
         RequestFailed,
+        SchemaMismatch,
         SchemaRejected,
         SchemaUnknown,
         SequenceBroken,
@@ -125,6 +126,8 @@ if TYPE_CHECKING:
     from streamlog.client.queues.schedule import ScheduledMessage, SchedulePage
     from streamlog.client.reading import Reading, ReadingProgress
     from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
+    from streamlog.client.schemas.deserializer import SchemaDeserializer
+    from streamlog.client.schemas.serializer import SchemaSerializer
     from streamlog.client.security import Security
     from streamlog.client.splits import Split
     from streamlog.client.tables.table import Table
@@ -239,8 +242,11 @@ __all__ = [
     "SchedulePage",
     "ScheduledMessage",
     "SchemaDefinition",
+    "SchemaDeserializer",
+    "SchemaMismatch",
     "SchemaReference",
     "SchemaRejected",
+    "SchemaSerializer",
     "SchemaUnknown",
     "Security",
     "SequenceBroken",
@@ -308,6 +314,8 @@ _LOADED_LATE: Final = (
     ".transactions.transaction",
     ".transactions.pipeline",
     ".client",
+    ".schemas.serializer",
+    ".schemas.deserializer",
 )
 """These modules are imported when a name is first used, in this order, until one of them has it."""
 _LOADED_DIRECTLY: Final = {"Admin": (".operate.admin",)}

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 from weakref import WeakSet, proxy
 
 from streamlog.client.arguments import Milliseconds, as_ms, check_range, check_text
@@ -19,6 +20,7 @@ from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.connections.shared_channels import SharedChannels
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, closed
+from streamlog.client.home import Home
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
 from streamlog.client.produce.record_encoder import Headers
@@ -35,6 +37,11 @@ from streamlog.client.splits import Split, checked_splits
 from streamlog.client.tables.table import Table
 from streamlog.client.transactions.pipeline import Pipeline
 from streamlog.client.transport import Environment
+
+if TYPE_CHECKING:
+    from streamlog.client.schemas.cache import SchemaCache
+    from streamlog.client.schemas.deserializer import SchemaDeserializer
+    from streamlog.client.schemas.serializer import SchemaSerializer
 
 MadeT = TypeVar("MadeT", Producer, Consumer, Admin, Queue, Table)
 
@@ -96,6 +103,8 @@ class Client(ScheduleOperations):
         self._requests = Requests(proxy(self), environment)
         self._jobs = Jobs(self.settings)
         self._metadata: ClusterMetadata | None = None
+        self._schemas: SchemaCache | None = None
+        self._home_of_schemas = Home("deserializer")
         self._closing = asyncio.Lock()
         self._closed = False
 
@@ -328,6 +337,105 @@ class Client(ScheduleOperations):
             A new admin. Closing the client closes it.
         """
         return self._make(Admin, {})
+
+    async def serializer(
+        self,
+        subject: str,
+        schema: Any = None,
+        *,
+        schema_type: str | None = None,
+        register: bool = True,
+        version: int | str | None = None,
+        message: str | None = None,
+    ) -> SchemaSerializer:
+        """Register or look up a schema, and return a function that converts objects to bytes.
+
+        This needs the extra `schemas`.
+
+        Args:
+            subject: The name of the subject. Use "TOPIC-value" for a topic's values, and
+                "TOPIC-key" for its keys.
+            schema: A dataclass, a Pydantic model or a type such as `str`, from which a schema is
+                derived. It can also be a generated Protobuf class or a `SchemaDefinition`. By
+                default, the schema of `version` is used, and nothing is registered.
+            schema_type: The format of a derived schema, "AVRO" (the default) or "JSON".
+            register: If True (the default), add `schema` to the subject unless it is there. If
+                False, it must be there.
+            version: Without `schema`, the number of the version to write, or "latest" (the
+                default). The latest version is looked up once, by this call.
+            message: The name of the Protobuf message that dicts and dataclasses are written as. The
+                default is the generated class, or else the schema's first message.
+
+        Returns:
+            The serializer. It makes no further calls to the cluster.
+
+        Raises:
+            SchemaRejected: The schema is invalid, or incompatible with the subject.
+            SchemaUnknown: The subject or the version does not exist, or `register` is False and the
+                subject lacks the schema.
+            TypeError: No schema can be derived from the class.
+
+        Example:
+            ```python
+            from dataclasses import dataclass
+
+            @dataclass
+            class Sale:
+                item: str
+                count: int = 1
+
+            serializer = await client.serializer("orders-value", Sale)
+            await client.producer(value_serializer=serializer).send("orders", Sale("tea"))
+            ```
+        """
+        from streamlog.client.schemas.serializer import make_serializer
+
+        async with self.admin() as admin:
+            return await make_serializer(
+                admin,
+                subject,
+                schema,
+                schema_type=schema_type,
+                register=register,
+                version=version,
+                message=message,
+            )
+
+    def deserializer(self, into: Any = None) -> SchemaDeserializer:
+        """Create a deserializer for keys or values that carry the id of a registered schema.
+
+        It reads Avro, Protobuf and JSON Schema, in any version. This needs the extra `schemas`.
+
+        Args:
+            into: The class of the results: a dataclass, a Pydantic model, a generated Protobuf
+                class, or a type such as `str`. Fields that the class lacks are ignored, and fields
+                that a record lacks get the class's defaults. By default, the results are dicts.
+
+        Returns:
+            The deserializer. It works until this client is closed.
+
+        Raises:
+            TypeError: `into` is not one of these classes.
+
+        Example:
+            ```python
+            consumer = client.consumer(value_deserializer=client.deserializer())
+            ```
+        """
+        from streamlog.client.schemas.cache import SchemaCache
+        from streamlog.client.schemas.deserializer import SchemaDeserializer
+
+        self._schemas = self._schemas or SchemaCache(self.admin(), expects_registry=True)
+        with suppress(RuntimeError):  # Without a running loop, the first use binds it.
+            asyncio.get_running_loop()
+            self._check_schemas()
+        return SchemaDeserializer(self._schemas, self._check_schemas, into)
+
+    def _check_schemas(self) -> None:
+        """Raise unless the caller may fetch schemas through this client's connections."""
+        if self._closed:
+            raise closed("client")
+        self._home_of_schemas.check()
 
     def read(
         self,

@@ -266,6 +266,19 @@ class SchemaRejected(ClientError):
     """A schema is invalid, too large, or incompatible with its subject. `reason` says which."""
 
 
+class SchemaMismatch(ValueError):
+    """A key or a value does not match its schema, or does not fit the class that it is read into.
+
+    Attributes:
+        field: The path of the field at fault, such as "items[2].price". It is empty if the problem
+            concerns the whole value.
+    """
+
+    def __init__(self, message: str, field: str = "") -> None:
+        super().__init__(message)
+        self.field = field
+
+
 class FinalError(Exception):
     """Raise this in a queue's handler to make the message a dead letter without further attempts."""
 

@@ -86,6 +86,8 @@ from streamlog.client.transactions.session import Outcome
 if TYPE_CHECKING:
     import pyarrow as pa
 
+    from streamlog.client.schemas import deserializer as aio_deserializer
+
 __all__ = [
     "Admin",
     "Client",
@@ -94,6 +96,7 @@ __all__ = [
     "Producer",
     "Queue",
     "Reading",
+    "SchemaDeserializer",
     "Table",
     "TableWatch",
     "Transaction",
@@ -1017,6 +1020,46 @@ class TableWatch:
         return change
 
 
+class SchemaDeserializer:
+    """Converts bytes in Confluent's wire format to objects, and fetches the schemas that they name.
+
+    `Client.deserializer` creates it. Pass it to a consumer, a table or a reading as the
+    `key_deserializer` or `value_deserializer`. For other bytes, such as a queue's message, use
+    `decode`. It works for as long as its client is open, and threads may share it.
+
+    Example:
+        ```python
+        deserializer = client.deserializer()
+        for message in queue.receive(timeout_ms=1_000):
+            print(deserializer.decode(message.value))
+        ```
+    """
+
+    def __init__(self, aio: aio_deserializer.SchemaDeserializer, client: Client) -> None:
+        self._schema_deserializer, self._client = aio, client
+        self._worker = client._worker  # noqa: SLF001 - of this module
+
+    def decode(self, data: bytes | None) -> Any:
+        """Convert one key or value, after fetching its schema if necessary.
+
+        Args:
+            data: The stored bytes, or None.
+
+        Returns:
+            The object, or None if `data` is None.
+
+        Raises:
+            SchemaMismatch: The bytes do not match their schema, or do not fit the class.
+            SchemaUnknown: The registry has no schema with the id that the bytes name.
+            ClientError: The schema could not be fetched.
+        """
+        return self._worker.run(self._schema_deserializer.decode(data))
+
+    def __call__(self, data: bytes) -> Any:
+        """Convert bytes whose schema has been fetched. Consumers and tables call this."""
+        return self._schema_deserializer(data)
+
+
 class Server:
     """A running server, which the context manager of `Client.serve` returns."""
 
@@ -1117,6 +1160,12 @@ class Client(_Blocking, aio=aio_client.Client):
     @documented_as(aio_client.Client.admin)
     def admin(self) -> Admin:
         return self._own(Admin, {})
+
+    serializer = _waits(aio_client.Client.serializer)
+
+    @documented_as(aio_client.Client.deserializer)
+    def deserializer(self, into: Any = None) -> SchemaDeserializer:
+        return SchemaDeserializer(self._worker.call(partial(self._aio.deserializer, into)), self)
 
     schedule = _waits(aio_client.Client.schedule)
     try_schedule = _waits(aio_client.Client.try_schedule)

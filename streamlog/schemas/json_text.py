@@ -7,9 +7,12 @@ import json
 import math
 import struct
 from contextlib import suppress
+from datetime import date, time
+from decimal import Decimal
 from typing import Any, Final
+from uuid import UUID
 
-from streamlog.schemas.errors import InvalidSchema, shortened
+from streamlog.schemas.errors import InvalidSchema, shortened, shown
 from streamlog.schemas.limits import DEPTH_MAX
 
 NOT_FINITE: Final = ("NaN", "Infinity", "-Infinity")
@@ -62,6 +65,17 @@ def json_scalar(value: Any) -> Any:
     if type(value) is float and not math.isfinite(value):
         return json.dumps(value)
     return value
+
+
+def as_json_text(value: Any) -> Any:
+    """Write Python's types as the other formats decode them."""
+    if isinstance(value, date | time):
+        return value.isoformat()
+    if isinstance(value, Decimal | UUID):
+        return str(value)
+    if isinstance(value, bytes):
+        return json_scalar(value)
+    raise TypeError(f"JSON has no type for {shown(value)}")
 
 
 def shortest_float32(number: float) -> float:

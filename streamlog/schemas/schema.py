@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import Any, ClassVar, Self, TypeVar
 
 from streamlog.model.subjects import SCHEMA_BYTES_MAX
-from streamlog.schemas.errors import InvalidSchema
+from streamlog.schemas.errors import InvalidPayload, InvalidSchema
 from streamlog.schemas.limits import Budget
 
 T = TypeVar("T")
@@ -81,13 +81,19 @@ class Schema(ABC):
         """Return the payload for a value in either of the forms that `decode` returns.
 
         Args:
-            value: The value to write.
+            value: The value to write. For Protobuf, it may be an instance of a generated class.
             message: The name of a Protobuf message. The default is the schema's first message.
                 The other formats ignore it.
 
         Raises:
             InvalidPayload: The value does not match the schema, or it exceeds a limit.
         """
+
+    def decode_message(self, payload: bytes, kind: Any) -> Any:
+        """Return a payload as an instance of a generated Protobuf class. Raises InvalidPayload."""
+        del payload
+        name = kind.DESCRIPTOR.full_name
+        raise InvalidPayload(f"has a schema of the type {self.schema_type}, so it is not a {name}")
 
     def validate(self, payload: bytes) -> None:
         """Raise `InvalidPayload` unless the payload matches the schema."""

@@ -141,7 +141,11 @@ def pieces(page: Path) -> list[tuple[int, str]]:
 def compiled(piece: str, page: Path, line: int) -> CodeType:
     """With await allowed outside of functions; errors show the line of the page."""
     code: CodeType = compile(
-        "\n" * (line - 1) + piece, page.name, "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT
+        "\n" * (line - 1) + piece,
+        page.name,
+        "exec",
+        flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT,
+        dont_inherit=True,
     )
     return code
 

@@ -5,6 +5,9 @@ import json
 import signal
 import uuid
 from contextlib import contextmanager
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime
+from decimal import Decimal
 from typing import Any
 
 import httpx
@@ -169,6 +172,46 @@ def test_the_protobuf_serializer_registers_its_imports(bootstrap, topic, registr
     stored = registry.get_latest_version(f"{topic}-value").schema
     assert "message ScheduleRequest" in stored.schema_str
     assert "streamlog/v1/record.proto" in [each.subject for each in stored.references]
+
+
+@dataclass
+class Sale:
+    item: str
+    price: Decimal
+    at: datetime
+    note: str | None = None
+
+
+def test_the_client_and_confluents_serializers_read_each_other(bootstrap, topic, registry, reader):
+    sale = Sale("tea", Decimal("4.5"), datetime(2030, 1, 31, tzinfo=UTC))
+    as_json = {**asdict(sale), "price": "4.5", "at": sale.at.isoformat()}
+    request = ScheduleRequest(topic="t", headers=[{"name": "n", "value": b"v"}])
+    with Client(bootstrap, policy=PATIENT) as client:
+        for kind, value, fields, theirs, read in (
+            ("AVRO", sale, asdict(sale), AvroSerializer, AvroDeserializer(reader)),
+            ("JSON", sale, as_json, JSONSerializer, JSONDeserializer(None, None, reader)),
+            (
+                "PROTOBUF",
+                request,
+                request,
+                ProtobufSerializer,
+                ProtobufDeserializer(ScheduleRequest, schema_registry_client=reader),
+            ),
+        ):
+            context = SerializationContext(f"{topic}-{kind}", MessageField.VALUE)
+            ours = client.serializer(f"{topic}-{kind}-value", type(value), schema_type=kind)
+            with client.producer(value_serializer=ours) as producer:
+                producer.send_nowait(topic, value)
+            *_, stored = client.read(topic)
+            assert read(stored.value, context) == fields
+            text = client.admin().get_schema(ours.schema_id).text
+            arguments = {"AVRO": (registry, text), "JSON": (text, registry)}
+            data = theirs(*arguments.get(kind, (ScheduleRequest, registry)))(fields, context)
+            assert data[:5] == stored.value[:5]
+            offset = client.producer().send(topic, data).offset
+            deserializer = client.deserializer(type(value))
+            (record,) = client.read(topic, start=offset, value_deserializer=deserializer)
+            assert record.value == deserializer.decode(data) == value
 
 
 def test_the_json_serializer_follows_references(bootstrap, topic, registry, reader, name):

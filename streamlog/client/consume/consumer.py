@@ -285,6 +285,7 @@ class Consumer(GroupCalls):
                 await self._group.close(leave=leave, finished=finished)
         finally:
             self._closed = True
+            await self._source.close()
             await self._fetcher.close()
             await self._metadata.connections.close()
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from operator import length_hint
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from streamlog.client.consume.decoding import decode_records
 from streamlog.client.consume.fetch_stream import PartitionFetch
 from streamlog.client.consume.fetcher import Fetcher
-from streamlog.client.errors import DataCorrupt, RecordUndecodable
+from streamlog.client.errors import DataCorrupt, RecordUndecodable, SchemaMismatch, SchemaUnknown
 from streamlog.client.records import (
     ConsumerBatch,
     ConsumerRecord,
@@ -22,6 +22,9 @@ from streamlog.client.records import (
 )
 from streamlog.model.record_set import new_decompressor
 from streamlog.v1.batch_pb2 import RecordBatch
+
+if TYPE_CHECKING:
+    from streamlog.client.consume.schema_wait import SchemaWait
 
 CORRUPT_RETRIES_MAX: Final = 3
 """How often a batch that fails its checksum is fetched again before that becomes an error."""
@@ -65,10 +68,23 @@ class RecordSource:
         self._decompressor = new_decompressor()
         self._of_key, self._of_value = key_deserializer, value_deserializer
         self._deserializes = key_deserializer is not None or value_deserializer is not None
+        self._schemas: SchemaWait | None = None
+        of_key = getattr(key_deserializer, "_schema_deserializer", None)
+        of_value = getattr(value_deserializer, "_schema_deserializer", None)
+        if of_key or of_value:
+            # This import is late because only the schema registry's deserializers need it.
+            from streamlog.client.consume import schema_wait
+
+            self._schemas = schema_wait.SchemaWait(of_key, of_value, fetcher.wake)
         self._rest: ConsumerBatch | None = None
         """The records of a decoded batch that were not taken yet. They are not deserialized."""
         self._iterating: tuple[ConsumerBatch, Iterator[ConsumerRecord]] | None = None
         """The batch that is being iterated over, before deserialization, and its iterator."""
+
+    async def close(self) -> None:
+        """Stop fetching schemas."""
+        if self._schemas is not None:
+            await self._schemas.close()
 
     def take(self, limit: int | None) -> ConsumerBatch | None:
         """Return the next batch of at most `limit` records, or None if none has arrived.
@@ -161,10 +177,21 @@ class RecordSource:
             return None, None
         if limit is not None and len(batch.records) > limit:
             batch = self._keep(batch, limit)
+        if self._schemas is not None and not (batch := self._ready(batch, self._schemas)).records:
+            return None, None
         made = batch if self.as_stored or not self._deserializes else self._deserialized(batch)
         if gate is not None:
             gate.handed_out(TopicPartition(batch.topic, batch.partition))
         return batch, made
+
+    def _ready(self, batch: ConsumerBatch, schemas: SchemaWait) -> ConsumerBatch:
+        """Return the first records whose schemas have arrived, and put the others back."""
+        try:
+            count = schemas.ready(batch.records)
+        except BaseException:
+            self._put_back(batch)
+            raise
+        return batch if count == len(batch.records) else self._keep(batch, count)
 
     def _next(self) -> ConsumerBatch | None:
         if self._rest is not None:
@@ -224,7 +251,10 @@ class RecordSource:
             if value is not None and self._of_value is not None:
                 value = self._of_value(value)
         except Exception as error:
-            raise RecordUndecodable(topic, partition, offset, part) from error
+            remedy = ""
+            if isinstance(error, SchemaMismatch | SchemaUnknown):
+                remedy = f"seek to {offset + 1} to skip it. {error}"
+            raise RecordUndecodable(topic, partition, offset, part, remedy) from error
         fields = (topic, partition, offset, timestamp_ms, key, value, headers)
         return tuple.__new__(ConsumerRecord, fields)
 

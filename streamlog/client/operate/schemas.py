@@ -141,7 +141,7 @@ class SchemaOperations:
         """
         check_text(subject=subject)
         request = pb.RegisterSchemaRequest(
-            subject=subject, schema=_schema(schema), normalize=normalize
+            subject=subject, schema=schema_message(schema), normalize=normalize
         )
         return _version((await self._call_registry(request, pb.RegisterSchemaResponse)).version)
 
@@ -171,7 +171,7 @@ class SchemaOperations:
         check_text(subject=subject)
         request = pb.ImportSchemaRequest(
             subject=subject,
-            schema=_schema(schema),
+            schema=schema_message(schema),
             schema_id=whole_number("schema_id", schema_id, 1, NUMBER_MAX),
             version=_number(version),
             deleted=deleted,
@@ -205,7 +205,7 @@ class SchemaOperations:
         check_text(subject=subject)
         request = pb.FindSchemaRequest(
             subject=subject,
-            schema=_schema(schema),
+            schema=schema_message(schema),
             normalize=normalize,
             include_deleted=include_deleted,
             serialized=serialized,
@@ -232,7 +232,7 @@ class SchemaOperations:
         check_text(subject=subject)
         number = None if version is None else _number(version)
         request = pb.CheckCompatibilityRequest(
-            subject=subject, schema=_schema(schema), version=number
+            subject=subject, schema=schema_message(schema), version=number
         )
         return list((await self._call_registry(request, pb.CheckCompatibilityResponse)).problems)
 
@@ -478,7 +478,8 @@ def _number(version: int | str | None) -> int:
     return whole_number("version", version, 1, NUMBER_MAX)
 
 
-def _schema(schema: SchemaDefinition) -> pb.Schema:
+def schema_message(schema: SchemaDefinition) -> pb.Schema:
+    """Check a definition, and return it as requests have it. Raises TypeError or ValueError."""
     if not isinstance(schema, SchemaDefinition):
         raise TypeError(f"schema is of type {type(schema).__name__}; give a SchemaDefinition")
     check_text(text=schema.text)

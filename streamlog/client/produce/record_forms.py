@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from streamlog.client.errors import SchemaMismatch
 from streamlog.client.produce.record_encoder import Headers
 
 Sendable = Any
@@ -38,5 +39,7 @@ def name_record(error: Exception, where: str) -> Exception:
     """Add to an error which record caused it, and what happened to the others."""
     if type(error) in (TypeError, ValueError):
         return type(error)(f"{where}: {error}")
+    if isinstance(error, SchemaMismatch):
+        return SchemaMismatch(f"{where}: {error}", error.field)
     error.add_note(where)
     return error

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -21,7 +22,12 @@ from streamlog.client.errors import (
     copy_of,
     rejected,
 )
-from streamlog.client.operate.schemas import SchemaDefinition, SchemaOperations, SchemaReference
+from streamlog.client.operate.schemas import (
+    SchemaDefinition,
+    SchemaOperations,
+    SchemaReference,
+    schema_message,
+)
 from streamlog.model.errors import UNIMPLEMENTED, Reason
 from streamlog.model.internal_topics import SCHEMAS
 from streamlog.model.subjects import REFERENCES_MAX
@@ -71,7 +77,8 @@ class SchemaCache:
     It needs no closing, and it works for as long as the `Admin` is open.
     """
 
-    def __init__(self, admin: SchemaOperations) -> None:
+    def __init__(self, admin: SchemaOperations, *, expects_registry: bool = False) -> None:
+        """With `expects_registry`, do not look for its topic first, which a lagging node may lack."""
         self._admin = admin
         self._metadata = admin._metadata  # noqa: SLF001  # Both are parts of the client.
         self._now_ms = self._metadata.environment.clock.monotonic_ms
@@ -81,7 +88,7 @@ class SchemaCache:
         self._refusals: dict[int | None, tuple[float, ClientError]] = {}
         """Errors by id, with the times at which they expire. The key None stands for all ids."""
         self._fetching: WeakValueDictionary[int, _Fetch] = WeakValueDictionary()
-        self._registry_exists = False
+        self._registry_exists = expects_registry
 
     def cached(self, schema_id: int) -> Schema | None:
         """Return a schema without waiting, or None if `get` has to fetch or refresh it."""
@@ -91,6 +98,25 @@ class SchemaCache:
     def has(self, schema_id: int) -> bool:
         """Return whether `get` can return this schema even if the registry does not answer."""
         return schema_id in self._entries
+
+    def is_settled(self, schema_id: int) -> bool:
+        """Return whether the cache has the fresh schema, or knows that there is no usable one."""
+        refusal = self._refusal(schema_id, self._now_ms())
+        return isinstance(refusal, SchemaUnknown | SchemaRejected) or bool(self.cached(schema_id))
+
+    def known(self, schema_id: int) -> Schema | None:
+        """Return or raise the last outcome of `get`, however old it is. Any thread may call this."""
+        if entry := self._entries.get(schema_id):
+            return entry.schema
+        if refusal := self._refusal(schema_id, -inf):
+            raise copy_of(refusal)
+        return None
+
+    def _refusal(self, schema_id: int, now_ms: float) -> ClientError | None:
+        for key in (schema_id, None):
+            if (refusal := self._refusals.get(key)) and now_ms < refusal[0]:
+                return refusal[1]
+        return None
 
     async def get(self, schema_id: int) -> Schema:
         """Return the schema with an id. An expired one is returned if the registry does not answer.
@@ -111,9 +137,8 @@ class SchemaCache:
                 return schema
             if fetch.failure and fetch.failure is not earlier_failure:
                 raise copy_of(fetch.failure)
-            for key in (None, schema_id):
-                if (refusal := self._refusals.get(key)) and self._now_ms() < refusal[0]:
-                    raise copy_of(refusal[1])
+            if refusal := self._refusal(schema_id, self._now_ms()):
+                raise copy_of(refusal)
             stale = self._entries.get(schema_id)
             try:
                 async with asyncio.timeout(REFRESH_TIMEOUT_MS / 1000 if stale else None):
@@ -132,6 +157,7 @@ class SchemaCache:
 
     async def parsed(self, definition: SchemaDefinition) -> Schema:
         """Parse a schema, after fetching those that it refers to. The result is not cached."""
+        schema_message(definition)  # This checks the types of its parts.
         return await self._parse(definition, await self._sources(definition.references, {}))
 
     async def _fetch(self, schema_id: int) -> SchemaDefinition:
@@ -182,6 +208,7 @@ class SchemaCache:
 
     def _keep(self, schema_id: int, schema: Schema, sources: _Sources) -> Schema:
         old = self._forget(schema_id)
+        self._refusals.pop(schema_id, None)
         if old is not None and old.fingerprint == schema.fingerprint:
             schema = old  # Callers may have cached things by the identity of the schema.
         size_bytes = len(schema.canonical) + sum(len(each.text) for each in sources.values())

@@ -70,6 +70,7 @@ class TopicReader(Consumer):
     ) -> None:
         """`on_error` is called when `reach_end` has an error to raise."""
         super().__init__(below_start="earliest", **settings)
+        self._source.as_stored = True  # The deserializers only say which schemas to wait for.
         # The leader of an added partition may not know it yet. `_describe` notices a deletion.
         self._fetcher.follows_group = True
         self._topic, self._on_records, self._on_error = topic, on_records, on_error

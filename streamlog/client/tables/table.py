@@ -127,6 +127,8 @@ class Table(Mapping[Any, Any]):
             topic,
             on_error=self._wanted.set,
             bootstrap=bootstrap,
+            key_deserializer=key_deserializer,
+            value_deserializer=value_deserializer,
             client_id=client_id,
             policy=policy,
             security=security,

@@ -100,6 +100,9 @@ class Converter:
         attempts = [(branch, value) for branch in node.children]
         if not self._defaults:
             attempts.sort(key=lambda attempt: _is_last_resort(attempt[0], value))
+            if isinstance(value, Mapping):
+                # A record with exactly these fields is a better match than one that has defaults.
+                attempts.sort(key=lambda each: not _has_exactly(each[0], value))
             if isinstance(value, Mapping) and len(value) == 1:
                 # Avro's JSON encoding names the branch, as in {"string": "text"}.
                 named = (branch for branch in node.children if branch.label in value)
@@ -141,6 +144,10 @@ class Converter:
             value.encode()
             return value
         raise ValueError
+
+
+def _has_exactly(branch: Type, value: Mapping[Any, Any]) -> bool:
+    return branch.kind == "record" and branch.fields.keys() == value.keys()
 
 
 def _is_last_resort(branch: Type, value: Any) -> bool:

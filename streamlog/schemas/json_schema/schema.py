@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from datetime import date, time
-from decimal import Decimal
 from typing import Any, Final, Self
-from uuid import UUID
 
-from streamlog.schemas.errors import InvalidPayload, shortened, shown
+from streamlog.schemas.errors import InvalidPayload, shortened
 from streamlog.schemas.json_schema.documents import Document
 from streamlog.schemas.json_schema.inclusion import Inclusion
 from streamlog.schemas.json_schema.nodes import link
 from streamlog.schemas.json_schema.validation import Validator
-from streamlog.schemas.json_text import InvalidJson, dumps, json_scalar, load_schema, loads
+from streamlog.schemas.json_text import (
+    InvalidJson,
+    as_json_text,
+    dumps,
+    load_schema,
+    loads,
+)
 from streamlog.schemas.limits import LimitExceeded, payload_budget
 from streamlog.schemas.schema import Comparison, Schema, SchemaType
 
@@ -50,7 +53,11 @@ class JsonSchema(Schema):
     def encode(self, value: Any, message: str | None = None) -> bytes:
         try:
             payload = json.dumps(
-                value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_as_text
+                value,
+                separators=(",", ":"),
+                ensure_ascii=False,
+                allow_nan=False,
+                default=as_json_text,
             ).encode()
         except (ValueError, TypeError, RecursionError) as error:
             raise InvalidPayload(f"cannot be written as JSON ({shortened(str(error))})") from None
@@ -59,14 +66,3 @@ class JsonSchema(Schema):
 
     def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
         return Inclusion(comparison).problems(self._root, (writer._root,))
-
-
-def _as_text(value: Any) -> Any:
-    """Write Python's types as the other formats decode them."""
-    if isinstance(value, date | time):
-        return value.isoformat()
-    if isinstance(value, Decimal | UUID):
-        return str(value)
-    if isinstance(value, bytes):
-        return json_scalar(value)
-    raise TypeError(f"JSON has no type for {shown(value)}")

@@ -10,7 +10,7 @@ from typing import Any, Final, Self
 
 from google.protobuf.descriptor_pb2 import EDITION_2023, FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
-from google.protobuf.message import DecodeError, EncodeError
+from google.protobuf.message import DecodeError, EncodeError, Message
 
 from streamlog.schemas.errors import InvalidPayload, InvalidSchema, shortened, shown
 from streamlog.schemas.limits import (
@@ -105,6 +105,18 @@ class ProtobufSchema(Schema):
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
 
+    def decode_message(self, payload: bytes, kind: Any) -> Any:
+        indexes, position = wire.read_indexes(payload)
+        written, wanted = self._class(tuple(indexes)).DESCRIPTOR, kind.DESCRIPTOR
+        if written.full_name != wanted.full_name:
+            raise InvalidPayload(f"is a {shortened(written.full_name)}, not a {wanted.full_name}")
+        try:
+            message = kind.FromString(payload[position:])
+        except DecodeError:
+            raise InvalidPayload(f"is not a valid {wanted.full_name}") from None
+        _check_required(message)
+        return message
+
     def validate(self, payload: bytes) -> None:
         self._parse(payload)
 
@@ -120,7 +132,9 @@ class ProtobufSchema(Schema):
         return message
 
     def encode(self, value: Any, message: str | None = None) -> bytes:
-        indexes = (0,) if message is None else self._indexes(message)
+        if isinstance(value, Message):
+            return self._encode_message(value)
+        indexes = (0,) if message is None else self.indexes(message)
         result = self._class(indexes)()
         try:
             values.fill(result, value, Budget(PAYLOAD_STEPS_MAX))
@@ -130,6 +144,14 @@ class ProtobufSchema(Schema):
             raise InvalidPayload(str(error)) from None
         except EncodeError:
             raise InvalidPayload("is nested too deeply for Protobuf") from None
+
+    def _encode_message(self, message: Message) -> bytes:
+        """Write an instance of a generated class, which may be from another version of the file."""
+        _check_required(message)
+        indexes = wire.write_indexes(self.indexes(message.DESCRIPTOR.full_name))
+        payload = indexes + message.SerializeToString(deterministic=True)
+        self.validate(payload)
+        return payload
 
     def _class(self, indexes: tuple[int, ...]) -> Any:
         if indexes not in self._classes:
@@ -145,8 +167,8 @@ class ProtobufSchema(Schema):
             self._classes[indexes] = message_class(descriptor)
         return self._classes[indexes]
 
-    def _indexes(self, name: str) -> tuple[int, ...]:
-        """Find a message by its name, with or without the package."""
+    def indexes(self, name: str) -> tuple[int, ...]:
+        """Find a message by its name, with or without the package. Raises InvalidPayload."""
         indexes = []
         messages = self.file.descriptor.message_type
         local_name = name.removeprefix(".").removeprefix(f"{self.file.descriptor.package}.")

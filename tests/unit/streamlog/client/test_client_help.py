@@ -17,7 +17,14 @@ PUBLIC = {
     for module in (client, sync)
     for name in module.__all__
 }
-ONLY_RETURNED = ("Pipeline", "Reading", "TableWatch", "Transaction")
+ONLY_RETURNED = (
+    "Pipeline",
+    "Reading",
+    "SchemaDeserializer",
+    "SchemaSerializer",
+    "TableWatch",
+    "Transaction",
+)
 """Applications do not construct these classes."""
 
 

@@ -1,0 +1,99 @@
+"""Holds a consumer's records back until the schemas that they name have been fetched.
+
+A deserializer is an ordinary function, so it cannot wait. The consumer asks here first. The fetch
+runs in a task of its own, because a poll with a short timeout would cancel it every time.
+
+Invariant: an outage of the registry or a missing permission never makes a record undecodable, so it
+cannot turn a good record into a dead letter.
+"""
+
+# ruff: noqa: SLF001 - the deserializer is a part of the client
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from operator import attrgetter
+from typing import Final, Protocol
+
+from streamlog.client.errors import ClientError, defect
+from streamlog.client.log import LOG
+from streamlog.client.records import ConsumerRecord
+from streamlog.client.tasks import Tasks
+from streamlog.schemas.header import HEADER_BYTES
+
+RETRY_S: Final = 1.0
+
+
+class SchemaDeserializer(Protocol):
+    """The part of the schema registry's deserializer that a consumer needs."""
+
+    def _lacks(self, header: bytes) -> bool: ...
+    async def _fetch(self, header: bytes) -> None: ...
+
+
+class SchemaWait:
+    """The fetching of schemas for one consumer, one schema at a time."""
+
+    def __init__(
+        self,
+        of_key: SchemaDeserializer | None,
+        of_value: SchemaDeserializer | None,
+        wake: Callable[[], None],
+    ) -> None:
+        """`wake` is called when a fetch has ended."""
+        parts = {"key": of_key, "value": of_value}
+        self._parts = [(attrgetter(name), each) for name, each in parts.items() if each]
+        self._wake = wake
+        self._tasks = Tasks(lambda error: self._end(defect("consumer", error)))
+        self._is_fetching = False
+        self._header = b""
+        """The header whose schema was fetched last."""
+        self._error: ClientError | None = None
+
+    def ready(self, records: Sequence[ConsumerRecord]) -> int:
+        """Return how many of the first records can be deserialized. If none can, begin a fetch.
+
+        Raises the ClientError of the last fetch once, if the first record still needs that schema.
+        """
+        count = len(records)
+        for part_of, deserializer in self._parts:
+            headers = [(part_of(record) or b"")[:HEADER_BYTES] for record in records[:count]]
+            # The headers are checked in the order of their first use.
+            lacking = next(filter(deserializer._lacks, dict.fromkeys(headers)), None)
+            if lacking is not None and not (count := headers.index(lacking)):
+                self._begin(deserializer, lacking, records[0])
+                break
+        return count
+
+    async def close(self) -> None:
+        """End a fetch that is running."""
+        await self._tasks.close()
+
+    def _begin(
+        self, deserializer: SchemaDeserializer, header: bytes, first: ConsumerRecord
+    ) -> None:
+        error, self._error = self._error, None
+        if error is not None and header == self._header:
+            error.add_note(f"needed for {first.topic}/{first.partition} at offset {first.offset}")
+            raise error
+        if not self._is_fetching:
+            self._is_fetching, self._header = True, header
+            self._tasks.start(self._fetch(deserializer, header))
+
+    async def _fetch(self, deserializer: SchemaDeserializer, header: bytes) -> None:
+        failure = None
+        try:
+            await deserializer._fetch(header)
+        except ClientError as error:
+            if error.retriable:
+                values = {"schema_id": int.from_bytes(header), "error": str(error)}
+                LOG.warning("schema_fetch_failed", extra=values)
+                await asyncio.sleep(RETRY_S)
+            else:
+                failure = error
+        self._end(failure)
+
+    def _end(self, error: ClientError | None) -> None:
+        self._is_fetching, self._error = False, error
+        self._wake()

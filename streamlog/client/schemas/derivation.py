@@ -1,0 +1,229 @@
+"""Derives an Avro schema or a JSON Schema from a shape.
+
+The same class always gives the same text, so a restarted program registers no new version.
+docs/developers/schemas-in-python.md has the table of types.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import MISSING
+from datetime import date, datetime, time
+from decimal import Decimal
+from enum import Enum
+from itertools import combinations
+from types import NoneType
+from typing import Any, Final
+from uuid import UUID
+
+from streamlog.client.schemas.objects import Builder, plain
+from streamlog.client.schemas.shapes import Field, Shape, shape_of
+from streamlog.schemas import InvalidPayload
+from streamlog.schemas.avro.logical import to_stored
+from streamlog.schemas.avro.types import Type
+from streamlog.schemas.json_text import as_json_text
+
+_AVRO: Final[dict[type, Any]] = {
+    NoneType: "null",
+    bool: "boolean",
+    int: "long",
+    float: "double",
+    str: "string",
+    bytes: "bytes",
+    datetime: {"type": "long", "logicalType": "timestamp-micros"},
+    date: {"type": "int", "logicalType": "date"},
+    time: {"type": "long", "logicalType": "time-micros"},
+    Decimal: {"type": "bytes", "logicalType": "decimal", "precision": 38, "scale": 9},
+    UUID: {"type": "string", "logicalType": "uuid"},
+}
+_JSON: Final[dict[type, dict[str, str]]] = {
+    NoneType: {"type": "null"},
+    bool: {"type": "boolean"},
+    int: {"type": "integer"},
+    float: {"type": "number"},
+    str: {"type": "string"},
+    bytes: {"type": "string", "contentEncoding": "base64"},
+    datetime: {"type": "string", "format": "date-time"},
+    date: {"type": "string", "format": "date"},
+    time: {"type": "string", "format": "time"},
+    Decimal: {"type": "string", "format": "decimal"},
+    UUID: {"type": "string", "format": "uuid"},
+}
+_AVRO_NAME: Final = re.compile("[A-Za-z_][A-Za-z0-9_]*")
+_OWN_SCHEMA: Final = "Change the annotation, or give a SchemaDefinition"
+
+
+def derive(annotation: Any, schema_type: str) -> str:
+    """Return the text of an "AVRO" or a "JSON" schema. Raises TypeError."""
+    shape = shape_of(annotation)
+    schema = _Avro().of(shape, "the value") if schema_type == "AVRO" else _Json(shape).document()
+    return json.dumps(schema, default=as_json_text)
+
+
+class _Derivation:
+    """The parts that both formats share. `where` names a field in errors."""
+
+    def __init__(self) -> None:
+        self._named: dict[str, type] = {}
+
+    def _name(self, shape: Shape) -> tuple[str, bool]:
+        """Return the name of a class in the schema, and whether this is its first use."""
+        name = re.sub(r"\W", "_", shape.python.__name__, flags=re.ASCII)
+        is_new = name not in self._named
+        if self._named.setdefault(name, shape.python) is not shape.python:
+            raise TypeError(f"Two different classes have the name {name}. Rename one")
+        return name, is_new
+
+    def _check(self, shape: Shape, where: str) -> None:
+        if shape.kind == "map" and _scalar_of(shape.children[0]) is not str:
+            raise TypeError(f"The keys of {where} must be strings. {_OWN_SCHEMA}")
+        if shape.kind == "other" or (shape.kind == "choice" and _scalar_of(shape) is None):
+            kind = shape.python.__name__ if isinstance(shape.python, type) else shape.python
+            raise TypeError(f"No schema can be derived for {kind} in {where}. {_OWN_SCHEMA}")
+        records = [each for each in shape.children if each.kind == "record"]
+        for one, other in combinations(records, 2):
+            if _marks(one) == _marks(other):
+                raise TypeError(
+                    f"{one.python.__name__} and {other.python.__name__} have the same fields, so a"
+                    f" reader of {where} could not tell them apart. Give each a Literal field"
+                )
+
+
+class _Avro(_Derivation):
+    def of(self, shape: Shape, where: str) -> Any:
+        self._check(shape, where)
+        if shape.kind == "union":
+            branches = [self.of(each, where) for each in shape.children]
+            return [each for at, each in enumerate(branches) if each not in branches[:at]]
+        if shape.kind == "list":
+            return {"type": "array", "items": self.of(shape.children[0], where)}
+        if shape.kind == "map":
+            return {"type": "map", "values": self.of(shape.children[1], where)}
+        if (scalar := _scalar_of(shape)) and not _is_avro_enum(shape):
+            return _AVRO[scalar]
+        name, is_new = self._name(shape)
+        if not is_new:
+            return name
+        if shape.kind == "choice":
+            return {"type": "enum", "name": name, "symbols": plain(shape.choices)}
+        fields = [self._field(each, f"the field {name}.{each.name}") for each in shape.fields]
+        return {"type": "record", "name": name, "fields": fields}
+
+    def _field(self, field: Field, where: str) -> dict[str, Any]:
+        shape, default = field.shape, _default_of(field)
+        if shape.kind == "union":
+            # Older Avro libraries need the default's type to be the first of a union.
+            first = None if default is MISSING else _branch_of(shape, default)
+            children = sorted(shape.children, key=lambda each: each is not first)
+            shape = Shape("union", shape.python, tuple(children))
+        described = {"name": field.name, "type": self.of(shape, where)}
+        if default is not MISSING:
+            try:
+                Builder(is_json=False).build(shape, default)
+                described["default"] = _avro_default(shape, default)
+            except ValueError as error:
+                problem = error.problem if isinstance(error, InvalidPayload) else f"must be {error}"
+                raise TypeError(f"The default of {where} {problem}") from None
+        return described
+
+
+class _Json(_Derivation):
+    def __init__(self, root: Shape) -> None:
+        super().__init__()
+        self._root = root
+        self._definitions: dict[str, Any] = {}
+
+    def document(self) -> dict[str, Any]:
+        root = self._root
+        own = self._object(root) if root.kind == "record" else self._of(root, "the value")
+        definitions = {"definitions": self._definitions} if self._definitions else {}
+        return {"$schema": "http://json-schema.org/draft-07/schema#", **own, **definitions}
+
+    def _of(self, shape: Shape, where: str) -> dict[str, Any]:
+        if shape.python is Any:
+            return {}
+        self._check(shape, where)
+        if shape.kind == "scalar":
+            return _JSON[shape.python]
+        if shape.kind == "choice":
+            return {"enum": plain(shape.choices)}
+        if shape.kind == "union":
+            return {"anyOf": [self._of(each, where) for each in shape.children]}
+        if shape.kind == "list":
+            return {"type": "array", "items": self._of(shape.children[0], where)}
+        if shape.kind == "map":
+            return {"type": "object", "additionalProperties": self._of(shape.children[1], where)}
+        if shape is self._root:
+            return {"$ref": "#"}
+        name, is_new = self._name(shape)
+        if is_new:
+            self._definitions[name] = self._object(shape)
+        return {"$ref": f"#/definitions/{name}"}
+
+    def _object(self, shape: Shape) -> dict[str, Any]:
+        name, properties = shape.python.__name__, {}
+        for field in shape.fields:
+            default = _default_of(field)
+            described = self._of(field.shape, f"the field {name}.{field.name}")
+            properties[field.name] = described | (
+                {} if default is MISSING else {"default": default}
+            )
+        required = [
+            each for each in shape.fields if each.is_required and not each.shape.is_optional
+        ]
+        return {
+            "title": name,
+            "type": "object",
+            "properties": properties,
+            "required": [each.name for each in required],
+            # Only a closed object can gain a property at the level BACKWARD.
+            "additionalProperties": False,
+        }
+
+
+def _scalar_of(shape: Shape) -> type | None:
+    """Return the one scalar type in which the shape's values are written, if there is one."""
+    kinds = {shape.python} if shape.kind == "scalar" else set(map(type, plain(shape.choices)))
+    return kinds.pop() if len(kinds) == 1 and kinds <= _AVRO.keys() else None
+
+
+def _is_avro_enum(shape: Shape) -> bool:
+    is_enum = isinstance(shape.python, type) and issubclass(shape.python, Enum)
+    symbols = plain(shape.choices)
+    return is_enum and all(isinstance(each, str) and _AVRO_NAME.fullmatch(each) for each in symbols)
+
+
+def _marks(record: Shape) -> dict[str, tuple[Any, ...]]:
+    """Return what distinguishes a class in a union: its fields' names, and their allowed values."""
+    return {each.name: each.shape.choices for each in record.fields}
+
+
+def _default_of(field: Field) -> Any:
+    return None if field.is_required and field.shape.is_optional else plain(field.default)
+
+
+def _branch_of(union: Shape, value: Any) -> Shape | None:
+    for branch in sorted(union.children, key=lambda each: each.python is not type(value)):
+        try:
+            Builder(is_json=False).build(branch, value)
+        except InvalidPayload:
+            continue
+        return branch
+    return None
+
+
+def _avro_default(shape: Shape, value: Any) -> Any:
+    """Write a plain value as Avro wants a default: without logical types, and bytes as text."""
+    if shape.kind == "union":
+        return _avro_default(_branch_of(shape, value) or shape.children[0], value)
+    if shape.kind == "list":
+        return [_avro_default(shape.children[0], each) for each in value]
+    if shape.kind == "map":
+        return {key: _avro_default(shape.children[1], each) for key, each in value.items()}
+    if shape.kind == "record":
+        present = [each for each in shape.fields if each.name in value]
+        return {each.name: _avro_default(each.shape, value[each.name]) for each in present}
+    if shape.kind == "scalar" and isinstance(logical := _AVRO[shape.python], dict):
+        value = to_stored(Type(logical["type"], properties=logical), logical["logicalType"], value)
+    return value.decode("latin-1") if isinstance(value, bytes) else value

@@ -1,0 +1,122 @@
+"""Converts keys and values that carry the id of a schema to an application's objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from streamlog.client.errors import SchemaMismatch, SchemaRejected, SchemaUnknown, WrongUse
+from streamlog.client.extras import require_extra
+from streamlog.client.schemas.cache import SchemaCache
+from streamlog.client.schemas.objects import Builder
+from streamlog.client.schemas.serializer import check_class, is_message_class
+from streamlog.client.schemas.shapes import shape_of
+from streamlog.schemas import InvalidPayload, Schema, SchemaType, split_header
+
+_BUILDERS: Final = {kind: Builder(is_json=kind == SchemaType.JSON) for kind in SchemaType}
+
+
+class SchemaDeserializer:
+    """Converts bytes in Confluent's wire format to objects, and fetches the schemas that they name.
+
+    `Client.deserializer` creates it. Pass it to a consumer, a table or a reading as the
+    `key_deserializer` or `value_deserializer`. For other bytes, such as a queue's message, use
+    `decode`. It works for as long as its client is open.
+    """
+
+    def __init__(self, cache: SchemaCache, check_client: Callable[[], None], into: Any) -> None:
+        require_extra("schemas", "fastavro", "jsonschema_rs", "re2")
+        self._cache, self._check_client = cache, check_client
+        self._message = into if is_message_class(into) else None
+        self._shape = None
+        if into is not None and self._message is None:
+            wanted = (
+                "a dataclass, a Pydantic model, a Protobuf message class, or a type such as str"
+            )
+            check_class("into", into, wanted)
+            self._shape = shape_of(into)
+            if self._shape.kind == "other":
+                raise TypeError(f"into is {into!r:.100}; give {wanted}")
+
+    @property
+    def _schema_deserializer(self) -> SchemaDeserializer:
+        """The attribute by which a consumer knows that it has to fetch schemas first."""
+        return self
+
+    async def decode(self, data: bytes | None) -> Any:
+        """Convert one key or value, after fetching its schema if necessary.
+
+        Args:
+            data: The stored bytes, or None.
+
+        Returns:
+            The object, or None if `data` is None.
+
+        Raises:
+            SchemaMismatch: The bytes do not match their schema, or do not fit the class.
+            SchemaUnknown: The registry has no schema with the id that the bytes name.
+            ClientError: The schema could not be fetched.
+
+        Example:
+            ```python
+            deserializer = client.deserializer()
+            for message in await queue.receive(timeout_ms=1_000):
+                print(await deserializer.decode(message.value))
+            ```
+        """
+        if data is None:
+            return None
+        await self._prepare(data)
+        return self(data)
+
+    def __call__(self, data: bytes) -> Any:
+        """Convert bytes whose schema has been fetched. Consumers and tables call this."""
+        schema_id, payload = _split(data)
+        if (schema := self._cache.known(schema_id)) is None:
+            raise WrongUse(
+                f"schema {schema_id} has not been fetched; pass the deserializer itself to the"
+                " consumer, without a function around it, or use its method decode"
+            )
+        try:
+            return self._convert(schema, payload)
+        except InvalidPayload as error:
+            problem = f"{error} It was written with schema {schema_id}."
+            raise SchemaMismatch(problem, error.field) from error.__cause__
+
+    def _convert(self, schema: Schema, payload: bytes) -> Any:
+        if self._message is not None:
+            return schema.decode_message(payload, self._message)
+        value = schema.decode(payload, native=True)
+        if self._shape is None:
+            return value
+        return _BUILDERS[schema.schema_type].build(self._shape, value)
+
+    async def _prepare(self, data: bytes) -> None:
+        self._check_client()
+        await self._cache.get(_split(data)[0])
+
+    # These methods are for `consume.schema_wait`.
+
+    def _lacks(self, header: bytes) -> bool:
+        """Return whether the schema that a header names must be fetched before the call."""
+        return (found := split_header(header)) is not None and not self._cache.is_settled(found[0])
+
+    async def _fetch(self, header: bytes) -> None:
+        """Fetch a schema. Raises ClientError, unless the record itself is at fault."""
+        try:
+            await self._prepare(header)
+        except (SchemaUnknown, SchemaRejected):
+            return  # The cache remembers the error, and the call raises it.
+
+
+def _split(data: bytes) -> tuple[int, bytes]:
+    if not isinstance(data, bytes | bytearray | memoryview):
+        raise TypeError(
+            f"data is of type {type(data).__name__}; give the bytes of a key or a value"
+        )
+    if (found := split_header(bytes(data))) is None:
+        raise SchemaMismatch(
+            f"The bytes begin with {bytes(data[:20])!r}, and not with the id of a schema. They were"
+            " not written by a serializer of the schema registry."
+        )
+    return found

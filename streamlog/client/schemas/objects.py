@@ -1,0 +1,168 @@
+"""Converts between an application's objects and the plain values that schemas read and write."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from datetime import date, datetime, time
+from decimal import Decimal
+from enum import Enum
+from types import NoneType
+from typing import Any, Final
+from uuid import UUID
+
+from streamlog.client.schemas.shapes import SCALARS, Shape, is_model
+from streamlog.schemas.errors import InvalidPayload, shortened, shown
+from streamlog.schemas.json_text import from_base64
+from streamlog.schemas.limits import DEPTH_MAX
+
+_PLAIN: Final = frozenset(SCALARS)
+_CONVERSIONS: Final[dict[tuple[type, type], Callable[[Any], Any]]] = {
+    (int, float): float,
+    (bytes, str): bytes.decode,
+    (str, datetime): datetime.fromisoformat,
+    (str, date): date.fromisoformat,
+    (str, time): time.fromisoformat,
+    (str, UUID): UUID,
+    (UUID, str): str,
+    (str, Decimal): Decimal,
+    (int, Decimal): Decimal,
+    (float, Decimal): lambda number: Decimal(repr(number)),
+    (str, bytes): str.encode,
+}
+"""How a decoded value of the first type becomes one of the second."""
+_JSON_CONVERSIONS: Final = _CONVERSIONS | {
+    (str, bytes): from_base64,
+    (float, int): lambda number: int(f"{number}".removesuffix(".0")),
+}
+
+
+def plain(value: Any, depth: int = 0) -> Any:
+    """Replace objects by dicts, enum members by their values, and sets by lists.
+
+    Raises InvalidPayload if the value is nested too deeply, as one that contains itself is.
+    """
+    kind = type(value)
+    if kind in _PLAIN:
+        return value
+    if depth > DEPTH_MAX:
+        raise InvalidPayload(f"is nested deeper than the limit of {DEPTH_MAX} levels")
+    depth += 1
+    if isinstance(value, Mapping):
+        return {plain(key, depth): plain(each, depth) for key, each in value.items()}
+    if isinstance(value, Enum):
+        return plain(value.value, depth)
+    if isinstance(value, list | tuple):
+        return [plain(each, depth) for each in value]
+    if isinstance(value, set | frozenset):
+        # Equal keys must give equal bytes in every process, whatever its hash seed is.
+        return sorted((plain(each, depth) for each in value), key=repr)
+    if dataclasses.is_dataclass(kind):
+        fields = dataclasses.fields(kind)
+        return {each.name: plain(getattr(value, each.name), depth) for each in fields}
+    if is_model(kind):
+        return plain(value.model_dump(by_alias=True, round_trip=True, warnings=False), depth)
+    return value
+
+
+class Builder:
+    """Makes objects of a shape from decoded values, which may come from any version of a schema."""
+
+    def __init__(self, *, is_json: bool) -> None:
+        """`is_json` says that bytes arrive as base64."""
+        self._conversions = _JSON_CONVERSIONS if is_json else _CONVERSIONS
+
+    def build(self, shape: Shape, value: Any) -> Any:
+        """Return the object. Raises InvalidPayload."""
+        if shape.kind == "scalar":
+            if type(value) is shape.python:
+                return value
+            with suppress(KeyError, ValueError, ArithmeticError):
+                return self._conversions[type(value), shape.python](value)
+        elif shape.kind == "record" and isinstance(value, dict):
+            return self._record(shape, value)
+        elif shape.kind == "union":
+            return self._union(shape, value)
+        elif shape.kind == "list" and isinstance(value, list):
+            (item,) = shape.children
+            return shape.python([self._child(at, item, each) for at, each in enumerate(value)])
+        elif shape.kind == "map" and isinstance(value, dict):
+            keys, item = shape.children
+            return {
+                self.build(keys, key): self._child(str(key), item, each)
+                for key, each in value.items()
+            }
+        elif shape.kind == "choice":
+            for each in shape.choices:
+                if plain(each) == value:
+                    return each
+            for each in shape.choices:  # Protobuf's enums arrive as names.
+                if isinstance(each, Enum) and each.name == value:
+                    return each
+        elif shape.kind == "other":
+            return value
+        raise InvalidPayload(f"must be {_expected(shape)}, but it is {shown(value)}")
+
+    def _child(self, step: str | int, shape: Shape, value: Any) -> Any:
+        try:
+            return self.build(shape, value)
+        except InvalidPayload as error:
+            error.path.insert(0, step)
+            raise
+
+    def _union(self, shape: Shape, value: Any) -> Any:
+        errors = []
+        for branch in sorted(shape.children, key=lambda each: not _fits_exactly(each, value)):
+            try:
+                return self.build(branch, value)
+            except InvalidPayload as error:
+                if branch.python is not NoneType:
+                    errors.append(error)
+        if len(errors) == 1:
+            raise errors[0]
+        raise InvalidPayload(f"must be {_expected(shape)}, but it is {shown(value)}")
+
+    def _record(self, shape: Shape, value: dict[str, Any]) -> Any:
+        kind, validates = shape.python, is_model(shape.python)
+        arguments: dict[str, Any] = {}
+        attributes: dict[str, Any] = {}
+        for field in shape.fields:
+            if field.name in value:
+                try:
+                    made = self._child(field.name, field.shape, value[field.name])
+                except InvalidPayload:
+                    if not validates:
+                        raise
+                    made = value[field.name]  # The model's own validators may accept it.
+            elif not field.is_required:
+                continue
+            elif field.shape.is_optional:
+                made = None
+            else:
+                problem = f"is missing, and it has no default in {kind.__name__}"
+                raise InvalidPayload(problem, [field.name])
+            (arguments if field.is_argument else attributes)[field.argument] = made
+        try:
+            result = kind.model_validate(arguments) if validates else kind(**arguments)
+        except (ValueError, TypeError) as error:
+            first = error.errors()[0] if validates and hasattr(error, "errors") else {}
+            problem = f"is refused by {kind.__name__} ({shortened(first.get('msg', str(error)))})"
+            raise InvalidPayload(problem, first.get("loc", ())) from error
+        for name, each in attributes.items():
+            object.__setattr__(result, name, each)
+        return result
+
+
+def _fits_exactly(shape: Shape, value: Any) -> bool:
+    if shape.kind == "record":
+        return isinstance(value, dict) and value.keys() == {each.name for each in shape.fields}
+    return type(value) is shape.python
+
+
+def _expected(shape: Shape) -> str:
+    if shape.kind == "choice":
+        return shortened(f"one of {', '.join(shown(plain(each)) for each in shape.choices)}")
+    if shape.kind == "union":
+        return " or ".join(map(_expected, shape.children))
+    return "None" if shape.python is NoneType else f"of type {shape.python.__name__}"

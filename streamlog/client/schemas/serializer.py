@@ -1,0 +1,170 @@
+"""Converts an application's objects to keys and values that carry the id of their schema.
+
+A serializer finds its schema once, when it is created. After that it makes no calls, so it is an
+ordinary function that works wherever the client takes one, and in any thread.
+"""
+
+from __future__ import annotations
+
+import base64
+from typing import Any, get_origin
+
+from google.protobuf.message import Message
+
+from streamlog.client.arguments import check_text
+from streamlog.client.errors import SchemaMismatch
+from streamlog.client.operate.schemas import (
+    RegisteredSchema,
+    SchemaDefinition,
+    SchemaOperations,
+    SchemaReference,
+    SubjectVersion,
+)
+from streamlog.client.schemas.cache import SchemaCache
+from streamlog.client.schemas.derivation import derive
+from streamlog.client.schemas.objects import plain
+from streamlog.schemas import InvalidPayload, Schema, join_header
+
+
+class SchemaSerializer:
+    """A function that converts an object to bytes in Confluent's wire format.
+
+    `Client.serializer` creates it. Pass it to a producer as its `key_serializer` or
+    `value_serializer`, or call it. It needs no connection, and threads may share it.
+
+    Attributes:
+        subject: The name of the subject.
+        version: The number of the version that it writes.
+        schema_id: The id of that version's schema.
+        schema_type: "AVRO", "PROTOBUF" or "JSON".
+    """
+
+    def __init__(
+        self, found: SubjectVersion | RegisteredSchema, schema: Schema, message: str | None
+    ) -> None:
+        self.subject, self.version, self.schema_id = found.subject, found.version, found.schema_id
+        self.schema_type = str(schema.schema_type)
+        self._schema, self._message = schema, message
+        self._header = join_header(found.schema_id, b"")
+
+    def __call__(self, value: Any) -> bytes:
+        """Return the bytes for a key or a value.
+
+        Args:
+            value: A dict, a dataclass, a Pydantic model, a Protobuf message, or a single value such
+                as a string.
+
+        Returns:
+            The header with the schema's id, followed by the payload.
+
+        Raises:
+            SchemaMismatch: The value does not match the schema.
+        """
+        try:
+            return self._header + self._schema.encode(plain(value), self._message)
+        except InvalidPayload as error:
+            raise SchemaMismatch(
+                f"{error} The schema is version {self.version} of subject {self.subject!r}.",
+                error.field,
+            ) from None
+
+    def __repr__(self) -> str:
+        return f"<SchemaSerializer of subject {self.subject!r}, version {self.version}>"
+
+
+def is_message_class(kind: object) -> bool:
+    """Return whether this is a class that `protoc` has generated."""
+    return isinstance(kind, type) and issubclass(kind, Message)
+
+
+def check_class(name: str, kind: object, wanted: str) -> None:
+    """Raise TypeError unless the argument is a class, or an annotation such as `list[int]`."""
+    if not isinstance(kind, type) and get_origin(kind) is None:
+        raise TypeError(f"{name} is {kind!r:.100}; give {wanted}")
+
+
+async def make_serializer(
+    admin: SchemaOperations,
+    subject: str,
+    schema: Any = None,
+    *,
+    schema_type: str | None = None,
+    register: bool = True,
+    version: int | str | None = None,
+    message: str | None = None,
+) -> SchemaSerializer:
+    """Do what `Client.serializer` describes."""
+    check_text(subject=subject, message=message or "", schema_type=schema_type or "")
+    if not isinstance(register, bool):
+        raise TypeError(f"register is {register!r:.100}; give True or False")
+    if schema is not None and version is not None:
+        raise ValueError("schema and version exclude each other; a version already has a schema")
+    found: SubjectVersion | RegisteredSchema | None = None
+    if schema is None:
+        found = await admin.get_subject_version(subject, "latest" if version is None else version)
+        definition = found.schema
+    elif isinstance(schema, SchemaDefinition):
+        definition = schema
+    elif is_message_class(schema):
+        _check_type(schema_type, "PROTOBUF")
+        definition = await _definition_of(schema.DESCRIPTOR.file, admin, register, {})
+        message = message or schema.DESCRIPTOR.full_name
+    else:
+        check_class("schema", schema, "a class, or a SchemaDefinition with the text of a schema")
+        kind = (schema_type or "AVRO").upper()
+        if kind not in ("AVRO", "JSON"):
+            raise ValueError(
+                f"schema_type is {schema_type!r}; a schema is derived as 'AVRO' or 'JSON'. For"
+                " Protobuf, give a generated class or a SchemaDefinition"
+            )
+        definition = SchemaDefinition(derive(schema, kind), kind)
+    _check_type(schema_type, definition.schema_type)
+    parsed = await SchemaCache(admin).parsed(definition)
+    if message is not None:
+        _check_message(parsed, message)
+    found = found or await _version_of(admin, subject, definition, register)
+    return SchemaSerializer(found, parsed, message)
+
+
+def _check_type(given: str | None, actual: str) -> None:
+    if given is not None and given.upper() != actual.upper():
+        raise ValueError(f"schema_type is {given!r}, but the schema has the type {actual}")
+
+
+def _check_message(schema: Schema, message: str) -> None:
+    from streamlog.schemas.protobuf.schema import ProtobufSchema
+
+    if not isinstance(schema, ProtobufSchema):
+        raise ValueError(  # noqa: TRY004 - the arguments contradict each other
+            f"a message name is only for Protobuf, but the schema has the type {schema.schema_type}"
+        )
+    try:
+        schema.indexes(message)
+    except InvalidPayload as error:
+        raise ValueError(f"the serializer {error.problem}") from None
+
+
+async def _version_of(
+    admin: SchemaOperations, subject: str, definition: SchemaDefinition, register: bool
+) -> SubjectVersion | RegisteredSchema:
+    if register:
+        return await admin.register_schema(subject, definition)
+    return await admin.find_schema(subject, definition)
+
+
+async def _definition_of(
+    file: Any, admin: SchemaOperations, register: bool, versions: dict[str, int]
+) -> SchemaDefinition:
+    """Describe a .proto file. Each file that it imports has a subject that is named by its path."""
+    from streamlog.schemas.protobuf.imports import CONFLUENT_FILES, google_file
+
+    references = []
+    for imported in file.dependencies:
+        path = imported.name
+        if path not in CONFLUENT_FILES and google_file(path) is None:
+            if path not in versions:
+                definition = await _definition_of(imported, admin, register, versions)
+                versions[path] = (await _version_of(admin, path, definition, register)).version
+            references.append(SchemaReference(path, path, versions[path]))
+    text = base64.b64encode(file.serialized_pb).decode()
+    return SchemaDefinition(text, "PROTOBUF", tuple(references))

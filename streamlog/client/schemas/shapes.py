@@ -1,0 +1,161 @@
+"""Describes a dataclass, a Pydantic model or another annotation as a tree of shapes.
+
+This is the only module that inspects annotations. It recognizes Pydantic's classes by their
+attributes, so Pydantic is never imported.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import abc
+from dataclasses import MISSING, dataclass, field
+from datetime import date, datetime, time
+from decimal import Decimal
+from enum import Enum
+from types import NoneType, UnionType
+from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin, get_type_hints
+from uuid import UUID
+
+Kind = Literal["scalar", "choice", "list", "map", "union", "record", "other"]
+
+SCALARS: Final = (NoneType, bool, int, float, str, bytes, datetime, date, time, Decimal, UUID)
+_PYDANTIC_SCALARS: Final = {
+    **dict.fromkeys(("AwareDatetime", "PastDatetime", "FutureDatetime"), datetime),
+    **dict.fromkeys(("PastDate", "FutureDate"), date),
+    "EmailStr": str,
+}
+_LISTS: Final = {list: list, abc.Sequence: list, set: set, frozenset: frozenset, tuple: tuple}
+_EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
+"""The factories whose result is a schema's default. Any other may return a new value each time."""
+
+
+@dataclass(eq=False, slots=True, repr=False)
+class Shape:
+    """One type. The shape of a recursive class contains itself."""
+
+    kind: Kind
+    python: Any
+    """The class of the values, or the annotation if there is no single class."""
+    children: tuple[Shape, ...] = ()
+    """The items of a list, the keys and values of a map, or the branches of a union."""
+    choices: tuple[Any, ...] = ()
+    """The members of an enum, or the values of a `Literal`."""
+    fields: list[Field] = field(default_factory=list)
+
+    @property
+    def is_optional(self) -> bool:
+        """Whether None is one of several allowed types."""
+        return self.kind == "union" and any(each.python is NoneType for each in self.children)
+
+
+@dataclass(frozen=True, slots=True)
+class Field:
+    """One field of a class."""
+
+    name: str
+    """The name in the schema."""
+    argument: str
+    """The name under which the class takes the value."""
+    shape: Shape
+    default: Any
+    """The default if it is a constant, and otherwise MISSING."""
+    is_required: bool
+    """Whether the class has no default of any kind."""
+    is_argument: bool = True
+    """False for a field of a dataclass that has `init=False`."""
+
+
+def is_model(kind: object) -> bool:
+    """Return whether this is a model class of Pydantic 2."""
+    return (
+        isinstance(kind, type) and hasattr(kind, "model_validate") and hasattr(kind, "model_dump")
+    )
+
+
+def shape_of(annotation: Any) -> Shape:
+    """Describe an annotation. Raises TypeError if a class names a type that cannot be found."""
+    return _shape(annotation, {})
+
+
+def _shape(annotation: Any, records: dict[type, Shape]) -> Shape:
+    origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
+    if origin is Annotated:
+        return _shape(arguments[0], records)
+    if aliased := getattr(annotation, "__supertype__", getattr(annotation, "__value__", None)):
+        # A `type` statement may refer to itself, which only the shape of a class can express.
+        if annotation in records:
+            return Shape("other", annotation)
+        records[annotation] = Shape("other", annotation)
+        shape = _shape(aliased, records)
+        del records[annotation]
+        return shape
+    if origin in (Union, UnionType):
+        return Shape("union", annotation, tuple(_shape(each, records) for each in arguments))
+    if origin is Literal:
+        return Shape("choice", annotation, choices=arguments)
+    if annotation is None or annotation in SCALARS:
+        return Shape("scalar", annotation or NoneType)
+    if not isinstance(origin, type):
+        return Shape("other", annotation)
+    if origin.__module__.startswith("pydantic.") and origin.__name__ in _PYDANTIC_SCALARS:
+        return Shape("scalar", _PYDANTIC_SCALARS[origin.__name__])
+    if origin in _LISTS and (origin is not tuple or arguments[1:] == (...,)):
+        return Shape("list", _LISTS[origin], (_shape(arguments[0] if arguments else Any, records),))
+    if origin in (dict, abc.Mapping):
+        return Shape("map", dict, tuple(_shape(each, records) for each in arguments or (str, Any)))
+    if issubclass(origin, Enum):
+        return Shape("choice", origin, choices=tuple(origin))
+    is_root = getattr(origin, "__pydantic_root_model__", False)
+    if is_root or not (is_model(origin) or dataclasses.is_dataclass(origin)):
+        return Shape("other", annotation)
+    if origin not in records:
+        records[origin] = Shape("record", origin)
+        describe = _model_fields if is_model(origin) else _dataclass_fields
+        try:
+            records[origin].fields = describe(origin, records)
+        except NameError as error:
+            raise TypeError(
+                f"an annotation of {origin.__name__} cannot be resolved ({error}); define that type"
+                " at the top level of the module"
+            ) from None
+    return records[origin]
+
+
+def _dataclass_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
+    # An annotation may name a class that is not in the module: an enclosing or a nested one.
+    classes = [each for each in (*records, *vars(kind).values()) if isinstance(each, type)]
+    hints = get_type_hints(kind, localns={each.__name__: each for each in classes})
+    return [
+        Field(
+            each.name,
+            each.name,
+            _shape(hints[each.name], records),
+            _constant(each.default, each.default_factory),
+            each.init and each.default is MISSING and each.default_factory is MISSING,
+            each.init,
+        )
+        for each in dataclasses.fields(kind)
+    ]
+
+
+def _model_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
+    kind.model_rebuild()  # This resolves references to classes that were defined later.
+    by_alias = kind.model_config.get("validate_by_alias", True)
+    return [
+        Field(
+            each.serialization_alias or name,
+            each.validation_alias if by_alias and isinstance(each.validation_alias, str) else name,
+            _shape(each.annotation, records),
+            _constant(
+                MISSING if each.is_required() or each.default_factory else each.default,
+                each.default_factory,
+            ),
+            each.is_required(),
+        )
+        for name, each in kind.model_fields.items()
+        if not each.exclude
+    ]
+
+
+def _constant(default: Any, factory: Any) -> Any:
+    return factory() if factory in _EMPTY_FACTORIES else default

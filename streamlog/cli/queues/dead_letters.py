@@ -24,6 +24,7 @@ from streamlog.cli.output import (
     time_text,
 )
 from streamlog.cli.queues.filters import AllOf, AnyOf, Key, NoneOf, filter_of
+from streamlog.cli.records.decoding import Decoding, NoDecode
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.printer import json_fields
 from streamlog.cli.target import Target
@@ -116,6 +117,7 @@ async def list_letters(
     queue: QueueName,
     limit: Limit = 100,
     output: OutputOption = Output.TABLE,
+    no_decode: NoDecode = False,
 ) -> None:
     """List a queue's dead letters, oldest first.
 
@@ -123,8 +125,9 @@ async def list_letters(
     output does not.
     """
     letters = await admin.list_dead_letters(queue, where=where, limit=limit)
-    text = _table(letters) if letters else "no dead letters found"
-    say(text, list(map(_content, letters)), output)
+    decoding = await _decoding(admin, letters, no_decode=no_decode)
+    text = _table(letters, decoding) if letters else "no dead letters found"
+    say(text, [_content(each, decoding) for each in letters], output)
     if len(letters) == limit:
         note(f"stopped at {limit}; -n shows more")
     await _note_sqs(admin, queue, _HISTORY)
@@ -137,6 +140,7 @@ async def show(
         str, typer.Argument(metavar="ID", help="The id, as shown by 'streamlog queue dlq list'.")
     ],
     output: OutputOption = Output.TABLE,
+    no_decode: NoDecode = False,
 ) -> None:
     """Show one dead letter in full."""
     where = _where(ids=[id_])
@@ -145,10 +149,11 @@ async def show(
             f"{queue} has no dead letter {id_}; 'streamlog queue dlq list {queue}' shows those"
             " that are neither redriven nor purged"
         )
+    decoding = await _decoding(admin, found, no_decode=no_decode)
     headers = [(f"header {name}", value) for name, value in found[0].headers]
-    lines = [*_cells(found[0]).items(), *headers]
+    lines = [*_cells(found[0], decoding).items(), *headers]
     text = aligned([list(map(_text, column)) for column in zip(*lines, strict=True)])
-    say(text, _content(found[0]), output)
+    say(text, _content(found[0], decoding), output)
     await _note_sqs(admin, queue, _HISTORY)
 
 
@@ -177,7 +182,7 @@ async def redrive(
     if in_sqs := await _in_sqs(admin, queue):
         typer.echo(f"warning: {in_sqs.redrive_warning}", err=True)
     act = partial(admin.redrive_dead_letters, queue, where=where, per_second=rate)
-    first = partial(admin.list_dead_letters, queue, where=where)
+    first = partial(_preview, admin, queue, where)
     await _resolve("redrive", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)
 
 
@@ -199,7 +204,7 @@ async def purge(
     """
     await _note_sqs(admin, queue, "This command does not remove them from there. PurgeQueue does.")
     act = partial(admin.purge_dead_letters, queue, where=where)
-    first = partial(admin.list_dead_letters, queue, where=where)
+    first = partial(_preview, admin, queue, where)
     await _resolve("purge", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)
 
 
@@ -219,7 +224,7 @@ async def _resolve(
     queue: str,
     target: Target,
     act: Callable[..., Awaitable[int]],
-    first: Callable[..., Awaitable[list[DeadLetter]]],
+    first: Callable[[int], Awaitable[str]],
     limit: int | None,
     output: Output,
     *,
@@ -229,8 +234,8 @@ async def _resolve(
     previews = dry_run or not yes
     count = await act(limit=limit, validate_only=previews)
     if previews and count:
-        if output is Output.TABLE and (letters := await first(limit=min(count, PREVIEW_LETTERS))):
-            typer.echo(_table(letters))
+        if output is Output.TABLE and (preview := await first(min(count, PREVIEW_LETTERS))):
+            typer.echo(preview)
         if not dry_run:
             question = f"{verb} {counted(count, 'dead letter')} of {queue} at {target.bootstrap}?"
             await confirm(question, yes=False)
@@ -240,30 +245,43 @@ async def _resolve(
     say(f"{done} {counted(count, 'dead letter')} of {queue}", content, output)
 
 
-def _content(letter: Any) -> dict[str, Any]:
+async def _preview(admin: Admin, queue: str, where: Any, limit: int) -> str:
+    letters = await admin.list_dead_letters(queue, where=where, limit=limit)
+    return _table(letters, await _decoding(admin, letters)) if letters else ""
+
+
+async def _decoding(
+    admin: Admin, letters: list[DeadLetter], *, no_decode: bool = False
+) -> Decoding:
+    decoding = Decoding(None if no_decode else lambda: admin)
+    await decoding.load(letters)
+    return decoding
+
+
+def _content(letter: Any, decoding: Decoding) -> dict[str, Any]:
     own = {name: getattr(letter, name) for name in ("id", "died_at_ms", "attempts", "error")}
-    return own | json_fields(letter)
+    return own | json_fields(letter, decoding)
 
 
-def _cells(letter: DeadLetter) -> dict[str, str | bytes | None]:
+def _cells(letter: DeadLetter, decoding: Decoding) -> dict[str, str | bytes | None]:
     return {
         "id": letter.id,
         "died": time_text(letter.died_at_ms),
         "from": f"{letter.topic}/{letter.partition}/{letter.offset}",
         "attempts": str(letter.attempts),
         "error": letter.error,
-        "key": letter.key,
-        "value": letter.value,
+        "key": decoding.text(letter.key),
+        "value": decoding.text(letter.value),
     }
 
 
-def _table(letters: list[DeadLetter]) -> str:
+def _table(letters: list[DeadLetter], decoding: Decoding) -> str:
     def cut(name: str, value: str | bytes | None) -> str:
         if name == "from" or value is None or len(value) <= CELL_CHARACTERS:
             return _text(value)
         return f"{_text(value[:CELL_CHARACTERS])}…"
 
-    return table([{k: cut(k, v) for k, v in _cells(each).items()} for each in letters])
+    return table([{k: cut(k, v) for k, v in _cells(each, decoding).items()} for each in letters])
 
 
 def _text(value: str | bytes | None) -> str:

@@ -5,8 +5,10 @@ Invariant: a message is settled only after it has been written. If the write fai
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from enum import StrEnum
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -14,8 +16,9 @@ import typer
 from streamlog.cli.completion import QueueName
 from streamlog.cli.options import number_option, timeout_option
 from streamlog.cli.output import json_line, note
+from streamlog.cli.records.decoding import Decoding, NoDecode
 from streamlog.cli.records.printer import json_fields, template_printer
-from streamlog.cli.remote import policy, run
+from streamlog.cli.remote import admin_of, policy, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
@@ -69,23 +72,28 @@ def receive(
         Form,
         typer.Option("--output", "-o", help="text uses --format. json prints one object per line."),
     ] = Form.TEXT,
+    no_decode: NoDecode = False,
 ) -> None:
     """Print a queue's messages without removing them.
 
     Add --then ack to remove them. With release and nack, the command receives only one batch of up
-    to 1,000 messages or 1 MiB, because those messages would be delivered again. Control characters
-    are escaped on a terminal. A pipe receives the bytes unchanged.
+    to 1,000 messages or 1 MiB, because those messages would be delivered again. Keys and values
+    that have a registered schema are decoded. Control characters are escaped on a terminal. A pipe
+    receives them unchanged.
     """
     if template is not None and output is Form.JSON:
         raise CommandFailed("--format works with -o text, not with -o json", EXIT_USAGE)
-    printer = _as_json if output is Form.JSON else template_printer(template or r"%v\n")
+    decoding = Decoding(None if no_decode else partial(admin_of, target))
+    printer: Printer = partial(_as_json, decoding)
+    if output is Form.TEXT:
+        printer = template_printer(template or r"%v\n", decoding)
 
     async def work() -> int:
         from streamlog.client import Queue
 
         left = count
-        async with Queue(name=queue, **target.connection(), policy=policy()) as source:
-            while left and (taken := await _take(source, left, timeout, printer, then)):
+        async with decoding, Queue(name=queue, **target.connection(), policy=policy()) as source:
+            while left and (taken := await _take(source, left, timeout, printer, decoding, then)):
                 left -= taken
                 if then in (Then.RELEASE, Then.NACK):
                     break
@@ -97,14 +105,16 @@ def receive(
         note("the messages were left in the queue; --then ack removes them")
 
 
-async def _take(source: Queue, count: int, timeout_s: int, printer: Printer, then: Then) -> int:
+async def _take(
+    source: Queue, count: int, timeout_s: int, printer: Printer, decoding: Decoding, then: Then
+) -> int:
     count = min(count, RECEIVE_MESSAGES_MAX)
     messages: list[Any] = await source.receive(count, timeout_ms=timeout_s * 1_000)
-    text = b"".join(map(printer, messages))
     try:
-        sys.stdout.buffer.write(text)
+        await decoding.load(messages)
+        sys.stdout.buffer.write(b"".join(map(printer, messages)))
         sys.stdout.buffer.flush()
-    except OSError:
+    except (OSError, asyncio.CancelledError):
         await source.release(messages)
         raise
     if not await getattr(source, then)(messages):
@@ -112,5 +122,8 @@ async def _take(source: Queue, count: int, timeout_s: int, printer: Printer, the
     return len(messages)
 
 
-def _as_json(message: Any) -> bytes:
-    return json_line({**json_fields(message), "deliveries": message.deliveries}).encode() + b"\n"
+def _as_json(decoding: Decoding, message: Any) -> bytes:
+    return (
+        json_line({**json_fields(message, decoding), "deliveries": message.deliveries}).encode()
+        + b"\n"
+    )

@@ -15,6 +15,7 @@ from streamlog.cli.completion import TopicName
 from streamlog.cli.escaping import printable
 from streamlog.cli.options import number_option
 from streamlog.cli.output import Output, OutputOption, counted, note, say, table
+from streamlog.cli.records.decoding import Decoding, NoDecode
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.produce import parse_header
 from streamlog.cli.remote import ResultT, client_of, run
@@ -93,10 +94,11 @@ def list_scheduled(
         int, number_option("-n", "--number", meaning="List at most this many messages.")
     ] = PAGE_MESSAGES,
     output: OutputOption = Output.TABLE,
+    no_decode: NoDecode = False,
 ) -> None:
     """List a topic's scheduled messages, earliest first."""
 
-    async def pages(client: Client) -> tuple[list[ScheduledMessage], int, str]:
+    async def pages(client: Client) -> tuple[list[ScheduledMessage], int, str, Decoding]:
         found: list[ScheduledMessage] = []
         token = ""
         while True:
@@ -104,13 +106,17 @@ def list_scheduled(
             page = await client.list_scheduled(topic, limit=limit, page_token=token)
             found += page.messages
             if not (token := page.next_page_token) or len(found) == count:
-                return found, page.total, page.problem
+                decoding = Decoding(None if no_decode else client.admin)
+                await decoding.load(found)
+                return found, page.total, page.problem, decoding
 
-    found, total, problem = _ask(target, pages)
+    found, total, problem, decoding = _ask(target, pages)
     text = f"nothing is scheduled for {topic}"
     if found:
-        text = f"{table(list(map(_row, found)))}\n{len(found):,} of {counted(total, 'message')}"
-    say(text, {"messages": list(map(_fields, found)), "total": total, "problem": problem}, output)
+        rows = [_row(each, decoding) for each in found]
+        text = f"{table(rows)}\n{len(found):,} of {counted(total, 'message')}"
+    messages = [_fields(each, decoding) for each in found]
+    say(text, {"messages": messages, "total": total, "problem": problem}, output)
     if problem:
         note(f"due messages are waiting: {problem}")
 
@@ -171,23 +177,26 @@ def _head(message: ScheduledMessage) -> dict[str, Any]:
     return {"id": message.id, "due_at_ms": message.due_at_ms, "state": state}
 
 
-def _row(message: ScheduledMessage) -> dict[str, Any]:
+def _row(message: ScheduledMessage, decoding: Decoding) -> dict[str, Any]:
     head = _head(message) | {"owner": printable(message.owner.encode()) or None}
     if message.held_reason:
         head["state"] = "held"
     return head | {
         name: printable(data[:SHOWN_BYTES]) + "..." * (len(data) > SHOWN_BYTES) if data else None
-        for name, data in (("key", message.key), ("value", message.value))
+        for name, data in (
+            ("key", decoding.text(message.key)),
+            ("value", decoding.text(message.value)),
+        )
     }
 
 
-def _fields(message: ScheduledMessage) -> dict[str, Any]:
+def _fields(message: ScheduledMessage, decoding: Decoding) -> dict[str, Any]:
     return {
         **_head(message),
         "owner": message.owner,
         "held_reason": message.held_reason,
-        **text_of("key", message.key),
-        **text_of("value", message.value),
+        **decoding.fields("key", message.key),
+        **decoding.fields("value", message.value),
         "headers": [{"name": name, **text_of("value", value)} for name, value in message.headers],
     }
 

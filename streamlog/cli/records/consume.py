@@ -14,6 +14,7 @@ from streamlog.cli.command import Command
 from streamlog.cli.completion import complete_groups, complete_topics
 from streamlog.cli.options import Partitions, fields, number_option
 from streamlog.cli.output import note, partitions_text
+from streamlog.cli.records.decoding import Decoding, NoDecode
 from streamlog.cli.records.positions import first_position, parse_range
 from streamlog.cli.records.printer import (
     LETTERS,
@@ -102,7 +103,7 @@ def consume(
         typer.Option(
             "--output",
             "-o",
-            help="text uses --format. json prints one object per line. raw prints the values "
+            help="text uses --format. json prints one object per line. raw prints the stored values "
             "without separators.",
         ),
     ] = Form.TEXT,
@@ -113,6 +114,7 @@ def consume(
         ),
     ] = "",
     *,
+    no_decode: NoDecode = False,
     target: Target,
 ) -> None:
     """Print the records of topics.
@@ -123,8 +125,11 @@ def consume(
     With --group, several of these commands share the partitions, and each starts at the consumer
     group's committed offsets. 'streamlog group describe' shows those offsets.
 
+    Keys and values that have a registered schema are decoded, and their fields are printed as JSON.
+    --no-decode, -o raw, %v{hex} and %v{base64} print their stored bytes.
+
     In JSON, bytes that are not UTF-8 are encoded as base64 and marked with "value_encoding":
-    "base64". Control characters are escaped on a terminal. A pipe receives the bytes unchanged.
+    "base64". Control characters are escaped on a terminal. A pipe receives them unchanged.
     """
     names = list(dict.fromkeys(topics or []))
     if not names and not pattern:
@@ -141,7 +146,8 @@ def consume(
     no_position = first_position(wanted) if group is not None else "earliest"
     if exit_at_end and wanted.until is None:
         wanted = Range(wanted.start, Place("end"))
-    sink = StandardOutput(_printer_of(output, template))
+    decoding = Decoding(None if no_decode or output is Form.RAW else partial(admin_of, target))
+    sink = StandardOutput(_printer_of(output, template, decoding), decoding)
     numbers = tuple(dict.fromkeys(partitions or ())) or None
     choices = [TopicChoice(name, numbers) for name in names]
 
@@ -159,6 +165,7 @@ def consume(
                 policy=policy(),
             ) as consumer,
             admin_of(target) as admin,
+            decoding,
         ):
             reading = RangeConsumption(consumer, admin, choices)
             await reading.begin(wanted, lambda: Consumer(**target.connection(), policy=policy()))
@@ -172,21 +179,24 @@ def consume(
         from streamlog.client import Consumer
         from streamlog.tools.records.group_consuming import GroupConsumption
 
-        async with Consumer(
-            **target.connection(),
-            group=group,
-            topics=names,
-            pattern=pattern,
-            rack=rack,
-            no_position=no_position,
-            below_start="earliest",
-            on_reset=note_reset,
-            on_assigned=partial(note_assignment, "reads"),
-            on_revoked=partial(note_assignment, "gives up"),
-            on_lost=partial(note_assignment, "gives up"),
-            client_id=f"streamlog consume (pid {os.getpid()})",
-            policy=policy(),
-        ) as consumer:
+        async with (
+            decoding,
+            Consumer(
+                **target.connection(),
+                group=group,
+                topics=names,
+                pattern=pattern,
+                rack=rack,
+                no_position=no_position,
+                below_start="earliest",
+                on_reset=note_reset,
+                on_assigned=partial(note_assignment, "reads"),
+                on_revoked=partial(note_assignment, "gives up"),
+                on_lost=partial(note_assignment, "gives up"),
+                client_id=f"streamlog consume (pid {os.getpid()})",
+                policy=policy(),
+            ) as consumer,
+        ):
             return await GroupConsumption(consumer, note, exit_at_end=exit_at_end).copy_to(
                 sink, count
             )
@@ -201,7 +211,7 @@ def consume(
         typer.echo(none, err=True)
 
 
-def _printer_of(output: Form, template: str | None) -> Printer:
+def _printer_of(output: Form, template: str | None, decoding: Decoding) -> Printer:
     """Return the printer that the options select. Raises CommandFailed."""
     if template == "json" and output is not Form.RAW:  # It is how `produce` names this form.
         output, template = Form.JSON, None
@@ -209,11 +219,11 @@ def _printer_of(output: Form, template: str | None) -> Printer:
         raise CommandFailed(f"--format works with -o text, not with -o {output}", EXIT_USAGE)
     match output:
         case Form.JSON:
-            return for_output(json_printer)
+            return for_output(partial(json_printer, decoding=decoding))
         case Form.RAW:
             return for_output(raw_printer)
         case Form.TEXT:
-            return template_printer(DEFAULT_TEMPLATE if template is None else template)
+            return template_printer(DEFAULT_TEMPLATE if template is None else template, decoding)
 
 
 def note_reset(reset: PositionReset) -> None:

@@ -107,6 +107,13 @@ class InputOptions:
     skip_lines: int | None = None
     decimal_mark: str | None = None
     column_type: Sequence[str] | None = None
+    encoded: Sequence[str] = ()
+    """Which of "key" and "value" are encoded by the schema of a subject."""
+
+    @property
+    def is_table(self) -> bool:
+        """Whether the input is CSV or TSV."""
+        return (self.template or "").lower() in _CSV
 
     @property
     def separator(self) -> bytes | None:
@@ -148,7 +155,12 @@ class InputOptions:
             fields = self._fields(note)
             are_records = False if fields.names else _JSON[form]
             splitter = objects = JsonInput(
-                fields, note, encoding=self.encoding, raw=self.raw, are_records=are_records
+                fields,
+                note,
+                encoding=self.encoding,
+                raw=self.raw,
+                are_records=are_records,
+                encoded=self.encoded,
             )
             parse = objects.parse
         else:
@@ -157,7 +169,8 @@ class InputOptions:
             splitter = LineSplitter(note, encoding=self.encoding, windows=windows, raw=self.raw)
             suggested = file and _SUFFIXES.get(file.suffix.lower())
             if suggested and not self._given("template", "key_separator", "raw"):
-                note(f"each line of {file} is stored as it is; -f {suggested} reads its fields")
+                how = "read as one value" if "value" in self.encoded else "stored as it is"
+                note(f"each line of {file} is {how}; -f {suggested} reads its fields")
         if self.null is not None:
             parse = parser.with_null(parse, os.fsencode(self.null))
         return splitter, parse

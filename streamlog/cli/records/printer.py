@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import base64
-import json
 import os
 import select
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from streamlog.cli.escaping import printable_lines
+from streamlog.cli.records.decoding import Decoding, json_bytes
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.text import text_of
 from streamlog.tools.record_formats.template import Field, Literal, Piece, parse_template, unescape
@@ -38,6 +38,7 @@ LETTERS: Final = {
 _HEADER_LETTERS: Final = {"k": "name", "v": "value"}
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _OPTION: Final = "--format"
+_AS_STORED: Final = Decoding()
 
 
 def for_output(printer: Printer) -> Printer:
@@ -47,14 +48,21 @@ def for_output(printer: Printer) -> Printer:
     return lambda record: printable_lines(printer(record)).encode()
 
 
-def template_printer(template: str) -> Printer:
+def template_printer(template: str, decoding: Decoding | None = None) -> Printer:
     """Return a printer for a template. Raises CommandFailed if the template is invalid.
 
-    The template's own text is not escaped, so it can set terminal colours.
+    The template's own text is not escaped, so it can set terminal colours. `decoding` is limited to
+    the parts that the template shows decoded.
     """
+    pieces, decoding = parse_template(_OPTION, template, LETTERS), decoding or Decoding()
+    decoding.parts = [
+        part for part in ("key", "value") if {Field(part[0]), Field(part[0], "json")} & set(pieces)
+    ]
     writers = [
-        _writer(piece) if isinstance(piece, Literal) else for_output(_writer(piece))
-        for piece in parse_template(_OPTION, template, LETTERS)
+        _writer(piece, decoding)
+        if isinstance(piece, Literal)
+        else for_output(_writer(piece, decoding))
+        for piece in pieces
     ]
     if len(writers) == 1:
         return writers[0]
@@ -66,24 +74,25 @@ def raw_printer(record: ConsumerRecord) -> bytes:
     return record.value or b""
 
 
-def json_printer(record: ConsumerRecord) -> bytes:
+def json_printer(record: ConsumerRecord, decoding: Decoding = _AS_STORED) -> bytes:
     """Format a record as one line of JSON, which `produce --format json` can read.
 
     UTF-8 text becomes a string and null stays null. Other bytes become base64, and are marked by a
-    field such as "value_encoding": "base64".
+    field such as "value_encoding": "base64". A decoded key or value is followed by its schema's id
+    and its stored bytes.
     """
-    return json.dumps(json_fields(record), ensure_ascii=False).encode() + b"\n"
+    return json_bytes(json_fields(record, decoding)) + b"\n"
 
 
-def json_fields(record: ConsumerRecord) -> dict[str, Any]:
+def json_fields(record: ConsumerRecord, decoding: Decoding) -> dict[str, Any]:
     """Return the fields of a record's JSON object."""
     return {
         "topic": record.topic,
         "partition": record.partition,
         "offset": record.offset,
         "timestamp_ms": record.timestamp_ms,
-        **text_of("key", record.key),
-        **text_of("value", record.value),
+        **decoding.fields("key", record.key),
+        **decoding.fields("value", record.value),
         "headers": [{"name": name, **text_of("value", value)} for name, value in record.headers],
     }
 
@@ -99,7 +108,7 @@ _PLAIN: Final[Mapping[str, Printer]] = {
 """The template fields that take no argument in braces."""
 
 
-def _writer(piece: Piece) -> Printer:
+def _writer(piece: Piece, decoding: Decoding) -> Printer:
     if isinstance(piece, Literal):
         text = piece.text
         return lambda _record: text
@@ -109,10 +118,10 @@ def _writer(piece: Piece) -> Printer:
         case "T":
             return _time_writer(piece)
         case "k":
-            encode = _encoder(piece)
+            encode = _encoder(piece, decoding)
             return lambda record: encode(record.key)
         case "v":
-            encode = _encoder(piece)
+            encode = _encoder(piece, decoding)
             return lambda record: encode(record.value)
         case "h":
             return _headers_writer(piece.argument)
@@ -143,26 +152,20 @@ def _time_writer(piece: Field) -> Printer:
     return write
 
 
-def _encoder(piece: Field) -> Callable[[bytes | None], bytes]:
+def _encoder(piece: Field, decoding: Decoding) -> Callable[[bytes | None], bytes]:
     match piece.argument:
         case None:
-            return lambda value: value or b""
+            return lambda value: decoding.text(value) or b""
         case "hex":
             return lambda value: (value or b"").hex().encode()
         case "base64":
             return lambda value: base64.b64encode(value or b"")
         case "json":
-            return _json_text
+            return decoding.json
         case _:
             raise CommandFailed(
                 f"{_OPTION}: {piece} has an unknown encoding; use hex, base64 or json", EXIT_USAGE
             )
-
-
-def _json_text(value: bytes | None) -> bytes:
-    """Encode a value as a JSON string or null. Invalid UTF-8 is replaced."""
-    text = None if value is None else value.decode(errors="replace")
-    return json.dumps(text, ensure_ascii=False).encode()
 
 
 def _headers_writer(argument: str | None) -> Printer:
@@ -173,7 +176,7 @@ def _headers_writer(argument: str | None) -> Printer:
         )
     template = "%k=%v" if argument is None else argument
     pieces = parse_template(f"{_OPTION} %h{{…}}", template, _HEADER_LETTERS)
-    writers = [_writer(piece) for piece in pieces]
+    writers = [_writer(piece, _AS_STORED) for piece in pieces]
     separator = b"," if argument is None else b""
 
     def write(record: ConsumerRecord) -> bytes:
@@ -193,8 +196,12 @@ class _Header(NamedTuple):
 class StandardOutput:
     """This is the `Sink` that prints records on standard output."""
 
-    def __init__(self, printer: Printer) -> None:
-        self._printer = printer
+    def __init__(self, printer: Printer, decoding: Decoding = _AS_STORED) -> None:
+        self._printer, self._decoding = printer, decoding
+
+    async def prepare(self, records: Sequence[ConsumerRecord]) -> None:
+        """Fetch the schemas that the printer needs."""
+        await self._decoding.load(records)
 
     def write(self, records: Iterable[ConsumerRecord]) -> None:
         """Format the records into the output's buffer."""

@@ -31,6 +31,15 @@ from streamlog.cli.records.input_options import (
 )
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.report import ProduceReport
+from streamlog.cli.records.schema_options import (
+    KeyMessage,
+    KeySubject,
+    KeyVersion,
+    SchemaChoice,
+    ValueMessage,
+    ValueSubject,
+    ValueVersion,
+)
 from streamlog.cli.remote import policy, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -181,6 +190,12 @@ def produce(
             meaning="Start at this object of a JSON array, as --from-line does for lines."
         ),
     ] = 1,
+    value_subject: ValueSubject = None,
+    value_version: ValueVersion = None,
+    value_message: ValueMessage = None,
+    key_subject: KeySubject = None,
+    key_version: KeyVersion = None,
+    key_message: KeyMessage = None,
     target: Target,
 ) -> None:
     r"""Write lines, CSV rows or JSON objects as records.
@@ -200,6 +215,10 @@ def produce(
     stamp_ms = None if timestamp is None else parse_time("--timestamp", timestamp)
     if from_line > 1 and from_object > 1:
         raise CommandFailed("--from-line and --from-object exclude each other", EXIT_USAGE)
+    schemas = (
+        SchemaChoice("key", key_subject, key_version, key_message),
+        SchemaChoice("value", value_subject, value_version, value_message),
+    )
     options = InputOptions(
         template=template,
         key=key,
@@ -217,6 +236,7 @@ def produce(
         skip_lines=skip_lines,
         decimal_mark=decimal_mark,
         column_type=column_type or None,
+        encoded=[each.part for each in schemas if each.subject is not None],
     )
     source = open_input(file)
     splitter, parse = options.reader(source, file, note)
@@ -249,11 +269,17 @@ def produce(
             writer = await producer.writer(topic)  # Fail on an unknown topic before reading.
             if partition is not None:
                 writer.queue_of(partition)
+            complete = parse
+            if options.encoded:
+                from streamlog.tools.record_formats.schema_input import with_schemas
+
+                of_key, of_value = [await each.serializer(target) for each in schemas]
+                complete = with_schemas(parse, of_key, of_value, is_table=options.is_table)
             production = Production(
                 producer,
                 writer,
                 splitter,
-                parse,
+                complete,
                 progress,
                 separator=options.separator,
                 start=("object", from_object) if from_object > 1 else ("line", from_line),
@@ -314,6 +340,7 @@ COMMAND = Command(
     "streamlog produce orders --file orders.tsv -f '%k\\t%h{kind}\\t%v\\n' --rate 500",
     "streamlog produce rides --file rides.csv -f csv --key-field bike --timestamp-field start",
     "streamlog produce readings --file readings.json -f json --key-field sensor",
+    "streamlog produce orders --file orders.json -f json --value-subject orders-value",
     "streamlog consume orders --from start:end -o json | streamlog produce copy -f json",
     "echo hello | streamlog produce greetings --report -o json",
     reference=fields(parser.LETTERS),

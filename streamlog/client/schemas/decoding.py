@@ -21,6 +21,8 @@ MISSES_MAX: Final = 8
 """How many ids of one batch may prove useless before `load` gives up on the higher ones."""
 EARLIER_IDS_MAX: Final = 256
 """How many ids of earlier batches `decode` still knows."""
+_UNKNOWN: Final = "The registry has no schema with the id {}."
+_NOT_LOADED: Final = "The schema was not looked up, because too many other ids were unknown."
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +41,8 @@ class Undecoded:
     schema_id: int
     problem: str
     """One or more complete sentences for the user."""
+    is_unknown: bool = False
+    """Whether the id is not known to belong to a schema, so the bytes may be any binary data."""
 
 
 class LenientDecoder:
@@ -83,7 +87,7 @@ class LenientDecoder:
         if schema is None:
             return None
         if isinstance(schema, str):
-            return Undecoded(schema_id, schema)
+            return Undecoded(schema_id, schema, schema in (_NOT_LOADED, _UNKNOWN.format(schema_id)))
         try:
             return Decoded(schema_id, schema.decode(payload, native=native))
         except InvalidPayload as error:
@@ -99,7 +103,7 @@ class LenientDecoder:
         except RegistryAbsent:
             return None
         except SchemaUnknown:
-            return f"The registry has no schema with the id {schema_id}."
+            return _UNKNOWN.format(schema_id)
         except PermissionDenied:
             return (
                 f"You may not read schema {schema_id}. You need READ on one of its subjects, "
@@ -115,6 +119,3 @@ class LenientDecoder:
             problem = f"The schema registry did not answer within {LOAD_TIMEOUT_MS // 1000} s."
         self._outage = (now() + REFUSAL_MS / 1000, problem)
         return problem
-
-
-_NOT_LOADED: Final = "The schema was not looked up, because too many other ids were unknown."

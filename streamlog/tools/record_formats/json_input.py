@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn
@@ -22,6 +22,7 @@ from streamlog.tools.record_formats.input_lines import BLOCK_BYTES, Input, LineS
 from streamlog.tools.record_formats.input_text import Utf8Blocks
 from streamlog.tools.record_formats.json_objects import ObjectSplitter
 from streamlog.tools.record_formats.json_records import (
+    decoded_parts,
     foreign_fields,
     has_position,
     lookalike_fields,
@@ -35,7 +36,7 @@ DROPPED_NAMES_MAX: Final = 100
 """After notes about this many fields, further ones get none."""
 
 
-def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields = dict(pairs)
     if len(fields) < len(pairs):
         seen: set[str] = set()
@@ -46,16 +47,16 @@ def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return fields
 
 
-def _refuse_constant(name: str) -> NoReturn:
+def refuse_constant(name: str) -> NoReturn:
     raise LineUnreadable(f"it holds {name}, which JSON does not allow; write null or a string")
 
 
-_RECORDS: Final = json.JSONDecoder(object_pairs_hook=_without_repeats)
+_RECORDS: Final = json.JSONDecoder(object_pairs_hook=without_repeats)
 _VALUES: Final = json.JSONDecoder(
-    object_pairs_hook=_without_repeats,
+    object_pairs_hook=without_repeats,
     parse_int=str,
     parse_float=str,
-    parse_constant=_refuse_constant,
+    parse_constant=refuse_constant,
 )
 """Numbers stay text, so that a key has the digits that the file has."""
 
@@ -71,6 +72,7 @@ class JsonInput(Input):
         encoding: str | None = None,
         raw: bool = False,
         are_records: bool | None = None,
+        encoded: Collection[str] = (),
     ) -> None:
         """Prepare the reading. Raises CommandFailed for an unknown encoding.
 
@@ -81,7 +83,12 @@ class JsonInput(Input):
             raw: As `LineSplitter` takes it.
             are_records: Whether the objects are records or values. With None the first object
                 decides for all, so that one topic does not get a mix.
+            encoded: Which of "key" and "value" the caller encodes by a schema. It gets their
+                decoded fields, even if a record also has their stored bytes.
         """
+        self._encoded = encoded
+        self._copied: set[str] = set()
+        """The parts whose stored bytes have been preferred to their decoded fields."""
         self._fields, self._note, self._are_records = fields, note, are_records
         self._drops_fields = bool(are_records)
         self._dropped: set[str] = set()
@@ -200,8 +207,16 @@ class JsonInput(Input):
                 f"it has {_the_fields(dropped)}, which would be lost, because the objects"
                 f" before it were read as records; {whole}"
             )
+        stored = [part for part in decoded_parts(content) if part not in self._encoded]
+        for part in stored:
+            if part not in self._copied:
+                self._copied.add(part)
+                self._note(
+                    f'the bytes of "{part}_base64" are stored, so changes to "{part}" have no effect;'
+                    f' --{part}-subject encodes "{part}" instead'
+                )
         try:
-            record = record_of_json(content)
+            record = record_of_json(content, stored)
         except LineUnreadable as error:
             raise LineUnreadable(f"{error}; {whole}") from None
         if dropped and (new := [name for name in dropped if name not in self._dropped]):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+from collections.abc import Collection
 from typing import Any, Final
 
 from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord
@@ -35,7 +36,21 @@ def lookalike_fields(content: dict[str, Any]) -> list[str]:
 
 
 def _known_fields(content: dict[str, Any]) -> frozenset[str]:
-    return _KCATS if "payload" in content and "value" not in content else _OURS
+    if "payload" in content and "value" not in content:
+        return _KCATS
+    if content.keys() <= _OURS:
+        return _OURS
+    parts = decoded_parts(content)
+    return _OURS | {f"{part}_{ending}" for part in parts for ending in ("schema_id", "base64")}
+
+
+def decoded_parts(content: dict[str, Any]) -> list[str]:
+    """Return which of "key" and "value" were printed decoded, together with their stored bytes."""
+    return [
+        part
+        for part in ("key", "value")
+        if isinstance(content.get(f"{part}_base64"), str) and f"{part}_schema_id" in content
+    ]
 
 
 def foreign_fields(content: dict[str, Any]) -> list[str]:
@@ -54,12 +69,14 @@ def foreign_fields(content: dict[str, Any]) -> list[str]:
     return foreign
 
 
-def record_of_json(content: dict[str, Any]) -> ParsedRecord:
+def record_of_json(content: dict[str, Any], stored: Collection[str] = ()) -> ParsedRecord:
     """Return the record of an object that has a "value" or a "payload". Raises LineUnreadable.
 
-    The topic, partition and offset that it was read from are not used.
+    The topic, partition and offset that it was read from are not used. The `stored` parts are
+    taken from their bytes in base64, and not from their decoded fields.
     """
-    value, time, errors = "value", "timestamp_ms", "strict"
+    key, value = (f"{part}_base64" if part in stored else part for part in ("key", "value"))
+    time, errors = "timestamp_ms", "strict"
     headers = _list_of(content, "headers")
     if "payload" in content and "value" not in content:
         # kcat writes bytes as they are, also those that are not UTF-8, and names and values of
@@ -72,7 +89,7 @@ def record_of_json(content: dict[str, Any]) -> ParsedRecord:
     if not all(isinstance(each, dict) and isinstance(each.get("name"), str) for each in headers):
         raise LineUnreadable("a header has no name")
     return ParsedRecord(
-        _bytes_of(content, "key", errors),
+        _bytes_of(content, key, errors),
         _bytes_of(content, value, errors),
         [(header["name"], _bytes_of(header, "value", errors)) for header in headers] or None,
         None,
@@ -102,8 +119,8 @@ def _bytes_of(content: dict[str, Any], field: str, errors: str) -> bytes | None:
     if value is None:
         return None
     if not isinstance(value, str):
-        return json.dumps(value, ensure_ascii=False).encode()
-    if content.get(f"{field}_encoding") == "base64":
+        return json.dumps(value, ensure_ascii=False).encode(errors="backslashreplace")
+    if field.endswith("_base64") or content.get(f"{field}_encoding") == "base64":
         try:
             return base64.b64decode(value, validate=True)
         except ValueError:

@@ -22,6 +22,9 @@ GROWTH_CHECK_S: Final = 3.0
 class Sink(Protocol):
     """A sink is the output for the records. Its methods raise OSError if it fails."""
 
+    async def prepare(self, records: Sequence[ConsumerRecord]) -> None:
+        """Fetch what is needed to write these records."""
+
     def write(self, records: Iterable[ConsumerRecord]) -> None:
         """Take some records of one partition."""
 
@@ -62,6 +65,7 @@ class Consumption(ABC):
             self._all_written = False
             for pair, handed_out in polled.items():
                 records = self._wanted(pair, handed_out)
+                await sink.prepare(records)
                 sink.write(records)
                 written += len(records)
             sink.flush()

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import nullcontext
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -114,7 +116,9 @@ async def consume(
     """Partitions and offsets, as they were printed."""
     fake: Any = cluster
     written: list[ConsumerRecord] = []
-    sink: Any = SimpleNamespace(write=written.extend, flush=int, is_closed=bool)
+    sink: Any = SimpleNamespace(
+        prepare=partial(asyncio.sleep, 0), write=written.extend, flush=int, is_closed=bool
+    )
     reading = RangeConsumption(fake, fake, [TopicChoice("t", partitions)])
     counter: Any = nullcontext(fake)
     await reading.begin(parse_range("--from", place), lambda: counter)

@@ -1,0 +1,113 @@
+"""Decodes the keys and values that have a registered schema, for the commands that print records.
+
+The client's decoder is imported only when a key or a value begins like a schema's id, so other
+records cost neither time nor calls.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import sys
+from collections.abc import Callable, Sequence
+from operator import attrgetter
+from typing import TYPE_CHECKING, Annotated, Any, Final, Self
+
+import typer
+
+from streamlog.cli.output import note
+from streamlog.model.text import text_of
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin
+    from streamlog.client.schemas.decoding import Decoded, LenientDecoder
+
+NOTES_MAX: Final = 10
+"""The number of schema ids whose problems are reported."""
+
+NoDecode = Annotated[
+    bool,
+    typer.Option(
+        "--no-decode",
+        help="Print the stored bytes of keys and values that have a registered schema, instead of "
+        "their fields.",
+    ),
+]
+
+
+class Decoding:
+    """The decoding for one command. Call `load` before each batch is formatted."""
+
+    def __init__(self, new_admin: Callable[[], Admin] | None = None) -> None:
+        """Without `new_admin`, nothing is decoded. Leaving the context closes the admin."""
+        self._new_admin = new_admin
+        self._admin: Admin | None = None
+        self._decoder: LenientDecoder | None = None
+        self._noted: set[int] = set()
+        self.parts = ["key", "value"]
+        """The parts of a record that the output shows decoded."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        if self._admin is not None:
+            await self._admin.close()
+
+    async def load(self, records: Sequence[Any]) -> None:
+        """Fetch the schemas of these records or messages."""
+        if self._new_admin is None:
+            return
+        parts = (map(attrgetter(part), records) for part in self.parts)
+        found = [data for part in parts for data in part if data and not data[0]]
+        if not found:
+            return
+        if self._decoder is None:
+            from streamlog.client.schemas.cache import SchemaCache
+            from streamlog.client.schemas.decoding import LenientDecoder
+
+            self._admin = self._new_admin()
+            self._decoder = LenientDecoder(SchemaCache(self._admin))
+        await self._decoder.load(found)
+
+    def text(self, data: bytes | None) -> bytes | None:
+        """Return the fields as JSON, a single string as it is, or else the stored bytes."""
+        if self._decoder is None or (decoded := self._decoded(data)) is None:
+            return data
+        if isinstance(decoded.value, str):
+            return decoded.value.encode(errors="backslashreplace")
+        return json_bytes(decoded.value)
+
+    def json(self, data: bytes | None) -> bytes:
+        """Return the decoded value as JSON, or else the stored bytes as a JSON string or null."""
+        if decoded := self._decoded(data):
+            return json_bytes(decoded.value)
+        return json_bytes(None if data is None else data.decode(errors="replace"))
+
+    def fields(self, name: str, data: bytes | None) -> dict[str, Any]:
+        """Return the JSON fields for a key or a value. They always contain the stored bytes."""
+        if self._decoder is None or data is None or (decoded := self._decoded(data)) is None:
+            return text_of(name, data)
+        return {
+            name: decoded.value,
+            f"{name}_schema_id": decoded.schema_id,
+            f"{name}_base64": base64.b64encode(data).decode(),
+        }
+
+    def _decoded(self, data: bytes | None) -> Decoded | None:
+        found: Any = self._decoder and self._decoder.decode(data)
+        if not hasattr(found, "problem"):
+            return found  # type: ignore[no-any-return]
+        # An unknown id usually means a binary value, which is no news to a script.
+        is_news = found.schema_id not in self._noted and (
+            not found.is_unknown or sys.stderr.isatty()
+        )
+        if is_news and len(self._noted) < NOTES_MAX:
+            self._noted.add(found.schema_id)
+            note(f"a key or a value is printed as it is stored. {found.problem}")
+        return None
+
+
+def json_bytes(content: Any) -> bytes:
+    """Return one line of JSON. Half a surrogate pair, which a JSON payload may hold, is escaped."""
+    return json.dumps(content, ensure_ascii=False).encode(errors="backslashreplace")

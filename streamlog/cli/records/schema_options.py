@@ -1,0 +1,82 @@
+"""The options of `produce` that choose the schemas of keys and values."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from streamlog.cli.options import number_option
+from streamlog.cli.remote import client_of
+from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.subjects import NUMBER_MAX
+
+if TYPE_CHECKING:
+    from streamlog.client import SchemaSerializer
+
+ValueSubject = Annotated[
+    str | None,
+    typer.Option(
+        metavar="SUBJECT",
+        help="Encode each value, which is JSON or a CSV row, with the schema of this subject.",
+    ),
+]
+ValueVersion = Annotated[
+    int | None,
+    number_option(high=NUMBER_MAX, meaning="The version of --value-subject. Default: the latest."),
+]
+ValueMessage = Annotated[
+    str | None,
+    typer.Option(
+        metavar="NAME", help="The Protobuf message of --value-subject. Default: the first one."
+    ),
+]
+KeySubject = Annotated[
+    str | None,
+    typer.Option(
+        metavar="SUBJECT",
+        help="Encode each key, which is JSON or plain text, with the schema of this subject.",
+    ),
+]
+KeyVersion = Annotated[
+    int | None,
+    number_option(high=NUMBER_MAX, meaning="The version of --key-subject. Default: the latest."),
+]
+KeyMessage = Annotated[
+    str | None,
+    typer.Option(
+        metavar="NAME", help="The Protobuf message of --key-subject. Default: the first one."
+    ),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class SchemaChoice:
+    """The options for the keys or for the values. Creating it raises CommandFailed."""
+
+    part: str
+    """Either "key" or "value"."""
+    subject: str | None
+    version: int | None
+    message: str | None
+
+    def __post_init__(self) -> None:
+        for name in ("version", "message"):
+            if self.subject is None and getattr(self, name) is not None:
+                raise CommandFailed(f"--{self.part}-{name} needs --{self.part}-subject", EXIT_USAGE)
+
+    async def serializer(self, target: Target) -> SchemaSerializer | None:
+        """Return the serializer, or None without a subject. Raises ClientError or CommandFailed."""
+        if self.subject is None:
+            return None
+        async with client_of(target) as client:
+            try:
+                return await client.serializer(
+                    self.subject, version=self.version, message=self.message
+                )
+            except ModuleNotFoundError as error:
+                raise CommandFailed(f"--{self.part}-subject: {error}") from None
+            except ValueError as error:
+                raise CommandFailed(f"--{self.part}-message: {error}", EXIT_USAGE) from None

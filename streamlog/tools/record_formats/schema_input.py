@@ -1,0 +1,91 @@
+"""Encodes the keys and values that `produce` has read, by the schemas of subjects."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, Self
+
+from streamlog.client.errors import SchemaMismatch
+from streamlog.tools.record_formats.json_input import refuse_constant, without_repeats
+from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, Parser
+
+if TYPE_CHECKING:
+    from streamlog.client import SchemaSerializer
+
+
+class _Number(float):
+    """A number with a fraction. A decimal field reads its text, which has all the digits."""
+
+    text: str
+
+    def __new__(cls, text: str) -> Self:
+        number = super().__new__(cls, text)
+        number.text = text
+        return number
+
+    def __str__(self) -> str:
+        return self.text
+
+
+_DECODER: Final = json.JSONDecoder(
+    object_pairs_hook=without_repeats, parse_float=_Number, parse_constant=refuse_constant
+)
+
+
+def with_schemas(
+    parse: Parser,
+    of_key: SchemaSerializer | None,
+    of_value: SchemaSerializer | None,
+    *,
+    is_table: bool,
+) -> Parser:
+    """Return a parser that encodes keys and values. `is_table` says that values are CSV rows."""
+    encode_value: Callable[[SchemaSerializer, bytes, str], bytes] = _row if is_table else _encoded
+
+    def parse_encoded(line: bytes) -> ParsedRecord | None:
+        if (record := parse(line)) is None:
+            return None
+        key, value = record.key, record.value
+        if of_key is not None and key is not None:
+            key = _encoded(of_key, key, "key")
+        if of_value is not None and value is not None:
+            value = encode_value(of_value, value, "value")
+        return record._replace(key=key, value=value)
+
+    return parse_encoded
+
+
+def _encoded(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
+    """Encode JSON. If that fails, encode the text as a string, such as a key without quotes."""
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        raise LineUnreadable(f"its {part} is not UTF-8, so it cannot be read as JSON") from None
+    try:
+        return serialize(_DECODER.decode(text))
+    except SchemaMismatch as error:
+        problem = _mismatch(part, error)
+    except (ValueError, RecursionError, LineUnreadable) as error:
+        problem = f"its {part} is not JSON: {error}"
+    # A JSON Schema without a `type` accepts any string, and would hide a bad object.
+    if serialize.schema_type != "JSON" or not text.lstrip().startswith(("{", "[")):
+        with suppress(SchemaMismatch):
+            return serialize(text)
+    raise LineUnreadable(problem)
+
+
+def _row(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
+    """Encode a CSV row without its empty cells, so that those fields get their defaults."""
+    cells: dict[str, Any] = _DECODER.decode(data.decode())
+    try:
+        return serialize({name: cell for name, cell in cells.items() if cell is not None})
+    except SchemaMismatch as error:
+        is_guessed = isinstance(cells.get(error.field), int | float)
+        advice = f"; --column-type '{error.field}=string' reads that column as text"
+        raise LineUnreadable(_mismatch(part, error) + advice * is_guessed) from None
+
+
+def _mismatch(part: str, error: SchemaMismatch) -> str:
+    return f"its {part} does not match the schema. {str(error).removesuffix('.')}"

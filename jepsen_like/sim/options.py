@@ -71,7 +71,7 @@ RANGES: Final = {
 }
 """The seeds of each workload that has its own, by the name of its option."""
 
-TRANSACTION_TOPICS: Final = ("source", "target", "table")
+TRANSACTION_TOPICS: Final = ("source", "target", "table", "tail")
 
 COMPACTION_FAULTS: Final = ("long absence", "interrupt copy", "history rot")
 """The faults of seeds with a compacted topic. See `compaction_faults` and `rot`."""
@@ -116,6 +116,18 @@ TRANSACTIONS_COUNTED: Final = (
     "cleaner held up",
     "aborted records cleaned",
     "history installed",
+    "native transaction committed",
+    "native transaction failed",
+    "native outcome unknown",
+    "record copied by a native pipeline",
+    "commit confirmed to a replaced instance",
+    "id expired",
+    "native id expired",
+    "aborted by the operator",
+    "abort by WriteTxnMarkers",
+    "trimmed inside a transaction",
+    "records deleted by retention",
+    "reader skipped deleted records",
 )
 """The counters of the situations that seeds with transactions must reach."""
 
@@ -282,6 +294,8 @@ class SimOptions:
     epoch_max: int = 0
     aborted_to_clean: int = 0
     """These replace the nodes' limits of the same names, unless they are 0."""
+    id_expiry_ms: int = 0
+    """How long an unused transactional id is remembered, or 0 for longer than the run."""
     cleaner_keys: int = 1 << 20
     """The number of keys that fit into the cleaner's key map."""
     cleaner_bytes_per_second: int = 64 << 20
@@ -436,6 +450,7 @@ def _with_transactions(draw: _Draw, options: SimOptions) -> SimOptions:
         faults=faults,
         epoch_max=draw.one("last epoch", [0, 1, 5]),
         aborted_to_clean=draw.one("aborted to clean", [0, 2, 6]),
+        id_expiry_ms=draw.one("id expiry", [0, 0, 0, 300, 1_000]),
     )
 
 

@@ -47,7 +47,8 @@ from jepsen_like.sim.clients.group_load import GroupLoad
 from jepsen_like.sim.clients.group_operator import GroupOperator
 from jepsen_like.sim.clients.queue_clients import QueueClients
 from jepsen_like.sim.clients.recorder import Recorder
-from jepsen_like.sim.clients.transaction_clients import SOURCE, TransactionClients, small_limits
+from jepsen_like.sim.clients.transaction_clients import TransactionClients, small_limits
+from jepsen_like.sim.clients.transaction_load import SOURCE
 from jepsen_like.sim.clients.workload import ADMIN_PATIENCE_MS, TOPIC, Workload
 from jepsen_like.sim.cluster import BuildNode, SimCluster, SimNode
 from jepsen_like.sim.faults.group_faults import GroupFaults

@@ -16,7 +16,7 @@ from jepsen_like.sim.checks.transactions import Place, Read
 from jepsen_like.sim.clients.recorder import name_of
 from jepsen_like.sim.cluster import SimCluster, SimNode
 from jepsen_like.sim.ports.scheduler import Scheduler
-from replication.errors import LogCorrupt
+from replication.errors import LogCorrupt, OffsetOutOfRange
 from replication.types import Offset
 from streamlog.model.batch import iterate_frames
 from streamlog.model.errors import StreamlogError
@@ -114,12 +114,13 @@ class TransactionReplicas:
             task = node.life.loop.create_task(self._read_all(place, node, partition))
             try:
                 finals.append(self._scheduler.complete(task, READ_WITHIN_S))
-            except (LogCorrupt, StreamlogError) as error:
+            except (LogCorrupt, OffsetOutOfRange, StreamlogError) as error:
                 return f"{place} on node {node.node_id} is unreadable: {error}"
         return None
 
     async def _read_all(self, place: Place, node: SimNode, partition: Partition) -> Read:
-        offset, records = partition.start, list[tuple[int, str]]()
+        start = offset = partition.start
+        records: list[tuple[int, str]] = []
         while partition.has_more(offset):
             frames = await partition.read(offset, READ_BYTES_MAX)
             for at, header in iterate_frames(frames):
@@ -129,4 +130,5 @@ class TransactionReplicas:
                         for each in records_of(header, header.payload(frames, at))
                     )
                 offset = Offset(header.end_offset)
-        return Read(f"node {node.node_id}", self._scheduler.now, place, 0, offset, tuple(records))
+        kept = tuple(each for each in records if each[0] >= start)
+        return Read(f"node {node.node_id}", self._scheduler.now, place, start, offset, kept)

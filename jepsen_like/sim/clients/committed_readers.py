@@ -18,7 +18,13 @@ from streamlog.client.errors import ClientError
 from streamlog.client.records import TopicPartition
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from streamlog.protocols.kafka.messages.list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsTopic,
+)
 
+_EARLIEST: Final = -2
 _RETRIED: Final = (*MOVED, ErrorCode.REPLICA_NOT_AVAILABLE, ErrorCode.OFFSET_NOT_AVAILABLE)
 
 
@@ -47,7 +53,9 @@ class CommittedReaders:
                 rack = rng.choice(["", f"rack{rng.randint(1, self._options.nodes)}"])
                 addresses, environment = self._workload.addresses, library.environment
                 try:
-                    async with Consumer(addresses, rack=rack, environment=environment) as consumer:
+                    async with Consumer(
+                        addresses, rack=rack, below_start="earliest", environment=environment
+                    ) as consumer:
                         await self._follow(consumer, self._scheduler.now + 8 * rng.random())
                 except ClientError as error:
                     if is_defect(error):
@@ -65,7 +73,8 @@ class CommittedReaders:
             for (topic, number), records in (await consumer.getmany(timeout_ms=POLL_MS)).items():
                 got = tuple((each.offset, name_of(each.value)) for each in records)
                 place, end = (topic, number), got[-1][0] + 1
-                self._note(Read("library reader", self._now_s, place, positions[place], end, got))
+                read = Read("library reader", self._now_s, place, positions[place], end, got)
+                self._note(read._replace(skips_deleted=True))
                 positions[place] = end
 
     async def _follow_by_kafka(self, client: KafkaClient, place: Place) -> None:
@@ -95,6 +104,9 @@ class CommittedReaders:
                 is_behind = answer.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
                 if not is_behind and expect(answer.error_code, "Fetch", _RETRIED):
                     break
+                if is_behind and (start := await self._start(client, node, place)) > offset:
+                    self._counts["reader skipped deleted records"] += 1
+                    offset = start
             await asyncio.sleep(BACKOFF_S * rng.random())
         records, end = fetched_batches(answer.records or b"")
         if answer.records and end <= offset:
@@ -102,6 +114,13 @@ class CommittedReaders:
         got = tuple((at, name_of(value)) for at, _, value, *_ in records if at >= offset)
         self._counts["reader held up"] += answer.last_stable_offset < answer.high_watermark
         return self._note(Read(client.name, self._now_s, place, offset, max(offset, end), got))
+
+    async def _start(self, client: KafkaClient, node: int, place: Place) -> int:
+        """Return the partition's first offset, or -1 if the node does not say."""
+        topics = [ListOffsetsTopic(place[0], [ListOffsetsPartition(place[1], timestamp=_EARLIEST)])]
+        request = ListOffsetsRequest(-1, 1, topics)
+        response = await client.connection(node, place[0]).send(request, client.timeout_s)
+        return int(response.topics[0].partitions[0].offset) if response else -1
 
     @property
     def _now_s(self) -> float:

@@ -1,28 +1,31 @@
 """This module runs transactional writers and pipelines, whose instances hang, crash and overlap.
 
-Writers put each transaction into `source` and a compacted topic. One pipeline for each partition of
-`source` copies its committed records to `target`, and commits its offset in the same transaction.
-`committed_readers` read all three topics, and `checks.transactions` judges what they got.
+Writers put each transaction into `source`, a compacted topic and a topic that is trimmed. Pipelines
+copy the committed records of `source` to `target`, and commit their offsets in the same transaction.
+The instances here speak Kafka's protocol, and those in `native_transactions` use the client library.
+`committed_readers` read all topics, and `checks.transactions` judges what they got.
 """
 
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from math import inf
 from typing import Any, Final
 from unittest.mock import patch
 
 from jepsen_like.access.load import is_defect
-from jepsen_like.sim.checks.compacted_replicas import TOPIC as TABLE
 from jepsen_like.sim.checks.transaction_replicas import TransactionReplicas
-from jepsen_like.sim.checks.transactions import Evidence, Outcome, Place, Transaction, Write
+from jepsen_like.sim.checks.transactions import Outcome, Place, Write
 from jepsen_like.sim.clients.committed_readers import CommittedReaders
 from jepsen_like.sim.clients.compaction_clients import short_waits
-from jepsen_like.sim.clients.recorder import make_value
+from jepsen_like.sim.clients.native_transactions import GROUP as NATIVE_GROUP
+from jepsen_like.sim.clients.native_transactions import NativeInstance
+from jepsen_like.sim.clients.transaction_load import SOURCE, TABLE, TAIL, TARGET, TransactionLoad
+from jepsen_like.sim.clients.transaction_operator import TransactionOperator
 from jepsen_like.sim.clients.workload import Client, Workload
 from jepsen_like.sim.cluster import SimCluster
 from jepsen_like.sim.kafka.client import KafkaClient
@@ -39,12 +42,16 @@ from streamlog.protocols.kafka.messages.offset_fetch import (
     OffsetFetchRequestTopic,
 )
 from streamlog.protocols.kafka.messages.sync_group import SyncGroupRequest
-from streamlog.transactions import machine
+from streamlog.transactions import coordinator, machine
+from streamlog.transactions.state import Entry
 
-SOURCE, TARGET, _ = TRANSACTION_TOPICS
+POLL_S: Final = 0.3
 WRITERS: Final = 2
 SESSION_MS: Final = 600_000
 """A pipeline's member sends no heartbeats, so its session outlasts the run."""
+
+_Work = Callable[[Requests, Client], Awaitable[None]]
+"""The life of one instance."""
 
 
 @contextmanager
@@ -56,6 +63,14 @@ def small_limits(options: SimOptions) -> Iterator[None]:
             stack.enter_context(patch.object(machine, "EPOCH_MAX", options.epoch_max))
         if most := options.aborted_to_clean:
             stack.enter_context(patch.object(in_partitions, "ABORTED_TO_CLEAN", most))
+        if options.id_expiry_ms:
+            is_expired = machine.is_expired
+
+            def expires_sooner(entry: Entry, now_ms: int, _: int) -> bool:
+                return is_expired(entry, now_ms, options.id_expiry_ms)
+
+            stack.enter_context(patch.object(machine, "is_expired", expires_sooner))
+            stack.enter_context(patch.object(coordinator, "EXPIRE_CHECK_MS", 200))
         yield
 
 
@@ -63,8 +78,8 @@ class TransactionClients:
     """This class runs all transactional clients of a simulation, and gathers the evidence."""
 
     def __init__(self, cluster: SimCluster, workload: Workload) -> None:
-        self.counts: Counter[str] = Counter()
-        self.evidence = Evidence()
+        self._load = load = TransactionLoad(workload)
+        self.counts, self.evidence = load.counts, load.evidence
         self._workload, self._options = workload, workload.options
         self._scheduler = workload.scheduler
         self._rng = rng = self._scheduler.random("transactions")
@@ -73,14 +88,13 @@ class TransactionClients:
         self.replicas = TransactionReplicas(self._scheduler, cluster, self._places, self.counts)
         self._readers = CommittedReaders(workload, self.evidence, self._places, self.counts)
         self._operator = workload.client("transaction operator", "keeper")
-        self._timeout_ms, self._keys = rng.choice([1_000, 2_500]), rng.choice([3, 40])
         self._late_probability = rng.choice([0.0, 0.05, 0.2])
-        self._by_membership = rng.random() < 0.5
-        """Whether each instance of a pipeline has its own id, so that only its group fences it."""
-        self._is_calm = False
+        self._native_writers = rng.choice([0.0, 0.3, 0.6])
+        """The probability that an instance of a writer uses the client library."""
+        self._has_native_pipelines, self._has_retention = rng.random() < 0.35, rng.random() < 0.4
+        self.evidence.offsets_pass_holes = self._has_native_pipelines
         self._source_ends: dict[Place, int] | None = None
         """The offset after each source's last committed record, once the writers are done."""
-        self._numbers = itertools.count()
 
     def create(self) -> asyncio.Task[None]:
         """Start a task that creates the topics."""
@@ -91,15 +105,17 @@ class TransactionClients:
         self.replicas.start()
         self._reading = self._readers.start()
         self._writers = [self._run(f"writer{n}", self._write) for n in range(WRITERS)]
-        self._pipelines = [
-            self._run(f"pipeline{n}", partial(self._copy, (SOURCE, n)))
-            for n in range(self._options.partitions)
-        ]
+        works: list[_Work] = [partial(self._copy, e) for e in self._places if e[0] == SOURCE]
+        if self._has_native_pipelines:
+            works = [self._copy_natively] * len(works)
+        self._pipelines = [self._run(f"pipeline{n}", work) for n, work in enumerate(works)]
+        operator = TransactionOperator(self._load, self._operator, self._requests(self._operator))
+        self._operating = self._operator.loop.create_task(operator.run())
 
     def finish_writers(self) -> list[asyncio.Task[None]]:
         """Return tasks that end with the writers. Some leave their last transaction open."""
-        self._is_calm, self._readers.rewinds = True, False
-        return self._writers
+        self._load.is_calm, self._readers.rewinds = True, False
+        return [*self._writers, self._operating]
 
     def finish_pipelines(self) -> list[asyncio.Task[None]]:
         """Return tasks that end when all is copied. The final reads of the sources must exist."""
@@ -112,7 +128,8 @@ class TransactionClients:
         async def read() -> None:
             requests = self._requests(self._operator)
             for place in (each for each in self._places if each[0] == SOURCE):
-                self.evidence.group_offsets[place] = await _group_offset(requests, place)
+                group = self._group_of(place)
+                self.evidence.group_offsets[place] = await _group_offset(requests, group, place)
 
         return self._operator.loop.create_task(read())
 
@@ -136,6 +153,11 @@ class TransactionClients:
         self.counts["commit refused"] = outcomes[Outcome.REFUSED]
         self.counts["commit of unknown outcome"] = outcomes[Outcome.UNKNOWN]
         self.counts["records copied"] = sum(bool(e.copy_of) for e in self.evidence.writes.values())
+        for read in self.evidence.finals:
+            if read.place[0] == TARGET and self._has_native_pipelines:
+                self.counts["record copied by a native pipeline"] += len(read.records)
+            if self._has_retention and not self.counts["trimmed"]:
+                self.counts["records deleted by retention"] += read.first
 
     def _ends(self) -> dict[Place, int]:
         return {e.place: e.records[-1][0] + 1 for e in self.evidence.finals if e.records}
@@ -148,6 +170,10 @@ class TransactionClients:
             "max.compaction.lag.ms": "1000",
             "min.cleanable.dirty.ratio": "0.01",
         }
+        special = {TABLE: compacted}
+        if self._has_retention:
+            special[TAIL] = {"retention.bytes": "8000"}
+            self.evidence.deletable_below = {e: inf for e in self._places if e[0] == TAIL}
         async with Admin(self._workload.addresses, environment=self._operator.environment) as admin:
             for topic in TRANSACTION_TOPICS:
                 while True:
@@ -156,7 +182,7 @@ class TransactionClients:
                             topic,
                             partitions=options.partitions,
                             replication_factor=options.replication_factor,
-                            config=plain | compacted if topic == TABLE else plain,
+                            config=plain | special.get(topic, {}),
                         )
                     except ClientError as error:
                         if is_defect(error) and error.reason != Reason.TOPIC_EXISTS.name:
@@ -168,26 +194,22 @@ class TransactionClients:
 
     # Instances.
 
-    def _run(
-        self, role: str, work: Callable[[Requests, str], Awaitable[None]]
-    ) -> asyncio.Task[None]:
-        process = self._workload.client(role)
+    def _run(self, role: str, work: _Work) -> asyncio.Task[None]:
+        process = self._workload.client(role, "keeper")
         return process.loop.create_task(self._supervise(process, work))
 
     def _requests(self, process: Client) -> Requests:
-        rng = self._scheduler.random(f"instance {next(self._numbers)}")
+        rng = self._scheduler.random(f"instance {next(self._load.numbers)}")
         client = KafkaClient(process.network, self._options, "keeper", rng)
         return Requests(client, self.counts, self._late_probability)
 
-    async def _supervise(
-        self, process: Client, work: Callable[[Requests, str], Awaitable[None]]
-    ) -> None:
+    async def _supervise(self, process: Client, work: _Work) -> None:
         """Replace the instance when it ends, and sometimes while it still runs or after a crash."""
         rng = self._scheduler.random(f"{process.name} supervisor")
 
         async def instance() -> bool:
             try:
-                await work(self._requests(process), process.name)
+                await work(self._requests(process), process)
             except Fenced as fenced:
                 self._workload.trace.add(process.name, f"an instance ends: {fenced}")
                 self.counts["instance fenced"] += 1
@@ -198,7 +220,7 @@ class TransactionClients:
             while True:
                 running = tasks.create_task(instance())
                 await asyncio.wait([running], timeout=5 * rng.random())
-                if self._is_calm and await running:
+                if self._load.is_calm and await running:
                     return
                 if not running.done():
                     crashes = rng.random() < 0.3
@@ -210,92 +232,95 @@ class TransactionClients:
     async def _producer(self, requests: Requests, name: str) -> TransactionalProducer:
         own_epochs = requests.client.rng.random() < 0.5
         self.counts["instance of KIP-890" if own_epochs else "instance of the older flow"] += 1
-        producer = TransactionalProducer(requests, name, self._timeout_ms, own_epochs=own_epochs)
+        producer = TransactionalProducer(
+            requests, name, self._load.timeout_ms, own_epochs=own_epochs
+        )
         await producer.init()
         return producer
-
-    async def _think(self, requests: Requests) -> None:
-        """Pause inside a transaction, and rarely for longer than its timeout."""
-        rng = requests.client.rng
-        hangs = not self._is_calm and rng.random() < 0.02
-        await asyncio.sleep(rng.random() * (1.5 * self._timeout_ms / 1_000 if hangs else 0.06))
 
     async def _send(
         self, requests: Requests, producer: TransactionalProducer, writes: Sequence[Write]
     ) -> None:
-        values = []
-        for write in writes:
-            size, number = requests.client.rng.choice([10, 900]), next(self._numbers)
-            name, value = make_value(write.transaction.name, write.place[1], number, size)
-            self.evidence.writes[name] = write
-            values.append(value)
+        values = [self._load.value_of(requests.client.rng, write) for write in writes]
         await producer.add([writes[0].place])
         await producer.send(writes, values)
 
     # Writers.
 
-    async def _write(self, requests: Requests, role: str) -> None:
+    async def _write(self, requests: Requests, process: Client) -> None:
+        rng, role = requests.client.rng, process.name
+        if rng.random() < self._native_writers:
+            await NativeInstance(self._load, process, rng).write()
+            return
         producer = await self._producer(requests, role)
-        while not self._is_calm:
+        while not self._load.is_calm:
             try:
                 await self._write_one(requests, producer, role)
             except Fenced:
-                await producer.init()  # This succeeds only after a timeout.
+                await producer.init()  # This fails if another instance has the id.
                 self.counts["resumed after a timeout"] += 1
-            await asyncio.sleep(0.2 * requests.client.rng.random())
+            await self._load.rest(rng)
 
     async def _write_one(
         self, requests: Requests, producer: TransactionalProducer, role: str
     ) -> None:
-        """The first batch goes to a source, where no compaction hides whether it counts."""
-        rng, transaction = requests.client.rng, Transaction(f"{role}-{next(self._numbers)}")
-        for topic in (SOURCE, *rng.choices([SOURCE, TABLE, TABLE], k=rng.randrange(4))):
-            place = topic, rng.randrange(self._options.partitions)
-            keys = (b"k%d" % rng.randrange(self._keys) for _ in range(rng.choice([1, 3])))
-            writes = [Write(transaction, place, key if topic == TABLE else None) for key in keys]
+        rng, transaction = requests.client.rng, self._load.transaction(role)
+        for writes in self._load.batches(rng, transaction):
             await self._send(requests, producer, writes)
-            await self._think(requests)
-        if self._is_calm and rng.random() < 0.5:
+            await self._load.think(rng)
+        if self._load.is_calm and rng.random() < 0.5:
             self.counts["transaction left open"] += 1
         else:
             await producer.end(transaction, commit=rng.random() < 0.7)
 
     # Pipelines.
 
-    async def _copy(self, source: Place, requests: Requests, role: str) -> None:
+    def _group_of(self, source: Place) -> str:
+        return NATIVE_GROUP if self._has_native_pipelines else f"copiers{source[1]}"
+
+    async def _copy_natively(self, requests: Requests, process: Client) -> None:
+        async def until_copied() -> None:
+            while self._source_ends is None:
+                await asyncio.sleep(POLL_S)
+            for source, end in self._source_ends.items():
+                while await _group_offset(requests, NATIVE_GROUP, source) < end:
+                    await asyncio.sleep(POLL_S)
+
+        await NativeInstance(self._load, process, requests.client.rng).copy(until_copied)
+
+    async def _copy(self, source: Place, requests: Requests, process: Client) -> None:
         rng, member = requests.client.rng, tuple[Any, ...]()
-        name = f"{role}-{next(self._numbers)}" if self._by_membership else role
+        role, group = process.name, self._group_of(source)
+        name = f"{role}-{next(self._load.numbers)}" if self._load.by_membership else role
         producer = await self._producer(requests, name)
-        if self._by_membership:
-            member = await _join(requests, source)
-        offset = position = await _group_offset(requests, source)
+        if self._load.by_membership:
+            member = await _join(requests, group)
+        offset = position = await _group_offset(requests, group, source)
         while self._source_ends is None or offset < self._source_ends.get(source, 0):
             read = await self._readers.fetch(requests.client, source, position)
             if not (records := read.records[: rng.choice([2, 50, 50])]):
                 position = read.end
                 continue
             position = records[-1][0] + 1
-            transaction = Transaction(f"{role}-{next(self._numbers)}")
+            transaction = self._load.transaction(name)
             transaction.group_offset = source, position
             place = TARGET, rng.randrange(self._options.partitions)
             writes = [Write(transaction, place, copy_of=original) for _, original in records]
             await self._send(requests, producer, writes)
-            await self._think(requests)
-            await producer.stage(_group_of(source), member, source, position)
-            await self._think(requests)
-            if not self._is_calm and rng.random() < 0.1:  # A successor may ask for the offset now.
+            await self._load.think(rng)
+            await producer.stage(group, member, source, position)
+            await self._load.think(rng)
+            if (
+                not self._load.is_calm and rng.random() < 0.1
+            ):  # A successor may ask for the offset now.
                 await asyncio.sleep(0.8 * rng.random())
             await producer.end(transaction, commit=(commit := rng.random() < 0.8))
             offset = position = position if commit else offset
 
 
-def _group_of(source: Place) -> str:
-    return f"copiers{source[1]}"
-
-
-async def _join(requests: Requests, source: Place) -> tuple[int, str, str]:
+async def _join(requests: Requests, group: str) -> tuple[int, str, str]:
     """Replace the group's only static member. Return the generation and the member's two ids."""
-    group, protocols = _group_of(source), [JoinGroupRequestProtocol("all", b"")]
+    protocols = [JoinGroupRequestProtocol("all", b"")]
     join = JoinGroupRequest(group, SESSION_MS, SESSION_MS, "", "copier", "copiers", protocols)
     joined = await requests.ask((GROUP, group), join)
     member = joined.generation_id, joined.member_id, "copier"
@@ -303,8 +328,8 @@ async def _join(requests: Requests, source: Place) -> tuple[int, str, str]:
     return member
 
 
-async def _group_offset(requests: Requests, source: Place) -> int:
-    group, topics = _group_of(source), [OffsetFetchRequestTopic(source[0], [source[1]])]
+async def _group_offset(requests: Requests, group: str, source: Place) -> int:
+    topics = [OffsetFetchRequestTopic(source[0], [source[1]])]
     answer = await requests.ask(
         (GROUP, group),
         OffsetFetchRequest(group, topics, require_stable=True),

@@ -28,6 +28,7 @@ WITH_TRANSACTIONS: Final = {
         "READ GROUP copiers*",
         "WRITE TRANSACTIONAL_ID writer*",
         "WRITE TRANSACTIONAL_ID pipeline*",
+        "WRITE TRANSACTIONAL_ID copiers*",
     ),
 }
 

@@ -43,6 +43,9 @@ TRANSACTION: Final = 1
 """These are the key types of FindCoordinator."""
 LATE_S: Final = (0.02, 0.1, 0.4, 2.0)
 """The longest delays of a request on an abandoned connection."""
+ANSWER_LOST_PROBABILITY: Final = 0.06
+REPEAT_WITHIN_S: Final = 3.0
+"""An instance that has lost the answer to its commit may repeat it after its successor has written."""
 _MOVED: Final = (*MOVED, ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 _RETRIED: Final = (
     *_MOVED,
@@ -67,7 +70,7 @@ Route = tuple[str, str | int] | tuple[int, str]
 
 
 class Fenced(Exception):
-    """The instance was replaced, or its transaction timed out."""
+    """The instance was replaced, its transaction was aborted for it, or its id has expired."""
 
 
 class Requests:
@@ -75,6 +78,7 @@ class Requests:
 
     def __init__(self, client: KafkaClient, counts: Counter[str], late_probability: float) -> None:
         self.client, self.counts, self._late_probability = client, counts, late_probability
+        self._ids_expire = bool(client.options.id_expiry_ms)
         self._nodes: dict[Route, int] = {}
         self._greeted: dict[Route, Connection] = {}
 
@@ -106,7 +110,9 @@ class Requests:
                 continue
             answer = await connection.send(body, self.client.timeout_s, version)
             code = code_of(answer) if answer else ErrorCode.NOT_COORDINATOR
-            if code in _FENCED:
+            has_expired = code == ErrorCode.INVALID_PRODUCER_ID_MAPPING and self._ids_expire
+            self.counts["id expired"] += has_expired
+            if code in _FENCED or has_expired:
                 raise Fenced(f"{name} was answered {ErrorCode(code).name}")
             if code in tolerated or expect(code, name, _RETRIED):
                 return answer
@@ -197,6 +203,7 @@ class TransactionalProducer:
         topic, number = place = writes[0].place
         producer, now_ms = (*self._identity, self._sequences[place]), SimClock(self._client.loop)
         self._sequences[place] += len(writes)
+        writes[0].transaction.producer = self._identity
         keyed = [(each.key, ()) for each in writes]
         batch = batch_of(
             values, self._compression, now_ms.wall_ms(), producer, keyed, transactional=True
@@ -233,24 +240,35 @@ class TransactionalProducer:
     async def end(self, transaction: Transaction, *, commit: bool) -> None:
         """Commit or abort, and note what the answers say about the outcome."""
         doubts: list[None] = []
+        transaction.is_running = False
         if commit:
             transaction.outcome = Outcome.UNKNOWN
             transaction.commit_sent_s = self._client.loop.time()
+        ask = partial(
+            self._requests.ask,
+            self._coordinator,
+            EndTxnRequest(self._name, *self._identity, commit),
+            5 if self._own_epochs else 4,
+            may_be_late=True,
+            on_doubt=lambda: doubts.append(None),
+        )
         try:
-            answer = await self._requests.ask(
-                self._coordinator,
-                EndTxnRequest(self._name, *self._identity, commit),
-                5 if self._own_epochs else 4,
-                may_be_late=True,
-                on_doubt=lambda: doubts.append(None),
-            )
+            answer, rng = await ask(), self._client.rng
+            if commit and rng.random() < ANSWER_LOST_PROBABILITY:
+                doubts.append(None)
+                await asyncio.sleep(REPEAT_WITHIN_S * rng.random())
+                answer = await ask()
         except Fenced:
-            # A coordinator remembers only an id's last transaction, so a retry can come too late.
-            if commit and not doubts:
+            # A coordinator remembers a commit until the id expires, so only then is a retry too late.
+            if commit and not (doubts and self._client.options.id_expiry_ms):
                 transaction.outcome = Outcome.REFUSED
             raise
         if commit:
             transaction.outcome = Outcome.COMMITTED
+            is_replaced = (answer.producer_id, answer.producer_epoch) == self._identity
+            self._requests.counts["commit confirmed to a replaced instance"] += (
+                self._own_epochs and is_replaced
+            )
         self._added.clear()
         if self._own_epochs:
             self._continue_as(answer)

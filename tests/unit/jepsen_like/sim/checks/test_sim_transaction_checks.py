@@ -50,6 +50,40 @@ def test_reads_are_judged_by_the_outcome(outcome, reads, expected):
     assert kinds(evidence) == expected
 
 
+@pytest.mark.parametrize(
+    ("reads", "expected"),
+    [
+        ([read(TABLE, (0, "b"))], []),
+        ([], ["torn transaction"]),
+        ([read(TABLE, (0, "b")), read(TABLE)], ["torn transaction"]),
+        ([read(TABLE, (0, "b"), (1, "b"), end=2)], ["wrong offset"]),
+    ],
+)
+def test_a_record_without_an_acknowledged_offset_is_judged_by_its_readers(reads, expected):
+    evidence = written()
+    evidence.writes["b"].offset = None
+    evidence.reads, evidence.finals = reads, [read(SOURCE, (0, "a"))]
+    assert kinds(evidence) == expected
+
+
+@pytest.mark.parametrize(
+    ("trimmed", "skips", "expected"),
+    [(1, True, []), (1, False, ["torn transaction"]), (0, True, ["records deleted"])],
+)
+def test_only_a_trim_excuses_a_missing_record(trimmed, skips, expected):
+    evidence = written()
+    evidence.deletable_below[SOURCE] = trimmed
+    evidence.reads = [read(SOURCE)._replace(skips_deleted=skips)]
+    evidence.finals = [read(SOURCE)._replace(first=1)]
+    assert kinds(evidence) == expected
+
+
+def test_a_transaction_that_an_operator_has_aborted_must_not_count():
+    evidence = written()
+    evidence.writes["a"].transaction.is_aborted_by_operator = True
+    assert kinds(evidence) == ["ignored abort"]
+
+
 def test_a_replica_that_ends_early_has_lost_a_record():
     evidence = written()
     evidence.finals = [read(SOURCE, end=0)]

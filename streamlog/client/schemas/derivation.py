@@ -11,7 +11,6 @@ import re
 from dataclasses import MISSING
 from datetime import date, datetime, time
 from decimal import Decimal
-from enum import Enum
 from itertools import combinations
 from types import NoneType
 from typing import Any, Final
@@ -67,9 +66,9 @@ class _Derivation:
     def __init__(self) -> None:
         self._named: dict[str, type] = {}
 
-    def _name(self, shape: Shape) -> tuple[str, bool]:
+    def _name(self, shape: Shape, name: str | None = None) -> tuple[str, bool]:
         """Return the name of a class in the schema, and whether this is its first use."""
-        name = re.sub(r"\W", "_", shape.python.__name__, flags=re.ASCII)
+        name = re.sub(r"\W", "_", name or shape.python.__name__, flags=re.ASCII)
         is_new = name not in self._named
         if self._named.setdefault(name, shape.python) is not shape.python:
             raise TypeError(f"Two different classes have the name {name}. Rename one")
@@ -86,7 +85,7 @@ class _Derivation:
             if _marks(one) == _marks(other):
                 raise TypeError(
                     f"{one.python.__name__} and {other.python.__name__} have the same fields, so a"
-                    f" reader of {where} could not tell them apart. Give each a Literal field"
+                    f" reader of {where} could not tell them apart. Give each a field with a Literal string"
                 )
 
 
@@ -102,7 +101,9 @@ class _Avro(_Derivation):
             return {"type": "map", "values": self.of(shape.children[1], where)}
         if (scalar := _scalar_of(shape)) and not _is_avro_enum(shape):
             return _AVRO[scalar]
-        name, is_new = self._name(shape)
+        # A Literal has no name of its own, so it gets that of its field, as in "Order_state".
+        own_name = None if isinstance(shape.python, type) else where.rpartition(" ")[2]
+        name, is_new = self._name(shape, own_name)
         if not is_new:
             return name
         if shape.kind == "choice":
@@ -189,7 +190,7 @@ def _scalar_of(shape: Shape) -> type | None:
 
 
 def _is_avro_enum(shape: Shape) -> bool:
-    is_enum = isinstance(shape.python, type) and issubclass(shape.python, Enum)
+    is_enum = shape.kind == "choice"
     symbols = plain(shape.choices)
     return is_enum and all(isinstance(each, str) and _AVRO_NAME.fullmatch(each) for each in symbols)
 

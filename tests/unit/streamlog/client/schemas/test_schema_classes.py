@@ -141,6 +141,12 @@ def test_other_libraries_accept_the_schemas_and_the_payloads():
     jsonschema.validate(json.loads(payload), json.loads(derive(Order, "JSON")))
 
 
+def test_a_literal_field_selects_the_branch_that_other_readers_see():
+    cat, dog = (make_dataclass(name, [("kind", Literal[name])]) for name in ("Cat", "Dog"))
+    assert schema_of(cat | dog, "AVRO").encode(plain(dog("Dog"))) == b"\x02\x00"
+    assert passed(dog("Dog"), cat | dog, cat | dog, "AVRO") == dog("Dog")
+
+
 def test_avro_defaults_have_the_values_of_the_class():
     order = Order(uuid4(), [], Line(Sku("a")), None)
     given = {"id": order.id, "lines": [], "either": order.either, "token": order.token}

@@ -16,7 +16,10 @@ from streamlog.client import (
     Quota,
     ResourceType,
     RoleMember,
+    SchemaDefinition,
+    SchemaReference,
 )
+from streamlog.schemas import join_header, parse
 
 TOPICS = {"orders": 6, "payments": 3, "page-views": 12, "inventory": 3, "emails": 1}
 GROUPS = {"analytics": "page-views", "fraud-check": "payments", "shipping": "orders"}
@@ -61,6 +64,7 @@ async def open_shop(bootstrap: str) -> None:
     async with Client(bootstrap) as client:
         await _take_orders(client)
         await _fail_emails(client)
+        await _ship_orders(client)
         await _add_users(client.admin())
 
 
@@ -93,6 +97,32 @@ async def _fail_emails(client: Client) -> None:
                 await (await queue.receive())[0].nack(delay=0, error=error)
     while len(await admin.list_dead_letters("send-email")) < len(FAILED_EMAILS):
         await asyncio.sleep(0.05)
+
+
+async def _ship_orders(client: Client) -> None:
+    """Write shipments in two versions of an Avro schema, and one that is cut off."""
+    admin, producer = client.admin(), client.producer()
+    await admin.create_topic("shipments", partitions=1)
+    city = {"name": "city", "type": "string"}
+    address = json.dumps({"type": "record", "name": "shop.Address", "fields": [city]})
+    await admin.register_schema("address", SchemaDefinition(address))
+    references = (SchemaReference("shop.Address", "address"),)
+    for number in range(2):
+        fields: list[object] = [
+            {"name": "order", "type": ["int", "long"][number]},
+            {"name": "to", "type": "shop.Address"},
+            {"name": "sent", "type": {"type": "long", "logicalType": "timestamp-millis"}},
+        ]
+        fields += [{"name": "carrier", "type": "string", "default": "post"}] * number
+        text = json.dumps({"type": "record", "name": "shop.Shipment", "fields": fields})
+        added = await admin.register_schema(
+            "shipments-value", SchemaDefinition(text, references=references)
+        )
+        schema = parse("AVRO", text, {"shop.Address": parse("AVRO", address)})
+        shipment = {"order": FIRST_ORDER + number, "to": {"city": CITIES[number]}, "sent": 1 << 40}
+        value = join_header(added.schema_id, schema.encode(shipment))
+        await producer.send("shipments", value, key=b"parcel-%d" % number)
+    await producer.send("shipments", value[:-2], key=b"damaged")
 
 
 async def _add_users(admin: Admin) -> None:

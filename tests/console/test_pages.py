@@ -15,6 +15,7 @@ from tests.support.console_markup import SHOWN, plant
 from tests.support.processes.console_process import Visitor
 
 FIELDS = {"topic": "orders", "group": "billing", "queue": "send-email", "to": "start"}
+FIELDS |= {"subject": "shipments-value", "id": "1"}
 EVERY_PAGE = [url(path, **FIELDS) for path in PAGES if path not in ("/topic/tail", "/record/value")]
 UNREACHABLE_OR_UNNAMED = """() => [...document.querySelectorAll("a, button, input, select, textarea")]
   .filter((e) => e.checkVisibility())
@@ -74,7 +75,7 @@ def test_markup_stays_text_also_where_the_script_inserts_it(page, on_cluster):
         settle(page)
         for row in page.locator("a[data-expand]").all():
             row.click()
-            expect(page.locator(".record")).to_contain_text("<x-planted>")
+            expect(row.locator("~ .record")).to_contain_text("<x-planted>")
         assert "x-planted" in page.content(), path
         expect(page.locator("x-planted, [onerror]")).to_have_count(0)
 

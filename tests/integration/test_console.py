@@ -15,10 +15,12 @@ import confluent_kafka
 import pytest
 
 from streamlog.client import Client as AsyncClient
-from streamlog.client import TopicPartition
+from streamlog.client import SchemaDefinition, TopicPartition
+from streamlog.client.schemas.cache import SchemaCache
 from streamlog.client.sync import Client
 from streamlog.tools.console import search
 from streamlog.tools.console.application import FORM_BYTES_MAX, PAGES
+from streamlog.tools.console.decoding import Decoder
 from streamlog.tools.console.sessions import KEPT_MAX
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.console_markup import MARKUP, OTHERS, SHOWN, plant
@@ -56,6 +58,18 @@ def fill(client, topic, count):
             topic, value, key=key, headers=headers, timestamp_ms=number * 1_000 + 1
         )
     producer.flush()
+
+
+def every_page_of(client, topic):
+    """Create a group, a queue and a subject, and return the query with which every page opens."""
+    admin = client.admin()
+    admin.reset_group_offsets(topic, {(topic, 0): 0}, create=True)
+    admin.create_queue(topic, topic=topic)
+    schema_id = admin.register_schema(topic, SchemaDefinition('"int"')).schema_id
+    return dict.fromkeys(("topic", "group", "queue", "subject"), topic) | {
+        "to": "end",
+        "id": schema_id,
+    }
 
 
 def shown(response) -> list[int]:
@@ -179,9 +193,11 @@ async def test_the_pages_of_a_search_show_each_record_once(
         wanted = [(r.partition, r.offset) async for r in client.read(topic) if part in r.value]
         splits = await client.read(topic).splits()
         remaining = {TopicPartition(topic, s.partition): range(s.start, s.end) for s in splits}
-        seen = []
+        seen, decoder = [], Decoder(SchemaCache(client.admin()))
         while remaining:
-            found = await search.search(client, remaining, search.Filter(value=part), newest=newest)
+            found = await search.search(
+                client, decoder, remaining, search.Filter(value=part), newest=newest
+            )
             assert len(found.rows) <= search.PAGE_RECORDS
             seen += [(row.partition, row.offset) for row in found.rows]
             remaining = found.remaining
@@ -305,15 +321,16 @@ def test_a_name_that_was_rebound_to_the_console_gets_nothing(visitor, host, stat
 def test_under_a_prefix_every_address_has_it(address, client, topic, strips):
     """The proxy names the prefix in a header here. tests/console has nginx and `--public-url`."""
     fill(client, topic, 1)
-    client.admin().reset_group_offsets(topic, {(topic, 0): 0}, create=True)
-    client.admin().create_queue(topic, topic=topic)
+    fields = every_page_of(client, topic)
     prefix, sent = "/ops/log", "" if strips else "/ops/log"
     with Visitor(address + sent, headers={"x-forwarded-prefix": prefix}) as visitor:
         login = visitor.get("/login")
         assert f"Path={prefix};" in login.headers["set-cookie"]
         visitor.headers["cookie"] = login.headers["set-cookie"].partition(";")[0]
-        for path in [*PAGES, "/nowhere"]:
-            page = visitor.open(path, topic=topic, group=topic, queue=topic, to="end")
+        moved = visitor.get("/schema", params=fields, follow_redirects=False)
+        assert moved.headers["location"].startswith(f"{prefix}/subject?")
+        for path in [*(PAGES.keys() - {"/schema"}), "/nowhere"]:
+            page = visitor.open(path, **fields)
             assert page.status_code == (200 if path in PAGES else 404), path
             for link in re.findall(r' (?:href|src|action|data-source)="([^#].*?)"', page.text):
                 assert link.startswith(f"{prefix}/"), (path, link)
@@ -344,7 +361,8 @@ def test_careless_requests_are_told_what_is_wrong(visitor, topic):
     assert visitor.submit("/topics", action="unknown").status_code == 400
     assert visitor.post("/topics/new", content=b"\xff").status_code == 400
     assert visitor.post("/topics/new", content=b"a" * (FORM_BYTES_MAX + 1)).status_code == 413
-    names = ("page", "partition", "offset", "from", "to", "sort", "cursor", "done", "user", "path")
+    names = ["page", "partition", "offset", "from", "to", "sort", "cursor", "done", "user", "path"]
+    names += ["subject", "id", "version", "old", "new"]
     for path in PAGES:
         assert visitor.open(path).status_code < 500, path
         for text in ("-1", "9" * 19, "\0"):
@@ -354,14 +372,13 @@ def test_careless_requests_are_told_what_is_wrong(visitor, topic):
 
 def test_a_read_only_console_takes_no_form(bootstrap, client, topic):
     fill(client, topic, 1)
-    client.admin().reset_group_offsets(topic, {(topic, 0): 0}, create=True)
-    client.admin().create_queue(topic, topic=topic)
+    fields = every_page_of(client, topic)
     with console(bootstrap, "--read-only") as address, Visitor(address) as visitor:
         for path, action in ACTIONS:
             refused = visitor.submit(f"{path}?topic={topic}", action=action, confirm=topic)
             assert (refused.status_code, "is read-only" in refused.text) == (403, True), path
         for path in PAGES:
-            page = visitor.open(path, topic=topic, group=topic, queue=topic, to="end")
+            page = visitor.open(path, **fields)
             assert page.status_code == 200, path
             for form in re.findall('<form method="post".*?</form>', page.text, re.DOTALL):
                 assert not re.search("<button(?![^>]*disabled)", form), path

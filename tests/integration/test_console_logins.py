@@ -9,8 +9,9 @@ from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 
 import pytest
 
-from streamlog.client import Acl, Operation, ResourceType, RoleMember, User
+from streamlog.client import Acl, Operation, ResourceType, RoleMember, SchemaDefinition, User
 from streamlog.client.sync import Client
+from streamlog.schemas import join_header
 from streamlog.tools.console import sessions
 from streamlog.tools.console.application import PAGES
 from streamlog.tools.local_cluster import ADMIN, LocalCluster
@@ -18,7 +19,7 @@ from tests.support.processes.console_process import Visitor, console, text_of
 from tests.support.processes.node_processes import until
 
 PASSWORD = "correct horse"
-HIDDEN = {"topic": "hidden", "group": "hidden", "queue": "hidden"}
+HIDDEN = {"topic": "hidden", "group": "hidden", "queue": "hidden", "subject": "hidden", "id": 1}
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +40,7 @@ def admin(node):
             admin.create_topic(name, partitions=1)
             client.producer().send(name, f"value of {name}".encode())
         admin.reset_group_offsets("hidden", {("hidden", 0): 0}, create=True)
+        admin.register_schema("hidden", SchemaDefinition('"string"'))
         admin.alter_access(put=[Acl("Role:readers", Operation.READ, ResourceType.TOPIC, "public")])
         yield admin
 
@@ -94,10 +96,17 @@ def test_a_user_sees_and_does_only_what_the_node_allows(visit, node, admin, read
         assert "hidden" in boss.read("/")
         visitor.submit("/login", user=reader, password=PASSWORD)
         assert "value of public" in visitor.read("/topic", topic="public")
-        for path in ("/", "/topics", "/groups", "/queues"):
+        for path in ("/", "/topics", "/groups", "/queues", "/schemas"):
             page = visitor.open(path)
             assert (page.status_code, "hidden" in text_of(page)) == (200, False), path
-        for path in PAGES.keys() - {"/", "/topics", "/topics/new", "/groups", "/queues"}:
+        for path in PAGES.keys() - {
+            "/",
+            "/topics",
+            "/topics/new",
+            "/groups",
+            "/queues",
+            "/schemas",
+        }:
             assert visitor.open(path, **HIDDEN).status_code == 403, path
         for path, form in (
             ("/topic/produce?topic=public", {"action": "produce"}),
@@ -105,6 +114,30 @@ def test_a_user_sees_and_does_only_what_the_node_allows(visit, node, admin, read
             ("/users", {"action": "role", "member": reader, "role": "admin"}),
         ):
             assert visitor.submit(path, **form).status_code == 403, path
+
+
+def test_a_schema_decodes_records_only_for_those_who_may_read_it(visit, node, admin, reader):
+    """The administrator has made the console fetch the schema before the reader comes."""
+    fields = '{"type": "record", "name": "R", "fields": [{"name": "salary", "type": "int"}]}'
+    schema_id = admin.register_schema("public-value", SchemaDefinition(fields)).schema_id
+    with Client(node.bootstrap, security=node.security) as client:
+        offset = client.producer().send("public", join_header(schema_id, b"\x0e")).offset
+    with visit() as boss, visit() as visitor:
+        boss.submit("/login", user=ADMIN, password=node.password_file.read_text().strip())
+        assert '{"salary": 7}' in boss.read("/topic", topic="public")
+        visitor.submit("/login", user=reader, password=PASSWORD)
+        assert "salary" not in visitor.read("/topic", topic="public")
+        assert "No record matches" in visitor.read("/topic", topic="public", value="salary")
+        record = visitor.read("/record", topic="public", offset=offset)
+        assert f"You may not read schema {schema_id}" in record
+        assert "public-value" not in visitor.read("/schemas")
+
+        describe = Acl(f"User:{reader}", Operation.DESCRIBE, ResourceType.SUBJECT, "public-value")
+        admin.alter_access(put=[describe])
+        assert f"public-value – 1 {schema_id} BACKWARD" in visitor.read("/schemas")
+        subject = visitor.read("/subject", subject="public-value")
+        assert ("You may not read the schemas" in subject, "salary" in subject) == (True, False)
+        assert visitor.open("/subject/changes", subject="public-value").status_code == 403
 
 
 def test_a_login_by_api_key_ends_with_its_user(visit, admin, reader):

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import json
 
+from streamlog.client import SchemaDefinition, SchemaReference
 from streamlog.client.sync import Client
+from streamlog.schemas import join_header
 from streamlog.tools.console.application import PAGES
 from tests.support.processes.node_processes import until
 
 MARKUP = "\"'></textarea></title><img/src=x/onerror=alert(1)><x-planted>{{7*7}}"
 TOPIC = {"topic": "planted"}
+SUBJECT = {"subject": MARKUP}
 GROUP = {"group": f"../{MARKUP}"}
 SHOWN = [
     ("/", {}),
@@ -26,6 +29,13 @@ SHOWN = [
     ("/queues", {"q": MARKUP}),
     ("/queue", {"queue": "planted"}),
     ("/queue/messages", {"queue": "unworked"}),
+    ("/schemas", {}),
+    ("/subject", SUBJECT),
+    ("/subject/changes", SUBJECT),
+    ("/subject", {"subject": "decoded-value"}),
+    ("/topic", {"topic": "decoded"}),
+    ("/record", {"topic": "decoded"}),
+    ("/record", {"topic": "decoded", "offset": "1"}),
     ("/users", {}),
     ("/users/acls", {"q": MARKUP, "user": MARKUP, "type": "TOPIC"}),
 ]
@@ -34,7 +44,7 @@ OTHERS = [(path, TOPIC | {"page": "1", "x": MARKUP}) for path in PAGES.keys() - 
 
 
 def plant(client: Client) -> None:
-    """In a record, a group's name, a dead letter, a label and an API key."""
+    """In a record, a group's name, a dead letter, a label, an API key and schemas."""
     admin, data = client.admin(), MARKUP.encode()
     admin.create_topic("planted", partitions=1)
     admin.create_queue("planted", topic="planted", labels={"note": MARKUP})
@@ -47,3 +57,18 @@ def plant(client: Client) -> None:
     admin.create_queue("unworked", topic="planted")
     admin.create_user("planted", None)
     admin.create_api_key("planted", description=MARKUP)
+    _plant_schemas(client)
+
+
+def _plant_schemas(client: Client) -> None:
+    """In a subject's name, a reference, a schema's text, decoded fields and a field's problem."""
+    admin = client.admin()
+    for title in ("", MARKUP):
+        text = json.dumps({"title": title, "properties": {MARKUP: {"type": "string"}}})
+        admin.register_schema(MARKUP, SchemaDefinition(text, "JSON"))
+    referring = SchemaDefinition(text, "JSON", (SchemaReference(MARKUP, MARKUP),))
+    schema_id = admin.register_schema("decoded-value", referring).schema_id
+    admin.create_topic("decoded", partitions=1)
+    for item in (MARKUP, 1):
+        value = join_header(schema_id, json.dumps({MARKUP: item}).encode())
+        client.producer().send("decoded", value, key=value)

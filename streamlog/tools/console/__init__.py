@@ -2,7 +2,8 @@
 
 A request passes `guard`, gets its user's client from `sessions`, and is answered by one of `pages`,
 which receives it as a `visit`. `proxy` knows the path prefix, and `fairness` divides the console's
-limits among its users. `application` ties these together.
+limits among its users. `decoding` turns records with a registered schema into fields, and
+`schema_text` lays out and compares schemas. `application` ties these together.
 
 Invariants:
 - The console has no credentials or permissions of its own. It makes every call as the visitor.

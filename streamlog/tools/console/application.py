@@ -19,13 +19,14 @@ from streamlog.client import (
     GroupUnknown,
     PermissionDenied,
     QueueUnknown,
+    SchemaUnknown,
     Security,
     TopicUnknown,
 )
 from streamlog.model.access.entries import USER
 from streamlog.tools.console.fairness import Caller, Limit, TooBusy, Turns
 from streamlog.tools.console.guard import HEADERS, Guard
-from streamlog.tools.console.pages import access, groups, overview, queues, records, topics
+from streamlog.tools.console.pages import access, groups, overview, queues, records, schemas, topics
 from streamlog.tools.console.proxy import Proxy, without_prefix
 from streamlog.tools.console.rendering import TEMPLATES
 from streamlog.tools.console.sessions import Sessions, new_cookie
@@ -33,7 +34,7 @@ from streamlog.tools.console.visit import Fields, Page, Visit
 
 PAGES: Final = {
     path: page
-    for module in (overview, topics, records, groups, queues, access)
+    for module in (overview, topics, records, groups, queues, schemas, access)
     for path, page in module.PAGES.items()
 }
 FORM_BYTES_MAX: Final = 4 << 20
@@ -254,7 +255,7 @@ def _status_of(error: Exception) -> int:
             return 429
         case PermissionDenied() | AuthenticationFailed():
             return 403
-        case TopicUnknown() | GroupUnknown() | QueueUnknown():
+        case TopicUnknown() | GroupUnknown() | QueueUnknown() | SchemaUnknown():
             return 404
         case TimeoutError() | ClientError(retriable=True):
             return 503

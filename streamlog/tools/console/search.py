@@ -16,12 +16,13 @@ import time
 from collections import deque
 from contextlib import aclosing
 from dataclasses import dataclass
-from itertools import islice
+from functools import partial
+from itertools import compress, islice
 from typing import Final, NamedTuple
 
 from streamlog.client import Client, Consumer, ConsumerRecord, TopicPartition
 from streamlog.client.scan import OffsetRange, Scan
-from streamlog.tools.console.values import preview
+from streamlog.tools.console.decoding import Decoder
 
 PAGE_RECORDS: Final = 50
 SEARCH_S: Final = 2.0
@@ -48,10 +49,15 @@ class Filter:
     value: bytes = b""
     header: str = ""
 
-    def passes(self, record: ConsumerRecord) -> bool:
-        """Return whether the record matches. The comparison is case-sensitive."""
-        if self.key not in (record.key or b"") or self.value not in (record.value or b""):
-            return False
+    def passes(self, decoder: Decoder, record: ConsumerRecord) -> bool:
+        """Return whether the record matches, as stored or as decoded. Case matters."""
+        return (
+            self._has_header(record)
+            and decoder.contains(record.key, self.key)
+            and decoder.contains(record.value, self.value)
+        )
+
+    def _has_header(self, record: ConsumerRecord) -> bool:
         if not self.header:
             return True
         name, _, part = self.header.partition("=")
@@ -98,7 +104,9 @@ async def record_at(client: Client, pair: TopicPartition, offsets: range) -> Con
     return None
 
 
-async def search(client: Client, remaining: Remaining, wanted: Filter, *, newest: bool) -> Found:
+async def search(
+    client: Client, decoder: Decoder, remaining: Remaining, wanted: Filter, *, newest: bool
+) -> Found:
     """Return the next page, searching backwards from the end if `newest` is set. Raises
     ClientError.
     """
@@ -108,14 +116,17 @@ async def search(client: Client, remaining: Remaining, wanted: Filter, *, newest
     size, deadline_s = PAGE_RECORDS + 1, time.monotonic() + SEARCH_S
     async with consumer_of(client) as consumer:
         while windows := {pair: each[:size][::step] for pair, each in unread.items() if each}:
-            for pair, rows in (await _read(consumer, windows, wanted, newest=newest)).items():
+            begun_s = time.monotonic()
+            read = await _read(consumer, decoder, windows, wanted, newest=newest)
+            for pair, rows in read.items():
                 hits[pair] += rows
                 is_cut = len(rows) == PAGE_RECORDS
                 passed = unread[pair].index(rows[-1].offset) + 1 if is_cut else size
                 unread[pair] = unread[pair][passed:]
             if sum(map(len, hits.values())) >= PAGE_RECORDS or time.monotonic() > deadline_s:
                 break
-            size = max(size, min(size * GROWTH, WINDOW_OFFSETS_MAX // len(windows)))
+            if time.monotonic() - begun_s < SEARCH_S / GROWTH:  # Decoding makes windows slow.
+                size = max(size, min(size * GROWTH, WINDOW_OFFSETS_MAX // len(windows)))
     merged = heapq.merge(*hits.values(), key=lambda row: row.timestamp_ms, reverse=newest)
     rows = list(islice(merged, PAGE_RECORDS))
     shown = set(rows)
@@ -127,7 +138,7 @@ async def search(client: Client, remaining: Remaining, wanted: Filter, *, newest
 
 
 async def _read(
-    consumer: Consumer, windows: Remaining, wanted: Filter, *, newest: bool
+    consumer: Consumer, decoder: Decoder, windows: Remaining, wanted: Filter, *, newest: bool
 ) -> dict[TopicPartition, list[Row]]:
     """Return up to a page of matches from each window, starting at its end if `newest` is set."""
     found = {pair: deque[Row](maxlen=PAGE_RECORDS) for pair in windows}
@@ -135,10 +146,10 @@ async def _read(
     scan = Scan(consumer, [OffsetRange(p, each.start, each.stop) for p, each in windows.items()])
     async for topic, partition, records in scan.records():
         rows = found[TopicPartition(topic, partition)]
-        passed = list(filter(wanted.passes, records))
+        verdicts = await decoder.each(records, partial(wanted.passes, decoder))
+        passed = list(compress(records, verdicts))
         kept = passed[-PAGE_RECORDS:] if newest else passed[: PAGE_RECORDS - len(rows)]
-        rows += (
-            Row(partition, r.offset, r.timestamp_ms, preview(r.key), preview(r.value)) for r in kept
-        )
+        for record, shown in zip(kept, await decoder.previews(kept), strict=True):
+            rows.append(Row(partition, record.offset, record.timestamp_ms, *shown))
         await asyncio.sleep(0)  # Let other visitors' requests run.
     return {pair: list(reversed(rows) if newest else rows) for pair, rows in found.items()}

@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Final, Generic, TypeVar
 
 from streamlog.client import CallPolicy, Client, Security
+from streamlog.client.schemas.cache import SchemaCache
 from streamlog.model.access.entries import USER
 from streamlog.tools.console.fairness import NOBODY, Caller, key_to_evict
 from streamlog.tools.console.search import Remaining
@@ -68,6 +69,8 @@ class Session:
     def __init__(self, bootstrap: str, security: Security) -> None:
         self.client = Client(bootstrap, client_id="console", policy=POLICY, security=security)
         self.admin = self.client.admin()
+        self.schemas = SchemaCache(self.admin)
+        """Sessions never share schemas, because users may read different subjects."""
         self.account = ""
         """Whose limits its work counts against. It is empty for the anonymous session."""
         self.surveys = Surveys()

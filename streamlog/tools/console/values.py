@@ -14,10 +14,13 @@ PREVIEW_BYTES: Final = 200
 SHOWN_BYTES_MAX: Final = 64 * 1_024
 HEX_BYTES_MAX: Final = 8 * 1_024
 INDENT_LEVELS_MAX: Final = 16
+HIGHLIGHTED_MAX: Final = 20
+"""The most quoted parts that are colored in one line."""
 _TOKEN: Final = re.compile(
     r'(?P<string>"(?:[^"\\]|\\.)*")(?P<name>\s*:)?|(?P<empty>\{\s*\}|\[\s*\])|(?P<open>[{\[])'
     r"|(?P<close>[}\]])|(?P<comma>,)|(?P<literal>[^\s,\]}]+)"
 )
+_QUOTED: Final = re.compile(r'("(?:[^"\\]|\\.)*+"?)')
 _LAYOUT: Final = str.maketrans("\n\r\t", "   ")
 _exact: Final = partial(printable, kept="\n\t", exact=True)
 
@@ -83,6 +86,15 @@ def as_json(data: bytes) -> list[tuple[str, str]] | None:
             case _:
                 parts.append((kind, _exact(token[0])))
     return parts
+
+
+def highlighted(line: str) -> list[tuple[str, str]]:
+    """Split a line of a schema into pairs of token kind and text, to color its quoted parts."""
+    pieces = _QUOTED.split(line, HIGHLIGHTED_MAX)
+    parts = [("", pieces[0])]
+    for quoted, rest in zip(pieces[1::2], pieces[2::2], strict=True):
+        parts += [("name" if rest.startswith(":") else "string", quoted), ("", rest)]
+    return [(kind, _exact(text)) for kind, text in parts]
 
 
 def _decoded(begin: bytes) -> str | None:

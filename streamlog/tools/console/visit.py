@@ -13,6 +13,7 @@ from typing import Any, Final, Generic, TypeVar
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from streamlog.model.places import OFFSET_MAX, Place, read_place
+from streamlog.tools.console.decoding import Decoder
 from streamlog.tools.console.fairness import Caller, Turns
 from streamlog.tools.console.rendering import TEMPLATES, url
 from streamlog.tools.console.sessions import Session
@@ -88,6 +89,10 @@ class Visit:
         patience_s = REFRESH_S if self.query["wait"] else OPEN_S
         await survey.look(ask, self._begun_s + patience_s - time.monotonic())
         return survey
+
+    def decoder(self) -> Decoder:
+        """Return a decoder of records, which knows only the schemas that this visitor may read."""
+        return Decoder(self.session.schemas)
 
     def reading(self) -> AbstractAsyncContextManager[None]:
         """Wait for the caller's turn to read records, which is the console's most costly work."""

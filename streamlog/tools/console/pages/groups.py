@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from typing import Any, Final
 
 from starlette.responses import Response
 
-from streamlog.client import ConsumerRecord, GroupDescription, TopicPartition
+from streamlog.client import GroupDescription, TopicPartition
 from streamlog.client.operate.places import bounds_of, offsets_at, outside, planned
 from streamlog.model.text import counted
 from streamlog.tools.console.charts import COUNT, SECONDS, chart, combined
 from streamlog.tools.console.cluster import by_lag, lags_of
+from streamlog.tools.console.decoding import Opened
 from streamlog.tools.console.group_state import stall_now, state_of
 from streamlog.tools.console.search import consumer_of, record_at
 from streamlog.tools.console.surveys import Survey
@@ -99,14 +99,18 @@ async def reset(visit: Visit) -> Response:
     return visit.done(notice, "/group", group=name)
 
 
-async def _held_record(visit: Visit, stall: Stall) -> Survey[ConsumerRecord | None] | None:
+async def _held_record(visit: Visit, stall: Stall) -> Survey[Opened | None] | None:
     """Read the record of the first holding, unless there is none or it is a batch."""
     if not stall.holdings or not stall.holdings[0].is_one_record:
         return None
     held = stall.holdings[0].records
     pair = TopicPartition(held.topic, held.partition)
     offsets = range(held.start_offset, held.end_offset)
-    read = partial(record_at, visit.client, pair, offsets)
+
+    async def read() -> Opened | None:
+        record = await record_at(visit.client, pair, offsets)
+        return None if record is None else await visit.decoder().opened(record)
+
     return await visit.reading_survey(("held", pair, offsets), read)
 
 

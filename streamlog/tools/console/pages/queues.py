@@ -22,7 +22,7 @@ from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import readable
 from streamlog.model.text import counted
 from streamlog.tools.console.charts import COUNT, STEP_MS, Chart, Points, chart, combined
-from streamlog.tools.console.values import PREVIEW_BYTES
+from streamlog.tools.console.decoding import Previews
 from streamlog.tools.console.visit import PAGE_ROWS, Page, Visit
 
 COUNTED_MAX: Final = 1_000
@@ -79,13 +79,14 @@ async def one_queue(visit: Visit) -> Response:
     topic = queue.settings.get(DEAD_LETTER_TOPIC)
     in_sqs = await sqs_dead_letter_queue(visit.admin, queue)
 
-    async def find() -> tuple[list[DeadLetter], int]:
+    async def find() -> tuple[list[tuple[DeadLetter, Previews]], int]:
         if in_sqs or not topic:
             return [], 0
         where = DeadLetterFilter(error=error)
         letters = await visit.admin.list_dead_letters(name, where=where, limit=PAGE_ROWS)
         count = len(letters) if len(letters) < PAGE_ROWS else await _count(visit, name, where)
-        return list(map(_shortened, letters)), count
+        previews = await visit.decoder().previews(letters)
+        return list(zip(map(_shortened, letters), previews, strict=True)), count
 
     dead, history = await asyncio.gather(
         visit.reading_survey(("letters", name, error), find),
@@ -109,7 +110,8 @@ async def peek(visit: Visit) -> Response:
     queue = await visit.admin.describe_queue(visit.query["queue"])
     async with visit.reading():
         messages = await visit.admin.peek_queue(queue.name, PAGE_ROWS)
-    return visit.page("queue_messages.html", queue=queue, messages=messages)
+        previews = await visit.decoder().previews(messages)
+    return visit.page("queue_messages.html", queue=queue, messages=messages, previews=previews)
 
 
 async def pause(visit: Visit) -> Response:
@@ -160,9 +162,8 @@ async def _count(visit: Visit, name: str, where: DeadLetterFilter) -> int:
 
 
 def _shortened(letter: DeadLetter) -> DeadLetter:
-    """Cut a dead letter down to its preview, because a survey keeps its result in memory."""
-    key, value = (each and each[: PREVIEW_BYTES + 1] for each in (letter.key, letter.value))
-    return replace(letter, key=key, value=value, headers=())
+    """Drop a dead letter's contents, because a survey keeps its result in memory."""
+    return replace(letter, key=None, value=None, headers=())
 
 
 def _settings(changed: Mapping[str, str]) -> dict[str, str]:

@@ -42,7 +42,9 @@ async def browse(visit: Visit) -> Response:
             remaining = kept
         else:
             raise ValueError("this search has expired; search again")
-        found = await search(visit.client, remaining, _filter(visit), newest=not query["from"])
+        found = await search(
+            visit.client, visit.decoder(), remaining, _filter(visit), newest=not query["from"]
+        )
         return found, cursors.put(found.remaining, visit.caller) if found.remaining else ""
 
     result = await visit.reading_survey(visit.here(), find)
@@ -62,7 +64,7 @@ async def tail(visit: Visit) -> Response:
     before = visit.session.cursors.get(visit.query["cursor"]) or {}
     new = {pair: range(before.get(pair, log).stop, log.stop) for pair, log in logs.items()}
     async with asyncio.timeout(READ_S), visit.reading():
-        found = await search(visit.client, new, _filter(visit), newest=True)
+        found = await search(visit.client, visit.decoder(), new, _filter(visit), newest=True)
     visit.session.cursors.take(visit.query["cursor"])
     return visit.page(
         "tail.html",
@@ -76,7 +78,10 @@ async def tail(visit: Visit) -> Response:
 
 async def one_record(visit: Visit) -> Response:
     """Show the first record at or after an offset."""
-    return visit.page("record.html", record=await _record(visit))
+    record = await _record(visit)
+    async with visit.reading():
+        opened = await visit.decoder().opened(record)
+    return visit.page("record.html", record=record, opened=opened)
 
 
 async def download(visit: Visit) -> Response:

@@ -1,0 +1,151 @@
+"""Decodes keys and values that have a registered schema into JSON text, for one request.
+
+The schemas come from the session's cache, which fetches them with the visitor's own login. Decoding
+runs in a thread, in short turns, so it stops soon after its request is cancelled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple, Protocol, TypeVar
+
+from streamlog.client import ConsumerRecord
+from streamlog.client.schemas.cache import SchemaCache
+from streamlog.client.schemas.decoding import Decoded, LenientDecoder
+from streamlog.model.text import size_text
+from streamlog.schemas.header import HEADER_BYTES
+from streamlog.tools.console.values import preview
+
+DECODED_BYTES_MAX: Final = 256 * 1_024
+"""Larger keys and values are shown as they are stored."""
+TEXT_CHARACTERS_MAX: Final = 1 << 20
+"""The decoded text is cut here. Long field names can make it far larger than its payload."""
+TURN_S: Final = 0.02
+_ENCODER: Final = json.JSONEncoder(ensure_ascii=False)
+
+
+class Stored(Protocol):
+    """A record, a queue's message or a dead letter."""
+
+    @property
+    def key(self) -> bytes | None:
+        """The stored key."""
+
+    @property
+    def value(self) -> bytes | None:
+        """The stored value."""
+
+
+StoredT = TypeVar("StoredT", bound=Stored)
+ResultT = TypeVar("ResultT")
+
+
+@dataclass(frozen=True, slots=True)
+class Content:
+    """A key or a value, with the outcome of decoding it."""
+
+    stored: bytes | None
+    decoded: bytes | None = None
+    """The fields as JSON, if the data has a registered schema and matches it."""
+    schema_id: int | None = None
+    problem: str = ""
+    """Why the data was not decoded, although it begins like data with a schema."""
+
+    @property
+    def preview(self) -> str | None:
+        """The start of the fields on one line, or else the start of the stored bytes."""
+        return preview(self.decoded or self.stored)
+
+
+class Previews(NamedTuple):
+    """The key and the value of a row in a list."""
+
+    key: str | None
+    value: str | None
+
+
+class Opened(NamedTuple):
+    """A record that is shown in full."""
+
+    record: ConsumerRecord
+    key: Content
+    value: Content
+
+
+class Decoder:
+    """Decodes the records of one request. Do not use it from two tasks at once."""
+
+    def __init__(self, schemas: SchemaCache) -> None:
+        self._decoder = LenientDecoder(schemas)
+
+    async def each(
+        self, records: Sequence[StoredT], work: Callable[[StoredT], ResultT]
+    ) -> list[ResultT]:
+        """Fetch the records' schemas, and return the result of `work` for each record.
+
+        `work` may call `content` and `contains` for the record's key and value.
+        """
+        headed = [data for r in records for data in (r.key, r.value) if data and not data[0]]
+        if not headed:
+            return list(map(work, records))
+        await self._decoder.load(headed)
+        results: list[ResultT] = []
+        pending = map(work, records)
+        while len(results) < len(records):
+            results += await asyncio.to_thread(_one_turn, pending)
+        return results
+
+    async def previews(self, records: Sequence[Stored]) -> list[Previews]:
+        """Return the key and the value of each record as a list shows them."""
+        return await self.each(
+            records, lambda r: Previews(self.content(r.key).preview, self.content(r.value).preview)
+        )
+
+    async def opened(self, record: ConsumerRecord) -> Opened:
+        """Decode the key and the value of one record."""
+        (opened,) = await self.each(
+            [record], lambda r: Opened(r, self.content(r.key), self.content(r.value))
+        )
+        return opened
+
+    def contains(self, data: bytes | None, part: bytes) -> bool:
+        """Return whether the stored bytes or the decoded text contain `part`."""
+        if part in (data or b""):
+            return True
+        return bool(data and not data[0] and part in (self.content(data).decoded or b""))
+
+    def content(self, data: bytes | None) -> Content:
+        """Decode a key or a value. Call this only from the `work` of `each`."""
+        is_large = data is not None and len(data) > DECODED_BYTES_MAX
+        outcome = self._decoder.decode(data[:HEADER_BYTES] if data and is_large else data)
+        if outcome is None:
+            return Content(data)
+        if is_large:
+            limit = size_text(DECODED_BYTES_MAX)
+            problem = f"The console decodes only keys and values of up to {limit}."
+            return Content(data, problem=problem)
+        if isinstance(outcome, Decoded):
+            return Content(data, _json(outcome.value), outcome.schema_id)
+        return Content(data, problem=outcome.problem)
+
+
+def _one_turn(pending: Iterator[ResultT]) -> list[ResultT]:
+    results, end_s = [], time.monotonic() + TURN_S
+    for result in pending:
+        results.append(result)
+        if time.monotonic() > end_s:
+            break
+    return results
+
+
+def _json(value: object) -> bytes:
+    parts, length = [], 0
+    for part in _ENCODER.iterencode(value):
+        parts.append(part)
+        if (length := length + len(part)) > TEXT_CHARACTERS_MAX:
+            break
+    return "".join(parts).encode(errors="backslashreplace")

@@ -30,6 +30,7 @@ from streamlog.client.consume.starting import as_milliseconds, check_time
 from streamlog.client.operate.admin import Admin
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.scan import OffsetRange, Scan
+from streamlog.client.schemas.cache import SchemaCache
 from streamlog.client.splits import Split, check_same_topic, divided
 from streamlog.client.transport import Clock
 
@@ -184,9 +185,11 @@ class Reading:
         Args:
             values: How to turn the values into columns. "bytes" (the default) gives one binary
                 column named `value`. "json" gives a typed column for each field of the JSON
-                objects, and reads the records twice to find the types. A `pyarrow.Schema` selects
-                these fields of JSON objects. The class of a protobuf message gives a column for
-                each of its fields.
+                objects, and reads the records twice to find the types. "schema" does the same, and
+                also decodes values that have a registered schema, with the types of that schema.
+                A `pyarrow.Schema` selects these fields of JSON objects, or is the result of
+                `value_schema`. The class of a protobuf message gives a column for each of its
+                fields.
             keep_invalid: If True, a value that cannot be decoded goes into the column
                 `invalid_value`, and its fields are null. By default it raises RecordUndecodable.
             threads: The number of decoding threads, 1 to 256. The default is one per core, and at
@@ -200,7 +203,7 @@ class Reading:
             RecordUndecodable: A value cannot be decoded, and `keep_invalid` is False.
             ClientError: The records cannot be read.
             ValueError: An argument is invalid, or the reading has deserializers.
-            ModuleNotFoundError: The `arrow` extra is not installed.
+            ModuleNotFoundError: The extra `arrow` is not installed, or `schemas` if it is needed.
 
         Example:
             ```python
@@ -221,9 +224,11 @@ class Reading:
         Args:
             values: How to turn the values into columns. "bytes" (the default) gives one binary
                 column named `value`. "json" gives a typed column for each field of the JSON
-                objects, and reads the records twice to find the types. A `pyarrow.Schema` selects
-                these fields of JSON objects. The class of a protobuf message gives a column for
-                each of its fields.
+                objects, and reads the records twice to find the types. "schema" does the same, and
+                also decodes values that have a registered schema, with the types of that schema.
+                A `pyarrow.Schema` selects these fields of JSON objects, or is the result of
+                `value_schema`. The class of a protobuf message gives a column for each of its
+                fields.
             keep_invalid: If True, a value that cannot be decoded goes into the column
                 `invalid_value`, and its fields are null. By default it raises RecordUndecodable.
             threads: The number of decoding threads, 1 to 256. The default is one per core, and at
@@ -237,26 +242,30 @@ class Reading:
             RecordUndecodable: A value cannot be decoded, and `keep_invalid` is False.
             ClientError: The records cannot be read.
             ValueError: An argument is invalid, or the reading has deserializers.
-            ModuleNotFoundError: The `arrow` extra is not installed.
+            ModuleNotFoundError: The extra `arrow` is not installed, or `schemas` if it is needed.
         """
-        from streamlog.client.arrow.pipeline import infer_schema, record_batches
+        from streamlog.client.arrow.pipeline import infer_registered, infer_schema, record_batches
         from streamlog.client.arrow.values import Layout
 
         if self._deserializes:
             raise ValueError(
-                "columns are made without deserializers; leave them out, and give values='json' or"
-                " the class of a protobuf message"
+                "columns are made without deserializers; leave them out, and give values='json',"
+                " values='schema' or the class of a protobuf message"
             )
-        infers = isinstance(values, str) and values == "json"
+        infers = isinstance(values, str) and values in ("json", "schema")
         layout = None if infers else Layout(values, keep_invalid)
-        async with self._make_consumer() as consumer:
-            ranges = await self._ranges(consumer)
+        async with self._make_consumer() as consumer, self._make_admin() as admin:
+            ranges, cache = await self._ranges(consumer), SchemaCache(admin)
             if layout is None:
-                fields = await infer_schema(self._begin(consumer, ranges), keep_invalid, threads)
+                first = self._begin(consumer, ranges)
+                if values == "json":
+                    fields = await infer_schema(first, keep_invalid, threads)
+                else:
+                    fields = await infer_registered(first, cache, keep_invalid, threads)
                 layout = Layout(fields, keep_invalid)
                 consumer.assign([])  # This clears the pauses of the first pass.
             scan = self._begin(consumer, ranges)
-            async with aclosing(record_batches(scan, layout, threads)) as batches:
+            async with aclosing(record_batches(scan, layout, cache, threads)) as batches:
                 async for batch in batches:
                     self._records += len(batch)
                     yield batch
@@ -286,6 +295,35 @@ class Reading:
         async with self._make_consumer() as consumer:
             scan = self._begin(consumer, await self._ranges(consumer))
             return await infer_schema(scan, keep_invalid, threads)
+
+    async def value_schema(
+        self, *, keep_invalid: bool = False, threads: int | None = None
+    ) -> pa.Schema:
+        """Read all values, and return the fields that `values="schema"` would give.
+
+        They cover every registered schema that the values have, and any plain JSON objects. Pass
+        the result as `values` to several readings that must have the same columns. Keep its
+        metadata, which tells those readings to use the registry.
+
+        Args:
+            keep_invalid: If True, ignore values that have no usable schema and are not JSON objects.
+            threads: The number of decoding threads, 1 to 256. The default is one per core, and at
+                most 8.
+
+        Returns:
+            A `pyarrow.Schema` with the fields of the values.
+
+        Raises:
+            RecordUndecodable: A value cannot be decoded, and `keep_invalid` is False.
+            ClientError: The records cannot be read, or the schema registry does not answer.
+            ValueError: The values have too many fields.
+            ModuleNotFoundError: The extra `arrow` is not installed, or `schemas` if it is needed.
+        """
+        from streamlog.client.arrow.pipeline import infer_registered
+
+        async with self._make_consumer() as consumer, self._make_admin() as admin:
+            scan = self._begin(consumer, await self._ranges(consumer))
+            return await infer_registered(scan, SchemaCache(admin), keep_invalid, threads)
 
     async def splits(self, max_records: int | None = None) -> list[Split]:
         """Divide the reading into parts that other processes can read in parallel.

@@ -853,6 +853,7 @@ class Reading:
 
     to_arrow = _waits(aio_reading.Reading.to_arrow)
     json_schema = _waits(aio_reading.Reading.json_schema)
+    value_schema = _waits(aio_reading.Reading.value_schema)
     splits = _waits(aio_reading.Reading.splits)
 
     @property

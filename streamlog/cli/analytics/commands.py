@@ -68,9 +68,11 @@ Values = Annotated[
         "--values",
         metavar="FORM",
         help="How values become columns. bytes: a single column, 'value'. json: one column "
-        "per field, with types inferred in a first pass. json:id=int64,city=string: only "
+        "per field, with types inferred in a first pass. schema: like json, and values that have "
+        "a registered schema get its fields and types. json:id=int64,city=string: only "
         "these fields, in one pass. protobuf:FILE:MESSAGE: the fields of a message, from "
-        "a file written by 'protoc --include_imports -o FILE'.",
+        "a file written by 'protoc --include_imports -o FILE'. Without this option, registered "
+        "schemas are noticed and used.",
     ),
 ]
 KeepInvalid = Annotated[
@@ -136,10 +138,10 @@ def export(
             *(["--keep-invalid"] if keep_invalid else []),
         ]
     )
-    origin = context.get_parameter_source("value_form")
-    by_default = origin is not None and origin.name == "DEFAULT"
     with partial_export(to, request, note, overwrite=overwrite, start_over=start_over) as partial:
-        work = export_topics(source, choices, file_format, partial, suggest_json=by_default)
+        work = export_topics(
+            source, choices, file_format, partial, chooses_form=_is_default(context)
+        )
         records = run(work, target)
     size_bytes = to.stat().st_size
     say(
@@ -150,6 +152,7 @@ def export(
 
 
 def query(
+    context: typer.Context,
     sql: Annotated[str, typer.Argument(metavar="SQL", help="The query, in DuckDB's dialect.")],
     start: From = "start",
     value_form: Values = "json",
@@ -176,8 +179,14 @@ def query(
     from streamlog.cli.analytics.results import print_rows
     from streamlog.tools.analytics.query import run_query
 
-    source = _source(target, start, value_form, keep_invalid)
+    source = _source(target, start, "schema" if _is_default(context) else value_form, keep_invalid)
     run(run_query(source, sql, output, functools.partial(print_rows, output=output)), target)
+
+
+def _is_default(context: typer.Context) -> bool:
+    """Return whether the user left out `--values`."""
+    origin = context.get_parameter_source("value_form")
+    return origin is not None and origin.name == "DEFAULT"
 
 
 def _source(target: Target, start: str, value_form: str, keep_invalid: bool) -> Source:

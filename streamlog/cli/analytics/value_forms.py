@@ -27,14 +27,14 @@ _TYPES: Final = {
 
 def parse_values(text: str) -> Values:
     form, _, rest = text.partition(":")
-    if text in ("bytes", "json"):
+    if text in ("bytes", "json", "schema"):
         return text
     if form == "json":
         return pa.schema(map(_field, rest.split(",")))
     if form == "protobuf" and ":" in rest:
         return _message(*rest.rsplit(":", 1))
     raise _wrong(
-        f"{text!r} is unknown; use bytes, json, json:NAME=TYPE,... or protobuf:FILE:MESSAGE"
+        f"{text!r} is unknown; use bytes, json, schema, json:NAME=TYPE,... or protobuf:FILE:MESSAGE"
     )
 
 

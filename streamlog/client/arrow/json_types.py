@@ -1,7 +1,6 @@
 """Infers the Arrow type of single JSON values in Python, and a common type for several.
 
-Types only widen: null to any type, int64 to float64, a struct by more fields, and any other
-mismatch to string. A string column accepts every value, and stores a non-string as its JSON text.
+`widening` has the rules for the common type.
 """
 
 from __future__ import annotations
@@ -11,6 +10,8 @@ from typing import Any, Final, NoReturn
 
 import pyarrow as pa
 
+from streamlog.client.arrow.widening import common, field_count, storable
+
 FIELDS_MAX: Final = 1_000
 """The most fields, including nested ones. Each field takes memory in every row, and objects that
 use ids as names would add fields without end.
@@ -19,7 +20,7 @@ DEPTH_MAX: Final = 16
 """Values that are nested deeper than this stay JSON text."""
 
 
-class _Decimal(str):
+class Digits(str):
     """A number with a fraction or an exponent, with the digits that it was written with."""
 
     __slots__ = ()
@@ -44,7 +45,7 @@ def dump(value: object, kind: pa.DataType | None) -> str:
     if isinstance(value, list):
         item = kind.value_type if isinstance(kind, pa.ListType) else None
         return f"[{','.join([dump(each, item) for each in value])}]"
-    return str(value) if isinstance(value, _Decimal) else _encode(value)
+    return str(value) if isinstance(value, Digits) else _encode(value)
 
 
 def type_of(value: object, depth: int = 0) -> pa.DataType:
@@ -56,14 +57,14 @@ def type_of(value: object, depth: int = 0) -> pa.DataType:
             return pa.bool_()
         case int() if -(2**63) <= value < 2**63:
             return pa.int64()
-        case _Decimal():
+        case Digits():
             return pa.float64()
         case dict() if depth < DEPTH_MAX:
             return pa.struct({name: type_of(each, depth + 1) for name, each in value.items()})
         case list() if depth < DEPTH_MAX:
             item = pa.null()
             for each in value:
-                item = _common(item, type_of(each, depth + 1))
+                item = common(item, type_of(each, depth + 1))
             return pa.list_(item)
         case _:
             return pa.string()
@@ -71,13 +72,13 @@ def type_of(value: object, depth: int = 0) -> pa.DataType:
 
 def widened(known: pa.StructType, found: pa.StructType) -> pa.StructType:
     """Return the type that holds both types. Raises ValueError for more than FIELDS_MAX fields."""
-    common = _common(known, found)
-    if common != known and _count(common) > FIELDS_MAX:
+    both = common(known, found)
+    if both != known and field_count(both) > FIELDS_MAX:
         raise ValueError(
             f"the JSON values have more than {FIELDS_MAX:,} different fields; name those that you"
             " need in a schema, where a string takes a whole object as JSON text"
         )
-    return common
+    return both
 
 
 def schema_of(known: pa.StructType) -> pa.Schema:
@@ -85,38 +86,11 @@ def schema_of(known: pa.StructType) -> pa.Schema:
 
     Parquet and query engines have no types for those.
     """
-    return pa.schema({field.name: _storable(field.type) for field in known})
-
-
-def _storable(kind: pa.DataType) -> pa.DataType:
-    if kind in (pa.null(), pa.struct([])):
-        return pa.string()
-    if isinstance(kind, pa.StructType):
-        return pa.struct(schema_of(kind))
-    return pa.list_(_storable(kind.value_type)) if isinstance(kind, pa.ListType) else kind
-
-
-def _common(one: pa.DataType, other: pa.DataType) -> pa.DataType:
-    if other in (one, pa.null()):
-        return one
-    if one == pa.null():
-        return other
-    if isinstance(one, pa.StructType) and isinstance(other, pa.StructType):
-        fields = _fields(one)
-        for field in other:
-            fields[field.name] = _common(fields.get(field.name, pa.null()), field.type)
-        return pa.struct(fields)
-    if isinstance(one, pa.ListType) and isinstance(other, pa.ListType):
-        return pa.list_(_common(one.value_type, other.value_type))
-    return pa.float64() if {one, other} == {pa.int64(), pa.float64()} else pa.string()
+    return pa.schema({field.name: storable(field.type) for field in known})
 
 
 def _fields(kind: pa.StructType) -> dict[str, pa.DataType]:
     return {field.name: field.type for field in kind}
-
-
-def _count(kind: pa.DataType) -> int:
-    return sum(1 + _count(kind.field(index).type) for index in range(kind.num_fields))
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -131,6 +105,6 @@ def _constant(name: str) -> NoReturn:
 
 
 _DECODER: Final = json.JSONDecoder(
-    parse_float=_Decimal, parse_constant=_constant, object_pairs_hook=_object
+    parse_float=Digits, parse_constant=_constant, object_pairs_hook=_object
 )
 _encode: Final = json.JSONEncoder(ensure_ascii=False).encode

@@ -11,16 +11,19 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import aclosing
-from typing import Final, TypeVar
+from functools import reduce
+from typing import Any, Final, TypeVar
 
 import pyarrow as pa
 
 from streamlog.client.arguments import whole_number
-from streamlog.client.arrow import json_types
+from streamlog.client.arrow import json_types, registered_values
 from streamlog.client.arrow.batches import record_batch
 from streamlog.client.arrow.json_values import infer_type
+from streamlog.client.arrow.registered_values import load_schemas, schema_ids
 from streamlog.client.arrow.values import InvalidValue, Layout
 from streamlog.client.scan import BatchSlice, Scan
+from streamlog.client.schemas.cache import SchemaCache
 
 CHUNK_BYTES: Final = 4 * 1024 * 1024
 CHUNK_RECORDS: Final = 65_536
@@ -35,11 +38,15 @@ ResultT = TypeVar("ResultT")
 
 
 async def record_batches(
-    scan: Scan, layout: Layout, threads: int | None
+    scan: Scan, layout: Layout, cache: SchemaCache, threads: int | None
 ) -> AsyncGenerator[pa.RecordBatch, None]:
     """Yield the scan as Arrow batches, at least one. Raises ClientError."""
     is_empty = True
-    async with aclosing(_map(layout.apply, scan, threads)) as batches:
+    if layout.needs_schemas:
+        converted = _with_schemas(layout, scan, cache, threads)
+    else:
+        converted = _map(layout.apply, scan, threads)
+    async with aclosing(converted) as batches:
         async for batch in batches:
             is_empty = False
             yield batch
@@ -61,6 +68,47 @@ async def infer_schema(scan: Scan, keep_invalid: bool, threads: int | None) -> p
         async for found in types:
             known = json_types.widened(known, found)
     return json_types.schema_of(known)
+
+
+async def infer_registered(
+    scan: Scan, cache: SchemaCache, keep_invalid: bool, threads: int | None
+) -> pa.Schema:
+    """Return the fields of the values' registered schemas, and those of plain JSON values.
+
+    If no value has a schema, the result is that of `infer_schema`. This raises the same errors.
+    """
+    plain = pa.struct([])
+    registered: pa.StructType | None = None
+
+    def infer(batch: pa.RecordBatch) -> tuple[pa.RecordBatch, list[int], Any]:
+        ids = schema_ids(batch["value"])
+        return batch, ids, None if ids else ([], *infer_type(batch["value"], plain))
+
+    async with aclosing(_map(infer, scan, threads)) as batches:
+        async for batch, ids, outcome in batches:
+            types, found, invalid = outcome or await asyncio.to_thread(
+                registered_values.infer_type, batch["value"], await load_schemas(cache, ids), plain
+            )
+            if invalid and not keep_invalid:
+                raise InvalidValue(batch, invalid)
+            plain = json_types.widened(plain, found)
+            if types:
+                known = pa.struct([]) if registered is None else registered
+                registered = await asyncio.to_thread(
+                    reduce, registered_values.widened, types, known
+                )
+    if registered is None:
+        return json_types.schema_of(plain)
+    return registered_values.schema_of(registered, plain)
+
+
+async def _with_schemas(
+    layout: Layout, scan: Scan, cache: SchemaCache, threads: int | None
+) -> AsyncGenerator[pa.RecordBatch, None]:
+    """Convert one batch at a time, because these values are decoded in Python, on one core."""
+    async with aclosing(_map(lambda b: (b, schema_ids(b["value"])), scan, threads)) as batches:
+        async for batch, ids in batches:
+            yield await asyncio.to_thread(layout.apply, batch, await load_schemas(cache, ids))
 
 
 async def _map(

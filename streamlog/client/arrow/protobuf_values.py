@@ -21,6 +21,8 @@ _SCALARS: Final = {
 
 Conversion = tuple[pa.DataType, Callable[[Any], object]]
 """An Arrow type, and a function that converts a protobuf value to a Python value of that type."""
+Enters = Callable[[int, int], bool]
+"""It takes a nested message's depth and its number of fields. If it refuses, the message stays bytes."""
 
 
 class ProtobufValues:
@@ -28,7 +30,7 @@ class ProtobufValues:
 
     def __init__(self, message: type[Message]) -> None:
         self._message = message
-        self._type, self._convert = _struct(message.DESCRIPTOR, ())
+        self._type, self._convert = message_conversion(message.DESCRIPTOR, lambda *_: True)
         self.schema = pa.schema(self._type)
 
     def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], dict[int, str]]:
@@ -44,10 +46,15 @@ class ProtobufValues:
         return pa.array(rows, self._type).flatten(), invalid
 
 
-def _struct(descriptor: Any, parents: tuple[str, ...]) -> Conversion:
+def message_conversion(descriptor: Any, enters: Enters) -> Conversion:
+    """Return the struct type of a message, and the function that converts a message to a row."""
+    return _struct(descriptor, (), enters)
+
+
+def _struct(descriptor: Any, parents: tuple[str, ...], enters: Enters) -> Conversion:
     types, readers = {}, []
     for field in descriptor.fields:
-        types[field.name], convert = _field(field, (*parents, descriptor.full_name))
+        types[field.name], convert = _field(field, (*parents, descriptor.full_name), enters)
         readers.append((field.name, field.has_presence, convert))
 
     def row(message: Message) -> tuple[object, ...]:
@@ -59,18 +66,19 @@ def _struct(descriptor: Any, parents: tuple[str, ...]) -> Conversion:
     return pa.struct(types), row
 
 
-def _field(field: Any, parents: tuple[str, ...]) -> Conversion:
+def _field(field: Any, parents: tuple[str, ...], enters: Enters) -> Conversion:
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
-        (key, _), (kind, convert) = (_single(each, parents) for each in field.message_type.fields)
+        parts = field.message_type.fields
+        (key, _), (kind, convert) = (_single(each, parents, enters) for each in parts)
         return pa.map_(key, kind), lambda items: [(k, convert(items[k])) for k in sorted(items)]
-    kind, convert = _single(field, parents)
+    kind, convert = _single(field, parents, enters)
     # Protobuf 6 replaces `label` by `is_repeated`.
     if field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED:
         return pa.list_(kind), lambda items: list(map(convert, items))
     return kind, convert
 
 
-def _single(field: Any, parents: tuple[str, ...]) -> Conversion:
+def _single(field: Any, parents: tuple[str, ...], enters: Enters) -> Conversion:
     if field.enum_type is not None:
         names = {each.number: each.name for each in reversed(field.enum_type.values)}
         return pa.string(), lambda number: names.get(number) or str(number)
@@ -81,7 +89,8 @@ def _single(field: Any, parents: tuple[str, ...]) -> Conversion:
         return _SCALARS.get(field.cpp_type, pa.binary()), lambda value: value
     if nested.full_name == "google.protobuf.Timestamp":
         return pa.timestamp("us", "UTC"), lambda time: time.ToMicroseconds()
-    if nested.full_name in parents or not nested.fields:
+    count = len(nested.fields)
+    if nested.full_name in parents or not count or not enters(len(parents), count):
         # Arrow has no recursive types, Parquet no empty ones.
         return pa.binary(), lambda message: message.SerializePartialToString()
-    return _struct(nested, parents)
+    return _struct(nested, parents, enters)

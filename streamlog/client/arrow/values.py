@@ -14,9 +14,10 @@ from google.protobuf.message import Message
 from streamlog.client.arrow.batches import SCHEMA
 from streamlog.client.arrow.json_values import JsonValues
 from streamlog.client.arrow.protobuf_values import ProtobufValues
+from streamlog.client.arrow.registered_values import RegisteredValues, Schemas, mark_of
 from streamlog.client.errors import RecordUndecodable
 
-Values: TypeAlias = Literal["bytes", "json"] | pa.Schema | type[Message]
+Values: TypeAlias = Literal["bytes", "json", "schema"] | pa.Schema | type[Message]
 
 _KEPT: Final = SCHEMA.remove(SCHEMA.get_field_index("value"))
 _TOMBSTONE: Final = pa.field("tombstone", pa.bool_())
@@ -44,9 +45,10 @@ class Layout:
     """The `schema` of a reading, and the conversion to it. Raises TypeError or ValueError."""
 
     def __init__(self, values: Values, keep_invalid: bool) -> None:
-        """Take the arguments of `Reading.iter_arrow`, with "json" already replaced by a schema."""
+        """Take the arguments of `Reading.iter_arrow`, with "json" or "schema" replaced by fields."""
         self._decoder = _decoder_of(values)
         self._keep_invalid = keep_invalid
+        self.needs_schemas = isinstance(self._decoder, RegisteredValues)
         self.schema = SCHEMA
         self.renamed: dict[str, str] = {}
         """The column of each field whose own name is that of a built-in column."""
@@ -57,12 +59,18 @@ class Layout:
             ours = [*_KEPT, _TOMBSTONE, *([_INVALID] if keep_invalid else [])]
             self.schema = pa.schema([*ours, *zip(names, fields.types, strict=True)])
 
-    def apply(self, batch: pa.RecordBatch) -> pa.RecordBatch:
-        """Convert a batch whose values are bytes. Any thread may call this. Raises InvalidValue."""
+    def apply(self, batch: pa.RecordBatch, schemas: Schemas | None = None) -> pa.RecordBatch:
+        """Convert a batch whose values are bytes. Any thread may call this. Raises InvalidValue.
+
+        If `needs_schemas` is set, pass the registered schemas of the batch.
+        """
         if self._decoder is None:
             return batch
         values = batch["value"]
-        fields, invalid = self._decoder.decode(values)
+        if isinstance(self._decoder, RegisteredValues):
+            fields, invalid = self._decoder.decode(values, schemas or {})
+        else:
+            fields, invalid = self._decoder.decode(values)
         ours = [*batch.select(_KEPT.names).columns, values.is_null()]
         if self._keep_invalid:
             rows = [row if row in invalid else None for row in range(len(values))]
@@ -88,14 +96,14 @@ def column_names(fields: Sequence[str], reserved: Collection[str]) -> list[str]:
     return names
 
 
-def _decoder_of(values: object) -> JsonValues | ProtobufValues | None:
+def _decoder_of(values: object) -> JsonValues | ProtobufValues | RegisteredValues | None:
     if isinstance(values, pa.Schema):
-        return JsonValues(values)
+        return RegisteredValues(values) if mark_of(values) else JsonValues(values)
     if isinstance(values, type) and issubclass(values, Message):
         return ProtobufValues(values)
     if values == "bytes":
         return None
     raise (ValueError if isinstance(values, str) else TypeError)(
-        f"values is {values!r}; allowed are 'bytes', 'json', a pyarrow.Schema for JSON and the"
-        " class of a protobuf message"
+        f"values is {values!r}; allowed are 'bytes', 'json', 'schema', a pyarrow.Schema for"
+        " JSON and the class of a protobuf message"
     )

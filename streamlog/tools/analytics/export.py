@@ -13,10 +13,14 @@ from typing import Final
 import pyarrow as pa
 import pyarrow.parquet
 
-from streamlog.client.arrow.values import Layout, Values
+from streamlog.client import Client, ClientError, SchemaUnknown, Split
+from streamlog.client.arrow.registered_values import ONLY_SCHEMAS, mark_of
+from streamlog.client.arrow.values import InvalidValue, Layout, Values
+from streamlog.client.schemas.cache import SchemaCache
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.places import TopicChoice
 from streamlog.model.text import counted
+from streamlog.schemas import InvalidPayload, split_header
 from streamlog.tools.analytics.file_formats import encode, row_groups
 from streamlog.tools.analytics.partial_export import Checkpoint, PartialExport
 from streamlog.tools.analytics.source import Source
@@ -32,12 +36,12 @@ async def export_topics(
     file_format: str,
     partial: PartialExport,
     *,
-    suggest_json: bool,
+    chooses_form: bool,
 ) -> int:
     """Export the topics, and return the number of records.
 
-    With `suggest_json`, print a note if the first value is a JSON object. Raises CommandFailed,
-    ClientError and OSError.
+    With `chooses_form`, values get columns if they all have a registered schema, and a note is
+    printed if the first value is a JSON object. Raises CommandFailed, ClientError and OSError.
     """
     state = partial.checkpoint
     if state is None or not state.result:
@@ -45,16 +49,18 @@ async def export_topics(
         async with source.connect() as client:
             if state is None:
                 splits = await source.splits(client, choices)
-                values = await source.values_of(client, splits)
+                choose = _chosen_values if chooses_form else Source.values_of
+                values = await choose(source, client, splits)
                 state = Checkpoint(partial.request, splits, _fields(values))
             else:
-                values = _resumed_values(source, state)
+                values = _resumed_values(source, state, chooses_form)
                 source.reporter.note(f"resuming after {counted(state.records, 'record')}")
             reading = client.read_splits(state.splits)
             async with aclosing(
                 reading.iter_arrow(values, keep_invalid=source.keep_invalid)
             ) as batches:
-                checked = _suggesting_json(batches, source.reporter) if suggest_json else batches
+                suggests = chooses_form and not mark_of(values)
+                checked = _suggesting_json(batches, source.reporter) if suggests else batches
                 await _append(checked, file_format, partial, state, source.reporter)
         state.result = partial.data.name
         if file_format == "parquet":
@@ -65,6 +71,40 @@ async def export_topics(
         partial.save(state)
     partial.publish(state.result)
     return state.records
+
+
+async def _chosen_values(source: Source, client: Client, splits: Sequence[Split]) -> Values:
+    """Return the fields if all values have a registered schema, and otherwise "bytes".
+
+    Binary values may begin like a header by chance, so the first value must also match its schema.
+    """
+    note = source.reporter.note
+    async with aclosing(client.read_splits(splits).iter_arrow(threads=1)) as batches:
+        values = (await anext(batches))["value"].drop_null()
+    schema_id, payload = (len(values) and split_header(values[0].as_py())) or (0, b"")
+    if not schema_id:
+        return "bytes"
+    try:
+        async with client.admin() as admin:
+            (await SchemaCache(admin).get(schema_id)).validate(payload)
+    except (SchemaUnknown, InvalidPayload):
+        return "bytes"
+    except (ClientError, ModuleNotFoundError) as error:
+        note(f"the values stay bytes, although they may have a registered schema: {error}")
+        return "bytes"
+    with suppress(InvalidValue, ValueError):
+        fields = await replace(source, values="schema").values_of(client, splits)
+        if mark_of(fields) == ONLY_SCHEMAS:
+            note(
+                "the values have a registered schema, so each field gets a column; --values bytes"
+                " exports them as they are stored"
+            )
+            return fields
+    note(
+        "the values stay bytes, because not all of them fit the columns of a registered schema;"
+        " --values schema --keep-invalid gives columns to those that do"
+    )
+    return "bytes"
 
 
 async def _suggesting_json(
@@ -88,12 +128,15 @@ def _fields(values: Values) -> str:
     return bytes(schema.serialize()).hex()
 
 
-def _resumed_values(source: Source, state: Checkpoint) -> Values:
+def _resumed_values(source: Source, state: Checkpoint, chooses_form: bool) -> Values:
     """Return the form of the values, so that a resumed export has the columns that it began with."""
-    if source.values == "json":
-        return pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(state.fields)))
+    fields = pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(state.fields)))
+    if source.needs_first_pass or (chooses_form and mark_of(fields)):
+        return fields
     if _fields(source.values) != state.fields:
-        raise CommandFailed("--values has other fields than when the export began")
+        raise CommandFailed(
+            "--values has other fields than when the export began; --start-over discards it"
+        )
     return source.values
 
 

@@ -10,7 +10,8 @@ import base64
 import json
 import math
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import date, time
+from decimal import Decimal
 from pathlib import Path
 from typing import Any, Final
 
@@ -114,6 +115,8 @@ def _cells(column: pa.ChunkedArray) -> pa.ChunkedArray:
 
 def _plain(name: str, column: pa.Array) -> list[object]:
     """Return a column as values that JSON can represent."""
+    if (kind := _without_nanoseconds(column.type)) != column.type:
+        column = column.cast(kind)
     values: list[Any] = column.to_pylist()
     if name == "headers":
         return [each and [h | text_of("value", h["value"]) for h in each] for each in values]
@@ -122,8 +125,19 @@ def _plain(name: str, column: pa.Array) -> list[object]:
     return list(map(_json_value, values))
 
 
+def _without_nanoseconds(kind: pa.DataType) -> pa.DataType:
+    """Replace timestamps in nanoseconds by integers, because Python's times cannot hold them."""
+    if pa.types.is_struct(kind):
+        return pa.struct([each.with_type(_without_nanoseconds(each.type)) for each in kind])
+    if pa.types.is_map(kind):
+        return pa.map_(kind.key_type, _without_nanoseconds(kind.item_type))
+    if pa.types.is_list(kind):
+        return pa.list_(_without_nanoseconds(kind.value_type))
+    return pa.int64() if pa.types.is_timestamp(kind) and kind.unit == "ns" else kind
+
+
 def _json_value(value: object) -> object:
-    """Convert bytes, times, NaN and infinities to strings, as protobuf's JSON does."""
+    """Convert bytes, times, decimals, NaN and infinities to strings, as protobuf's JSON does."""
     match value:
         case dict():
             return {name: _json_value(each) for name, each in value.items()}
@@ -131,8 +145,10 @@ def _json_value(value: object) -> object:
             return list(map(_json_value, value))
         case bytes():
             return base64.b64encode(value).decode()
-        case datetime():
+        case date() | time():
             return value.isoformat()
+        case Decimal():
+            return format(value, "f")
         case float() if not math.isfinite(value):
             return _json(value)
         case _:

@@ -206,7 +206,7 @@ class _Query:
         """List a topic that cannot be read, and fail only if a statement does scan it."""
         try:
             await self._register(topic)
-        except (ClientError, CommandFailed, ValueError) as error:
+        except (ClientError, CommandFailed, ModuleNotFoundError, ValueError) as error:
             failure = error
 
             def scan() -> NoReturn:
@@ -220,13 +220,13 @@ class _Query:
         """Return a topic's columns without reading all of it."""
         values: Values = self._source.values
         try:
-            if values == "json":
+            if self._source.needs_first_pass:
                 splits = await self._source.splits(self._client, [TopicChoice(topic, None)])
                 last = [replace(s, start=max(s.start, s.end - SAMPLE_RECORDS)) for s in splits]
                 values = await self._source.values_of(self._client, last)
         except InvalidValue:
             return _PLAIN
-        except (ClientError, CommandFailed, ValueError) as error:
+        except (ClientError, CommandFailed, ModuleNotFoundError, ValueError) as error:
             self._source.reporter.note(f"the fields of {topic} are not listed: {error}")
             return _PLAIN
         return Layout(values, self._source.keep_invalid).schema

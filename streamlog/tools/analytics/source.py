@@ -28,6 +28,11 @@ class Source:
     keep_invalid: bool
     reporter: Reporter
 
+    @property
+    def needs_first_pass(self) -> bool:
+        """Whether the columns depend on the records."""
+        return self.values in ("json", "schema")
+
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[Client]:
         """Yield a client. An InvalidValue becomes a CommandFailed that names the options to avoid
@@ -41,6 +46,8 @@ class Source:
                 f"{error.problem}; --keep-invalid puts such values into the column invalid_value,"
                 " --values bytes leaves all as they are"
             ) from error
+        except ModuleNotFoundError as error:  # A value has a schema, which needs an extra.
+            raise CommandFailed(str(error)) from None
 
     async def splits(self, client: Client, choices: Sequence[TopicChoice]) -> list[Split]:
         """Return one split per partition. Raises CommandFailed, ClientError and ValueError."""
@@ -63,11 +70,12 @@ class Source:
         return splits
 
     async def values_of(self, client: Client, splits: Sequence[Split]) -> Values:
-        """Return `values`, or the schema that these splits have if it is "json"."""
-        if self.values != "json":
+        """Return `values`, or the fields that these splits have if a first pass must find them."""
+        if not self.needs_first_pass:
             return self.values
         reading = client.read_splits(splits)
-        finding = asyncio.create_task(reading.json_schema(keep_invalid=self.keep_invalid))
+        find = reading.json_schema if self.values == "json" else reading.value_schema
+        finding = asyncio.create_task(find(keep_invalid=self.keep_invalid))
         try:
             with self.reporter.status() as status:
                 while not (await asyncio.wait([finding], timeout=STATUS_EVERY_S))[0]:

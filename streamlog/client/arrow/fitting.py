@@ -1,0 +1,171 @@
+"""Converts decoded Python values so that Arrow can store them in a given type.
+
+The type may be wider than the value's own, because it covers several schemas. Arrow would refuse a
+whole batch for one value that does not fit. The checks here name the field of that value instead.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from datetime import date, datetime, time
+from decimal import Context, Decimal, Inexact, InvalidOperation
+from typing import Any, Final
+
+import pyarrow as pa
+
+from streamlog.client.arrow import json_types
+from streamlog.schemas.errors import InvalidPayload, shown
+from streamlog.schemas.json_text import json_scalar
+
+Fit = Callable[[Any], object]
+"""It converts a value that is not None, or raises InvalidPayload."""
+
+_NANOS_YEARS: Final = range(1678, 2262)
+
+
+def fitter(kind: pa.DataType, *, is_plain_json: bool = False) -> Fit:
+    """Return the conversion to a type. Raises ValueError for a type that no schema gives.
+
+    Set `is_plain_json` for the results of `json_types.load`, whose numbers keep their digits.
+    """
+
+    def of(kind: pa.DataType) -> Fit:
+        if pa.types.is_struct(kind):
+            return _struct(kind, [(field.name, of(field.type)) for field in kind])
+        if pa.types.is_map(kind):
+            return _map(kind, of(kind.key_type), of(kind.item_type))
+        if pa.types.is_list(kind):
+            return _list(kind, of(kind.value_type))
+        convert = _scalar(kind, _plain_json_text if is_plain_json else _text)
+
+        def fit(value: Any) -> object:
+            try:
+                converted = convert(value)
+            except (ValueError, ArithmeticError):
+                converted = None
+            if converted is None:
+                raise _misfit(value, kind)
+            return converted
+
+        return fit
+
+    return of(kind)
+
+
+def _struct(kind: pa.DataType, fields: list[tuple[str, Fit]]) -> Fit:
+    def fit(value: Any) -> object:
+        if type(value) is not dict:
+            raise _misfit(value, kind)
+        return tuple([_inner(name, convert, value.get(name)) for name, convert in fields])
+
+    return fit
+
+
+def _map(kind: pa.DataType, fit_key: Fit, fit_item: Fit) -> Fit:
+    def fit(value: Any) -> object:
+        pairs = list(value.items()) if type(value) is dict else value
+        if type(pairs) is not list or (pairs and type(pairs[0]) is not tuple):
+            raise _misfit(value, kind)
+        return [(fit_key(key), _inner(str(key), fit_item, item)) for key, item in pairs]
+
+    return fit
+
+
+def _list(kind: pa.DataType, fit_item: Fit) -> Fit:
+    def fit(value: Any) -> object:
+        if type(value) is not list:
+            raise _misfit(value, kind)
+        return [_inner(index, fit_item, item) for index, item in enumerate(value)]
+
+    return fit
+
+
+def _inner(step: str | int, fit: Fit, value: Any) -> object:
+    try:
+        return None if value is None else fit(value)
+    except InvalidPayload as error:
+        error.path.insert(0, step)
+        raise
+
+
+def _misfit(value: object, kind: pa.DataType) -> InvalidPayload:
+    name = str(kind).partition("<")[0]
+    return InvalidPayload(f"is {shown(value)}, which a column of the type {name} cannot hold")
+
+
+def _scalar(kind: pa.DataType, text: Callable[[Any], str]) -> Callable[[Any], object]:
+    """Return a function that gives the value to store, or None if the value does not fit."""
+    if pa.types.is_integer(kind):
+        low = -(1 << kind.bit_width - 1) if pa.types.is_signed_integer(kind) else 0
+        return _integer(low, low + (1 << kind.bit_width))
+    if pa.types.is_floating(kind):
+        return lambda v: float(v) if type(v) in (float, int, json_types.Digits) else None
+    if pa.types.is_decimal(kind):
+        unit = Decimal(1).scaleb(-kind.scale)
+        exact = Context(kind.precision, traps=[Inexact, InvalidOperation])
+        return lambda v: exact.quantize(v, unit) if type(v) in (Decimal, int) else None
+    if pa.types.is_timestamp(kind) and kind.unit == "ns":
+        return _nanos
+    if kind == pa.string():
+        return lambda v: _encodable(v if type(v) is str else text(v))
+    if kind == pa.binary():
+        return lambda v: v if type(v) is bytes else v.encode() if type(v) is str else None
+    for is_kind, wanted in (
+        (pa.types.is_boolean, bool),
+        (pa.types.is_timestamp, datetime),
+        (pa.types.is_date, date),
+        (pa.types.is_time, time),
+    ):
+        if is_kind(kind):
+            return lambda v: v if type(v) is wanted else None  # The loop ends here.
+    raise ValueError(f"values with a registered schema cannot be read as the type {kind}")
+
+
+def _integer(low: int, end: int) -> Callable[[Any], object]:
+    def convert(value: Any) -> object:
+        if type(value) is float and value.is_integer():  # In JSON Schema, 1.0 is an integer.
+            value = int(value)
+        return value if type(value) is int and low <= value < end else None
+
+    return convert
+
+
+def _nanos(value: Any) -> object:
+    fits = type(value) is int or (type(value) is datetime and value.year in _NANOS_YEARS)
+    return value if fits else None
+
+
+def _encodable(text: str) -> str:
+    """Raise ValueError for half of a surrogate pair, which JSON can hold and Arrow cannot."""
+    if not text.isascii():
+        text.encode()
+    return text
+
+
+def _plain_json_text(value: object) -> str:
+    return json_types.dump(value, None)
+
+
+def _text(value: object) -> str:
+    ready = _for_json(value)
+    return ready if isinstance(ready, str) else _dumps(ready)
+
+
+def _for_json(value: object) -> object:
+    match value:
+        case dict():
+            return {name: _for_json(each) for name, each in value.items()}
+        case list() | tuple():
+            return list(map(_for_json, value))
+        case date() | time():
+            return value.isoformat()
+        case Decimal():
+            return format(value, "f")
+        case None | str() | int() | float() | bytes():
+            return json_scalar(value)
+        case _:
+            return str(value)
+
+
+_dumps: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode

@@ -1,0 +1,221 @@
+"""Decodes values that have a registered schema into typed columns.
+
+A reading may contain several schemas, and plain JSON objects between them. A first pass finds the
+type that covers them all. The resulting `pyarrow.Schema` carries a mark in its metadata, so whoever
+gets it as `values`, even in another process, looks for registered schemas too.
+
+Each batch takes three steps: `schema_ids` in a thread, `load_schemas` on the event loop, and then
+`infer_type` or `RegisteredValues.decode` in a thread. The modules that need the extra `schemas` are
+imported only once a schema has been found.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from streamlog.client.arrow import json_types, json_values
+from streamlog.client.arrow.fitting import Fit, fitter
+from streamlog.client.arrow.json_values import Invalid
+from streamlog.client.arrow.protobuf_values import Conversion
+from streamlog.client.arrow.widening import common, field_count
+from streamlog.client.errors import PermissionDenied, SchemaRejected, SchemaUnknown
+from streamlog.client.schemas.cache import RegistryAbsent, SchemaCache
+from streamlog.schemas import InvalidPayload, Schema, SchemaType, split_header
+from streamlog.schemas.header import HEADER_BYTES
+
+MISSES_MAX: Final = 100
+"""How many ids of one batch may prove useless before the higher ones are not looked up."""
+MARK: Final = b"streamlog.values"
+ONLY_SCHEMAS, ALSO_JSON = b"schema", b"schema,json"
+"""The values of the mark. They say whether the first pass also saw fields of plain JSON."""
+
+Schemas = Mapping[int, Schema | str]
+"""By id, a schema or the problem with the values that name it. Other ids count as no header."""
+
+
+def mark_of(values: object) -> bytes | None:
+    """Return the mark if `values` is a schema for values that have registered schemas."""
+    return (values.metadata or {}).get(MARK) if isinstance(values, pa.Schema) else None
+
+
+def schema_ids(values: pa.BinaryArray) -> list[int]:
+    """Return the ids that the values seem to have, in ascending order."""
+    headed = values.filter(pc.starts_with(values, "\0"))
+    headers = pc.unique(pc.binary_slice(headed, 0, HEADER_BYTES)).to_pylist()
+    return sorted(found[0] for found in map(split_header, headers) if found and found[0])
+
+
+async def load_schemas(cache: SchemaCache, ids: list[int]) -> Schemas:
+    """Fetch the schemas. Raises ClientError if the registry does not answer.
+
+    An outage must fail the reading, because `keep_invalid` would turn it into rows without fields.
+    """
+    schemas: dict[int, Schema | str] = {}
+    misses = 0
+    for schema_id in ids:
+        why = "which was not looked up, because too many other ids are unknown"
+        try:
+            if misses < MISSES_MAX or cache.has(schema_id):
+                schemas[schema_id] = await cache.get(schema_id)
+                continue
+        except RegistryAbsent:
+            return {}
+        except SchemaUnknown:
+            why = "which the registry does not have"
+        except PermissionDenied as error:
+            why = f"which you may not read ({error.message})"
+        except SchemaRejected as error:
+            why = f"which cannot be parsed ({error.message})"
+        misses += 1
+        schemas[schema_id] = f"begins with the id of schema {schema_id}, {why}"
+    return schemas
+
+
+@dataclass(slots=True)
+class _Group:
+    """The values of a batch that have one schema and, in Protobuf, one message."""
+
+    schema_id: int
+    schema: Schema
+    structure: Any
+    payloads: dict[int, bytes] = field(default_factory=dict)
+    """The payloads by row."""
+
+
+def infer_type(
+    values: pa.BinaryArray, schemas: Schemas, known: pa.StructType
+) -> tuple[list[pa.StructType], pa.StructType, Invalid]:
+    """Return the types of the values' schemas, the `known` type of plain JSON widened to hold the
+    other values, and the invalid rows. Raises ValueError for too many fields.
+    """
+    groups, plain, invalid = _sorted_out(values, schemas)
+    others = pa.array(map(plain.get, range(len(values))), pa.binary())
+    known, not_json = json_values.infer_type(others, known)
+    return [_as_row(_conversion(group)[0]) for group in groups], known, invalid | not_json
+
+
+def widened(known: pa.StructType, found: pa.StructType) -> pa.StructType:
+    """Return the type that holds both types. Raises ValueError for too many fields."""
+    from streamlog.client.arrow.schema_types import FIELDS_MAX, TooManyFields
+
+    if field_count(both := common(known, found)) > FIELDS_MAX:
+        raise TooManyFields
+    return both
+
+
+def schema_of(registered: pa.StructType, plain: pa.StructType) -> pa.Schema:
+    """Return the marked schema for the types of the registered schemas and of plain JSON."""
+    mark = ALSO_JSON if plain.num_fields else ONLY_SCHEMAS
+    return json_types.schema_of(widened(registered, plain)).with_metadata({MARK: mark})
+
+
+class RegisteredValues:
+    """Decodes the fields of a marked schema. Raises ValueError for an unsupported type."""
+
+    def __init__(self, schema: pa.Schema) -> None:
+        self.schema = pa.schema([each.with_nullable(True) for each in schema])
+        self._type = pa.struct(self.schema)
+        self._fit = fitter(self._type)
+        self._fit_json = fitter(self._type, is_plain_json=True)
+
+    def decode(self, values: pa.BinaryArray, schemas: Schemas) -> tuple[list[pa.Array], Invalid]:
+        """Return a column per field, and the invalid rows. Null and invalid values give nulls."""
+        groups, plain, invalid = _sorted_out(values, schemas)
+        rows: list[object] = [None] * len(values)
+        for group in groups:
+            own, convert = _conversion(group)
+            is_row = _as_row(own) == own
+            decoded = _decoded(group, convert, invalid)
+            if group.schema.schema_type == SchemaType.PROTOBUF:
+                if own == self._type:
+                    for row, value in decoded:
+                        rows[row] = value
+                    continue
+                messages = dict(decoded)  # Arrow turns them into the values that `fitter` takes.
+                decoded = zip(messages, pa.array(messages.values(), own).to_pylist(), strict=True)
+            for row, value in decoded:
+                rows[row] = _fitted(self._fit, value if is_row else {"value": value}, row, invalid)
+        for row, data in plain.items():
+            try:
+                rows[row] = _fitted(self._fit_json, json_types.load(data), row, invalid)
+            except (ValueError, RecursionError) as error:
+                invalid[row] = f"has no registered schema, and is not a JSON object ({error})"
+        return pa.array(rows, self._type).flatten(), invalid
+
+
+def _sorted_out(
+    values: pa.BinaryArray, schemas: Schemas
+) -> tuple[list[_Group], dict[int, bytes], Invalid]:
+    """Divide the values into groups by ascending id, values without a schema, and invalid ones."""
+    if any(isinstance(each, Schema) for each in schemas.values()):
+        from streamlog.schemas.structure import structure_of
+
+    groups: dict[tuple[int, object], _Group] = {}
+    plain: dict[int, bytes] = {}
+    invalid: Invalid = {}
+    for row, value in enumerate(values.to_pylist()):
+        if value is None:
+            continue
+        schema_id, payload = split_header(value) or (0, b"")
+        if (schema := schemas.get(schema_id)) is None:
+            plain[row] = value
+        elif isinstance(schema, str):
+            invalid[row] = schema
+        else:
+            try:
+                key = schema_id, structure_of(schema, payload)
+            except InvalidPayload as error:
+                invalid[row] = _mismatch(schema_id, error)
+                continue
+            if key not in groups:
+                groups[key] = _Group(schema_id, schema, key[1])
+            groups[key].payloads[row] = payload
+    return sorted(groups.values(), key=lambda group: group.schema_id), plain, invalid
+
+
+def _conversion(group: _Group) -> Conversion:
+    from streamlog.client.arrow.schema_types import conversion_of
+
+    return conversion_of(group.structure)
+
+
+def _as_row(kind: pa.DataType) -> pa.StructType:
+    """Return the columns for a type. A type without fields gets the single column `value`."""
+    return kind if pa.types.is_struct(kind) and kind.num_fields else pa.struct({"value": kind})
+
+
+def _decoded(group: _Group, convert: Fit, invalid: Invalid) -> Iterator[tuple[int, Any]]:
+    from streamlog.schemas.structure import message_of
+
+    schema = group.schema
+    is_protobuf = schema.schema_type == SchemaType.PROTOBUF
+    for row, payload in group.payloads.items():
+        try:
+            if is_protobuf:
+                yield row, convert(message_of(schema, payload))
+            else:
+                yield row, schema.decode(payload, native=True)
+        except ValueError as error:
+            invalid[row] = _mismatch(group.schema_id, error)
+
+
+def _fitted(fit: Fit, value: object, row: int, invalid: Invalid) -> object:
+    try:
+        return None if value is None else fit(value)
+    except InvalidPayload as error:
+        invalid[row] = f"does not fit the columns ({_clause(error)})"
+        return None
+
+
+def _mismatch(schema_id: int, error: ValueError) -> str:
+    return f"does not match schema {schema_id} ({_clause(error)})"
+
+
+def _clause(error: ValueError) -> str:
+    text = str(error).removesuffix(".")
+    return text[:1].lower() + text[1:]

@@ -1,0 +1,222 @@
+"""Derives Arrow types from Avro types, JSON Schemas and Protobuf messages.
+
+Arrow has no recursive types, and few engines read its unions. So the alternatives of a union get
+their common type, and a type that contains itself is cut off at the repetition.
+
+A small schema can describe a huge type, because it may use a definition many times. Such a type is
+cut off at the greatest depth at which it has at most FIELDS_MAX fields. What is cut off becomes JSON
+text, or bytes in Protobuf.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import lru_cache, reduce
+from typing import Any, Final
+
+import pyarrow as pa
+
+from streamlog.client.arrow.json_types import DEPTH_MAX
+from streamlog.client.arrow.protobuf_values import Conversion, message_conversion
+from streamlog.client.arrow.widening import common, decimal, field_count
+from streamlog.schemas.avro.logical import logical_type
+from streamlog.schemas.avro.types import Type
+from streamlog.schemas.json_schema.nodes import ALL_KINDS, ANYTHING, Node
+from streamlog.schemas.limits import Budget, LimitExceeded
+
+FIELDS_MAX: Final = 2_000
+"""The most fields of a reading, including nested ones. Each field takes memory in every row."""
+STEPS_MAX: Final = 20_000
+"""The steps of deriving one type at one depth."""
+
+_AVRO: Final = {
+    "null": pa.null(),
+    "boolean": pa.bool_(),
+    "int": pa.int32(),
+    "long": pa.int64(),
+    "float": pa.float32(),
+    "double": pa.float64(),
+    "string": pa.string(),
+    "enum": pa.string(),
+    "bytes": pa.binary(),
+    "fixed": pa.binary(),
+    "uuid": pa.string(),
+    "date": pa.date32(),
+    "time-millis": pa.time32("ms"),
+    "time-micros": pa.time64("us"),
+    "timestamp-millis": pa.timestamp("ms", "UTC"),
+    "timestamp-micros": pa.timestamp("us", "UTC"),
+    "timestamp-nanos": pa.timestamp("ns", "UTC"),
+    "local-timestamp-millis": pa.timestamp("ms"),
+    "local-timestamp-micros": pa.timestamp("us"),
+    "local-timestamp-nanos": pa.timestamp("ns"),
+}
+_NANOS: Final = ("timestamp-nanos", "local-timestamp-nanos")
+_JSON: Final = {
+    "null": pa.null(),
+    "boolean": pa.bool_(),
+    "integer": pa.int64(),
+    "number": pa.float64(),
+    "string": pa.string(),
+}
+_JSON_KINDS: Final = {
+    type(None): "null",
+    bool: "boolean",
+    int: "integer",
+    float: "number",
+    str: "string",
+    list: "array",
+    dict: "object",
+}
+
+
+class TooManyFields(ValueError):
+    """The schemas have more fields than a reading may have."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            f"the schemas of the values have more than {FIELDS_MAX:,} fields, or are too complex;"
+            " read the values as bytes, or read a shorter range that has fewer schemas"
+        )
+
+
+@lru_cache(maxsize=64)
+def conversion_of(structure: Any) -> Conversion:
+    """Return the type for a result of `structure_of`. Raises TooManyFields.
+
+    The function that comes with the type converts a Protobuf message. For the other formats, it
+    returns its argument.
+    """
+    best = _at_depth(structure, DEPTH_MAX)
+    if best is None:
+        for depth_max in range(1, DEPTH_MAX):  # Shallow attempts are cheap, so they come first.
+            if (deeper := _at_depth(structure, depth_max)) is None:
+                break
+            best = deeper
+    if best is None:
+        raise TooManyFields
+    return best
+
+
+def _at_depth(structure: Any, depth_max: int) -> Conversion | None:
+    """Return the type that is cut off at this depth, or None if it is too large."""
+    walk = _Walk(depth_max)
+    found: Conversion
+    try:
+        if isinstance(structure, Type):
+            found = walk.avro(structure, ()), lambda value: value
+        elif isinstance(structure, Node):
+            found = walk.json([structure], ()), lambda value: value
+        else:
+            found = message_conversion(structure, walk.enters)
+    except (LimitExceeded, RecursionError):
+        return None
+    return found if field_count(found[0]) <= FIELDS_MAX else None
+
+
+class _Walk:
+    """One attempt to derive a type. `parents` identifies the enclosing types, outermost first."""
+
+    def __init__(self, depth_max: int) -> None:
+        self._depth_max = depth_max
+        self._budget = Budget(STEPS_MAX)
+
+    def enters(self, depth: int, fields: int) -> bool:
+        """Return whether a nested type gets its own fields. Raises LimitExceeded."""
+        self._budget.spend(1 + fields * (depth < self._depth_max))
+        return depth < self._depth_max
+
+    def avro(self, node: Type, parents: tuple[Type, ...]) -> pa.DataType:
+        self._budget.spend()
+        if node.kind == "union":
+            return _common(self.avro(branch, parents) for branch in node.children)
+        if node.kind in _AVRO:
+            return _avro_scalar(node)
+        if node in parents or not self.enters(len(parents), len(node.fields)):
+            return pa.string()
+        parents = (*parents, node)
+        if node.kind == "record":
+            return pa.struct({name: self.avro(f.type, parents) for name, f in node.fields.items()})
+        item = self.avro(node.children[0], parents)
+        return pa.list_(item) if node.kind == "array" else pa.map_(pa.string(), item)
+
+    def json(self, nodes: list[Node], parents: tuple[frozenset[Node], ...]) -> pa.DataType:
+        """Return the type of the values that match all the nodes."""
+        if frozenset(nodes) in parents:
+            return pa.string()
+        return self._json_choices([], nodes, (*parents, frozenset(nodes)))
+
+    def _json_choices(
+        self, known: list[Node], nodes: list[Node], parents: tuple[frozenset[Node], ...]
+    ) -> pa.DataType:
+        """Combine each alternative of the `nodes` with the `known` ones, whose choices are made."""
+        added = list(dict.fromkeys(nodes))
+        seen = set(added)
+        for node in added:
+            self._budget.spend(1 + len(node.all_of) + len(known) // 8)
+            added += [part for part in node.all_of if part not in seen]
+            seen.update(node.all_of)
+        branches = [each for node in added for each in (*node.any_of, *node.one_of)]
+        if not branches and any(node.condition or node.dependent_schemas for node in added):
+            branches.append(ANYTHING)  # Perhaps none of the following applies.
+        for node in added:
+            branches += [*(node.condition or ())[1:], *node.dependent_schemas.values()]
+        if not branches:
+            return self._json_type([*known, *added], parents)
+        return _common(self._json_choices([*known, *added], [b], parents) for b in branches)
+
+    def _json_type(self, nodes: list[Node], parents: tuple[frozenset[Node], ...]) -> pa.DataType:
+        kinds = ALL_KINDS.intersection(*map(_json_kinds, nodes))
+        if kinds == ALL_KINDS:  # A schema that lists properties but no type means an object.
+            kinds = kinds if not any(node.properties for node in nodes) else frozenset(["object"])
+        if kinds == ALL_KINDS:
+            return pa.string()
+        builders: dict[str, Callable[..., pa.DataType]] = {
+            "array": self._json_array,
+            "object": self._json_object,
+        }
+        return _common(
+            _JSON[kind] if kind in _JSON else builders[kind](nodes, parents)
+            for kind in sorted(kinds)
+        )
+
+    def _json_array(self, nodes: list[Node], parents: tuple[frozenset[Node], ...]) -> pa.DataType:
+        if not self.enters(len(parents) - 1, 1):
+            return pa.string()
+        others = [node.other_items for node in nodes if node.other_items]
+        choices = [*([item] for node in nodes for item in node.prefix_items), others]
+        return pa.list_(_common(self.json(choice, parents) for choice in choices))
+
+    def _json_object(self, nodes: list[Node], parents: tuple[frozenset[Node], ...]) -> pa.DataType:
+        properties: dict[str, list[Node]] = {}
+        for node in nodes:
+            self._budget.spend(len(node.properties) // 8)
+            for name, child in node.properties.items():
+                properties.setdefault(name, []).append(child)
+        if not self.enters(len(parents) - 1, len(properties)):
+            return pa.string()
+        others = [node.other_properties for node in nodes if node.other_properties]
+        is_map = not properties and not any(node.pattern_properties for node in nodes)
+        if is_map and others and all(node.kinds for node in others) and others != [ANYTHING]:
+            return pa.map_(pa.string(), self.json(others, parents))
+        return pa.struct({name: self.json(each, parents) for name, each in properties.items()})
+
+
+def _common(kinds: Iterable[pa.DataType]) -> pa.DataType:
+    return reduce(common, kinds, pa.null())
+
+
+def _avro_scalar(node: Type) -> pa.DataType:
+    logical = logical_type(node)
+    if logical == "decimal":
+        return decimal(node.properties["precision"], node.properties.get("scale", 0))
+    if node.kind == "long" and node.properties.get("logicalType") in _NANOS:
+        logical = node.properties["logicalType"]  # Python has no such type, but Arrow has.
+    return _AVRO[logical or node.kind]
+
+
+def _json_kinds(node: Node) -> frozenset[str]:
+    if node.values is None or node.kinds != ALL_KINDS:
+        return node.kinds
+    kinds = {_JSON_KINDS[type(value)] for value in node.values.values()}
+    return frozenset([*kinds, "integer"] if "number" in kinds else kinds)

@@ -1,0 +1,72 @@
+"""Finds the Arrow type that holds the values of two types.
+
+Types only widen: null to any type, a number to a larger one, a struct by more fields, and any other
+mismatch to string. A string column accepts every value, and stores a nested one as its JSON text.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import pyarrow as pa
+
+DECIMAL_DIGITS_MAX: Final = 38
+"""Query engines have no longer decimals."""
+_UNITS: Final = ("s", "ms", "us", "ns")
+_INTEGER_DIGITS: Final = 20
+
+
+def common(one: pa.DataType, other: pa.DataType) -> pa.DataType:
+    """Return the narrowest type that holds both types."""
+    if other in (one, pa.null()):
+        return one
+    if one == pa.null():
+        return other
+    if pa.types.is_struct(one) and pa.types.is_struct(other):
+        fields = {field.name: field.type for field in one}
+        for field in other:
+            fields[field.name] = common(fields.get(field.name, pa.null()), field.type)
+        return pa.struct(fields)
+    if pa.types.is_map(one) and pa.types.is_map(other):
+        return pa.map_(common(one.key_type, other.key_type), common(one.item_type, other.item_type))
+    if pa.types.is_list(one) and pa.types.is_list(other):
+        return pa.list_(common(one.value_type, other.value_type))
+    return _common_scalar(one, other)
+
+
+def storable(kind: pa.DataType) -> pa.DataType:
+    """Replace null and structs without fields by string, because Parquet has no such types."""
+    if kind in (pa.null(), pa.struct([])):
+        return pa.string()
+    if pa.types.is_struct(kind):
+        return pa.struct({field.name: storable(field.type) for field in kind})
+    if pa.types.is_map(kind):
+        return pa.map_(kind.key_type, storable(kind.item_type))
+    return pa.list_(storable(kind.value_type)) if pa.types.is_list(kind) else kind
+
+
+def field_count(kind: pa.DataType) -> int:
+    """Return the number of fields in a type, including the nested ones."""
+    return sum(1 + field_count(kind.field(index).type) for index in range(kind.num_fields))
+
+
+def decimal(precision: int, scale: int) -> pa.DataType:
+    """Return a decimal type, or string if it has too many digits."""
+    return pa.decimal128(precision, scale) if precision <= DECIMAL_DIGITS_MAX else pa.string()
+
+
+def _common_scalar(one: pa.DataType, other: pa.DataType) -> pa.DataType:
+    both, types = (one, other), pa.types
+    if all(map(types.is_integer, both)):
+        if all(map(types.is_unsigned_integer, both)):
+            return pa.uint64()
+        return decimal(_INTEGER_DIGITS, 0) if pa.uint64() in both else pa.int64()
+    if all(types.is_integer(each) or types.is_floating(each) for each in both):
+        return pa.float64()
+    if all(types.is_integer(each) or types.is_decimal(each) for each in both):
+        scale = max(each.scale for each in both if types.is_decimal(each))
+        digits = (k.precision - k.scale if types.is_decimal(k) else _INTEGER_DIGITS for k in both)
+        return decimal(max(digits) + scale, scale)
+    if all(map(types.is_time, both)) or (all(map(types.is_timestamp, both)) and one.tz == other.tz):
+        return max(both, key=lambda each: _UNITS.index(each.unit))
+    return pa.binary() if {one, other} == {pa.string(), pa.binary()} else pa.string()

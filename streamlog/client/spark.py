@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import datetime
 from functools import cached_property, partial
 from typing import Any, Final
@@ -42,8 +42,12 @@ from pyspark.sql.streaming.datasource import (
 from pyspark.sql.types import StructType
 
 from streamlog.client.arrow.batches import SCHEMA
+from streamlog.client.arrow.values import Layout, Values
+from streamlog.client.arrow.widening import with_leaves
 
 RECORDS_PER_TASK: Final = 5_000_000
+SAMPLE_OFFSETS: Final = 1_000
+"""A query that starts at "latest" takes its columns from the end of each partition."""
 LOSSES_SHOWN_MAX: Final = 5
 _OPTIONS: Final = (
     "bootstrap",
@@ -52,6 +56,8 @@ _OPTIONS: Final = (
     "start",
     "maxRecordsPerPartition",
     "failOnDataLoss",
+    "values",
+    "keepInvalid",
 )
 _SECURITY: Final = {
     "caFile": "ca_file",
@@ -71,8 +77,8 @@ Offset = dict[str, Any]
 class StreamlogDataSource(DataSource):
     """The Spark data source for the format "streamlog".
 
-    Its columns are `topic`, `partition`, `offset`, `timestamp`, `key`, `value` and `headers`. It
-    takes these options:
+    By default its columns are `topic`, `partition`, `offset`, `timestamp`, `key`, `value` and
+    `headers`. It takes these options:
 
     - `bootstrap` (required): The addresses of one or more nodes, as "host:port,host:port".
     - `topics`: Topic names, separated by commas. You can also pass them to `load`.
@@ -85,6 +91,11 @@ class StreamlogDataSource(DataSource):
     - `maxRecordsPerPartition`: The most records that one task reads (default 5,000,000).
     - `failOnDataLoss`: If "true" (the default), the query fails when records were deleted before it
       read them. If "false", it skips them with a warning.
+    - `values`: "bytes" (the default) gives the column `value`. "schema" replaces it by the fields
+      of the values' registered schemas and of plain JSON objects. The driver reads the existing
+      records once to find these columns.
+    - `keepInvalid`: If "true", a value that cannot be decoded goes into the column `invalid_value`.
+      By default it fails the query.
     - `caFile`, `tls`, `certFile`, `keyFile`, `user`, `passwordFile`, `tokenFile`: The settings of
       `Security`. The driver and every executor read the files. Without any of these options, each
       process uses its own `STREAMLOG_*` variables.
@@ -99,14 +110,26 @@ class StreamlogDataSource(DataSource):
         ```
     """
 
+    _values: Values = "bytes"
+    """The form of the values. Spark pickles the data source after it has called `schema`."""
+
     @classmethod
     def name(cls) -> str:
         """Return "streamlog", the name to pass to `format`."""
         return "streamlog"
 
     def schema(self) -> StructType:
-        """Return the fixed columns of the data source."""
-        return from_arrow_schema(SCHEMA)
+        """Return the columns of the data source.
+
+        Raises:
+            ValueError: An option is unknown, missing or invalid.
+            ClientError: The option `values` is "schema", and the records cannot be read.
+        """
+        if self.options.get("values", "bytes") == "bytes":
+            return from_arrow_schema(SCHEMA)
+        options = _Options(self.options, "end", "maxOffsetsPerTrigger")
+        self._values = options.find_fields()
+        return from_arrow_schema(options.columns(self._values), prefer_timestamp_ntz=True)
 
     def reader(self, schema: StructType) -> DataSourceReader:
         """Create the reader for a batch query. Spark calls this.
@@ -117,7 +140,7 @@ class StreamlogDataSource(DataSource):
         Raises:
             ValueError: An option is unknown, missing or invalid, or the columns differ.
         """
-        return _BatchReader(self.options, schema, "end")
+        return _BatchReader(self.options, schema, self._values, "end")
 
     def streamReader(self, schema: StructType) -> DataSourceStreamReader:
         """Create the reader for a streaming query. Spark calls this.
@@ -128,30 +151,27 @@ class StreamlogDataSource(DataSource):
         Raises:
             ValueError: An option is unknown, missing or invalid, or the columns differ.
         """
-        return _StreamReader(self.options, schema, "maxOffsetsPerTrigger")
+        return _StreamReader(self.options, schema, self._values, "maxOffsetsPerTrigger")
 
 
-class _Reader:
-    """Parses the options, and reads a split inside a task. Raises ValueError for a bad option."""
+class _Options:
+    """Parses the options, and finds the columns. Raises ValueError for a bad option."""
 
-    def __init__(self, options: Mapping[str, str], schema: StructType, own_option: str) -> None:
-        allowed = (*_OPTIONS, own_option, *_SECURITY)
+    def __init__(self, options: Mapping[str, str], *own_options: str) -> None:
+        allowed = (*_OPTIONS, *own_options, *_SECURITY)
         if unknown := {*map(str.lower, options)} - {*map(str.lower, allowed), "path"}:
             raise ValueError(
                 f"there is no option {min(unknown)!r}; allowed are {', '.join(allowed)}"
             )
         if "bootstrap" not in options:
             raise ValueError("the option bootstrap is missing; give host:port of some nodes")
-        if schema.names != SCHEMA.names:
-            raise ValueError("the columns are fixed; give your schema to from_json, for the value")
-        fails = options.get("failOnDataLoss", "true").lower()
-        if fails not in ("true", "false"):
-            raise ValueError(f"failOnDataLoss is {fails!r}; allowed are true and false")
-        self._fails_on_loss = fails == "true"
+        if (form := options.get("values", "bytes")) not in ("bytes", "schema"):
+            raise ValueError(f"values is {form!r}; allowed are bytes and schema")
+        self._fails_on_loss = _flag(options, "failOnDataLoss", "true")
+        self._keep_invalid = _flag(options, "keepInvalid", "false")
         texts = {name: options[option] for option, name in _SECURITY.items() if option in options}
         security = Security(**arguments_of(texts)) if texts else None
         self._connect = partial(Client, options["bootstrap"], client_id="spark", security=security)
-        self._schema = to_arrow_schema(schema, timezone="UTC")
         names = f"{options.get('topics', '')},{options.get('path', '')}"
         self._range = Range(
             tuple(names.replace(",", " ").split()),
@@ -168,6 +188,38 @@ class _Reader:
             wanted.topics, pattern=wanted.pattern, start=start, end=wanted.end
         ).splits()
 
+    def find_fields(self) -> pa.Schema:
+        """Read the existing values, and return their fields with types that Spark has."""
+        with self._connect() as client:
+            splits = self._splits(client, self._range.start)
+            if self._range.start == "now":
+                logs = self._splits(client, "earliest")
+                splits = [replace(s, start=max(s.start, s.end - SAMPLE_OFFSETS)) for s in logs]
+            reading = client.read_splits(splits, below_start="earliest")
+            fields = reading.value_schema(keep_invalid=self._keep_invalid)
+        if not fields.names:
+            raise ValueError(
+                "values is schema, but the topics have no value with fields to take the columns"
+                " from; write a record first, or use values=bytes"
+            )
+        return pa.schema(with_leaves(pa.struct(fields), _spark_type), fields.metadata)
+
+    def columns(self, values: Values) -> pa.Schema:
+        return Layout(values, self._keep_invalid).schema
+
+
+class _Reader(_Options):
+    """Reads a split inside a task. Raises ValueError for a bad option, or for other columns."""
+
+    def __init__(
+        self, options: Mapping[str, str], schema: StructType, values: Values, own_option: str
+    ) -> None:
+        super().__init__(options, own_option)
+        if schema.names != self.columns(values).names:
+            raise ValueError("the columns are fixed; give your schema to from_json, for the value")
+        self._values = values
+        self._schema = to_arrow_schema(schema, timezone="UTC")
+
     def _tasks(self, splits: list[Split]) -> list[InputPartition]:
         return [
             InputPartition(part)
@@ -177,13 +229,15 @@ class _Reader:
         ]
 
     def read(self, partition: InputPartition | None) -> Iterator[pa.RecordBatch]:
-        if partition is None:  # Spark makes one task when none was planned
+        if partition is None or partition.value is None:  # Spark makes one if none was planned.
             return
         with self._connect() as client:
             below_start = "error" if self._fails_on_loss else "earliest"
             reading = client.read_splits(partition.value, below_start=below_start)
             try:
-                for batch in reading.iter_arrow(threads=1):
+                for batch in reading.iter_arrow(
+                    self._values, keep_invalid=self._keep_invalid, threads=1
+                ):
                     yield batch.cast(self._schema)
             except (OffsetOutOfRange, TopicUnknown) as error:
                 if self._fails_on_loss:
@@ -240,6 +294,22 @@ class _StreamReader(_Reader, DataSourceStreamReader, SupportsTriggerAvailableNow
 
 def _position(offset: Offset) -> list[Split]:
     return [Split(**split) for split in offset.get("splits", ())]
+
+
+def _spark_type(kind: pa.DataType) -> pa.DataType:
+    """Replace the types that Spark lacks: unsigned integers, times of day and nanoseconds."""
+    if pa.types.is_timestamp(kind):
+        return pa.int64() if kind.unit == "ns" else pa.timestamp("us", kind.tz)
+    if pa.types.is_time(kind):
+        return pa.string()
+    return {pa.uint32(): pa.int64(), pa.uint64(): pa.decimal128(20)}.get(kind, kind)
+
+
+def _flag(options: Mapping[str, str], name: str, default: str) -> bool:
+    text = options.get(name, default).lower()
+    if text not in ("true", "false"):
+        raise ValueError(f"{name} is {text!r}; allowed are true and false")
+    return text == "true"
 
 
 def _count(options: Mapping[str, str], name: str) -> int | None:

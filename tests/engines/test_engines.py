@@ -1,15 +1,17 @@
 """The Spark data source, and the examples for Polars, pandas, Dask and Spark."""
 
 import asyncio
+import json
 from pathlib import Path
 
 import pytest
 from pyspark.errors import StreamingQueryException
 from pyspark.sql.datasource import CaseInsensitiveDict
 
-from streamlog.client import Acl, Operation, ResourceType, Security
+from streamlog.client import Acl, Operation, ResourceType, SchemaDefinition, Security
 from streamlog.client.spark import StreamlogDataSource
 from streamlog.client.sync import Client
+from streamlog.schemas import join_header, parse
 from streamlog.tools.local_cluster import LocalCluster
 from tests.integration.test_examples import EVERYWHERE, compiled, pieces
 from tests.support.processes.node_processes import until
@@ -60,6 +62,37 @@ def test_a_batch_query_has_a_task_for_each_split(spark, bootstrap, client, topic
     expected = client.read(topic).to_arrow().sort_by(order).to_pylist()
     assert frame.toArrow().sort_by(order).to_pylist() == expected
     assert load(end="2020-01-01T00:00Z").count() == 0
+
+
+def test_values_with_a_schema_become_columns(spark, stream, bootstrap, client, topic, tmp_path):
+    """Both schemas have types that Spark lacks."""
+    fields = [
+        {"name": "offset", "type": "int"},
+        {"name": "clock", "type": {"type": "int", "logicalType": "time-millis"}},
+        {"name": "local", "type": {"type": "long", "logicalType": "local-timestamp-millis"}},
+    ]
+    written = {
+        "AVRO": (
+            json.dumps({"type": "record", "name": "R", "fields": fields}),
+            {"offset": 7, "clock": "01:02:03", "local": "2030-01-31T12:00:00"},
+        ),
+        "PROTOBUF": (
+            'syntax = "proto3"; message R { map<uint32, uint64> big = 1; }',
+            {"big": {1: 2**64 - 1}},
+        ),
+    }
+    for schema_type, (text, value) in written.items():
+        added = client.admin().register_schema(schema_type, SchemaDefinition(text, schema_type))
+        payload = parse(schema_type, text).encode(value)
+        client.producer().send(topic, join_header(added.schema_id, payload), partition=0)
+    client.producer().send(topic, b"text", partition=0)
+    options = {"values": "schema", "keepInvalid": "true"}
+    rows = spark.read.load(topic, "streamlog", bootstrap=bootstrap, **options).collect()
+    avro, protobuf, text_row = rows
+    assert (avro.value_offset, avro.clock, avro.local.hour) == (7, "01:02:03", 12)
+    assert (protobuf.big, text_row.invalid_value) == ({1: 2**64 - 1}, b"text")
+    stream(**options)
+    assert spark.read.parquet(str(tmp_path / "out")).sort("offset").collect() == rows
 
 
 def test_each_record_once_over_restarts(spark, stream, client, topic, tmp_path):

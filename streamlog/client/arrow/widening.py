@@ -6,6 +6,7 @@ mismatch to string. A string column accepts every value, and stores a nested one
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 import pyarrow as pa
@@ -36,13 +37,19 @@ def common(one: pa.DataType, other: pa.DataType) -> pa.DataType:
 
 def storable(kind: pa.DataType) -> pa.DataType:
     """Replace null and structs without fields by string, because Parquet has no such types."""
-    if kind in (pa.null(), pa.struct([])):
-        return pa.string()
-    if pa.types.is_struct(kind):
-        return pa.struct({field.name: storable(field.type) for field in kind})
+    empty = (pa.null(), pa.struct([]))
+    return with_leaves(kind, lambda leaf: pa.string() if leaf in empty else leaf)
+
+
+def with_leaves(kind: pa.DataType, replace: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
+    """Return a type in which `replace` has been applied to each part that has no fields."""
+    if not kind.num_fields:
+        return replace(kind)
     if pa.types.is_map(kind):
-        return pa.map_(kind.key_type, storable(kind.item_type))
-    return pa.list_(storable(kind.value_type)) if pa.types.is_list(kind) else kind
+        return pa.map_(replace(kind.key_type), with_leaves(kind.item_type, replace))
+    if pa.types.is_list(kind):
+        return pa.list_(with_leaves(kind.value_type, replace))
+    return pa.struct({field.name: with_leaves(field.type, replace) for field in kind})
 
 
 def field_count(kind: pa.DataType) -> int:

@@ -21,6 +21,7 @@ import pyarrow.csv
 
 from streamlog.client.arrow.batches import SCHEMA
 from streamlog.client.arrow.values import column_names
+from streamlog.client.arrow.widening import with_leaves
 from streamlog.model.csv_escaping import FORMULA, NUMBER, TEXT_MARK, csv_cell
 from streamlog.model.text import text_of
 
@@ -115,7 +116,7 @@ def _cells(column: pa.ChunkedArray) -> pa.ChunkedArray:
 
 def _plain(name: str, column: pa.Array) -> list[object]:
     """Return a column as values that JSON can represent."""
-    if (kind := _without_nanoseconds(column.type)) != column.type:
+    if (kind := with_leaves(column.type, _without_nanoseconds)) != column.type:
         column = column.cast(kind)
     values: list[Any] = column.to_pylist()
     if name == "headers":
@@ -127,12 +128,6 @@ def _plain(name: str, column: pa.Array) -> list[object]:
 
 def _without_nanoseconds(kind: pa.DataType) -> pa.DataType:
     """Replace timestamps in nanoseconds by integers, because Python's times cannot hold them."""
-    if pa.types.is_struct(kind):
-        return pa.struct([each.with_type(_without_nanoseconds(each.type)) for each in kind])
-    if pa.types.is_map(kind):
-        return pa.map_(kind.key_type, _without_nanoseconds(kind.item_type))
-    if pa.types.is_list(kind):
-        return pa.list_(_without_nanoseconds(kind.value_type))
     return pa.int64() if pa.types.is_timestamp(kind) and kind.unit == "ns" else kind
 
 

@@ -116,6 +116,21 @@ async def test_the_forms_of_a_functions_result(world):
 
 
 @simulated
+async def test_a_pipeline_reads_an_aborted_batch_again(world):
+    await world.feed(range(4))
+    client, calls = world.user(), []
+
+    def function(record):
+        calls.append(record)
+        client.lose["StageOffsets"] = "request" if len(calls) == 1 else None
+        return record.value
+
+    pipeline = client.pipeline("in", "out", function, group="pay", max_records=1)
+    await run_until(world, [pipeline], [2, 2])
+    assert (len(calls), await world.values()) == (5, [b"0", b"1", b"2", b"3"])
+
+
+@simulated
 async def test_an_instance_that_starts_again_aborts_what_it_left_open(world):
     await world.feed(range(4))
     dead = world.user("dead")

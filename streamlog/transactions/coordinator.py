@@ -38,6 +38,8 @@ from streamlog.transactions.state import Entry, Phase, Producer, Record, State
 
 MARKER_WAIT_S: Final = 2.0
 """How long a request waits for the markers of its id's last transaction."""
+COMPLETE_AFTER_S: Final = 0.05
+"""If the id's next transaction begins within this time, its record replaces the Complete."""
 RETRY_S: Final = 0.2
 EXPIRE_CHECK_MS: Final = 600_000
 EXPIRED_AT_ONCE: Final = 500
@@ -143,7 +145,8 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
             leading, entry = self.leading(), self.state.get(name)
             if entry is not None and entry.producer == producer:
                 leading.connected_ms[name] = connected_ms
-        return cast("int", await self._run(Add(name, self._now_ms(), producer, partitions, groups)))
+        command = Add(name, self._now_ms(), producer, partitions, groups, self._marked_serial(name))
+        return cast("int", await self._run(command))
 
     async def confirm(
         self,
@@ -169,18 +172,31 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
 
         Unless a partition is slow, readers see the outcome by the time this returns.
         """
-        ended = await self._run(End(name, self._now_ms(), producer, commit, new_epoch))
+        marked = self._marked_serial(name)
+        ended = await self._run(
+            End(name, self._now_ms(), producer, commit, new_epoch, marked_serial=marked)
+        )
         await self._until_marked(name)
         return cast("Producer", ended)
 
     # Requests of operators.
+
+    async def inspect(self) -> State:
+        """Return the current state, in which a transaction whose markers are stored has ended."""
+        delayed = [
+            self._run(Complete(name, self._now_ms(), active.serial))
+            for name, active in self.leading().active.items()
+            if active.is_marked.is_set()
+        ]
+        await asyncio.gather(*delayed, return_exceptions=True)  # Their own tasks try again.
+        return await self.read(lambda state: state)
 
     async def interrupt(self, name: str, producer_id: int, serial: int) -> Phase | None:
         """Abort a transaction if it is running, and return its phase, or None if it is not known.
 
         Raises INVALID_TRANSACTION_STATE if it is being committed.
         """
-        entry = await self.read(lambda state: state.get(name))
+        entry = (await self.inspect()).get(name)
         if entry is not None and entry.is_about(producer_id, serial) and entry.phase is Phase.OPEN:
             entry = cast("Entry | None", await self._run(Interrupt(name, self._now_ms(), serial)))
         if entry is None or not entry.is_about(producer_id, serial):
@@ -245,8 +261,8 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         assert entry is not None
         self._count(entry)
         await self._send_markers(entry)
-        # Requests that wake up here are decided after the next command, and share its fsync.
         active.is_marked.set()
+        await asyncio.sleep(COMPLETE_AFTER_S)  # The next transaction cancels this task.
         await self._insist(Complete(name, self._now_ms(), active.serial))
 
     def _count(self, entry: Entry) -> None:
@@ -298,6 +314,11 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         if active is None or not active.is_decided.is_set():
             return True
         return await _is_set_within(active.is_marked, MARKER_WAIT_S)
+
+    def _marked_serial(self, name: str) -> int | None:
+        """Return the serial of the id's ending transaction if all its markers are stored."""
+        active = None if self._lead is None else self._lead.active.get(name)
+        return active.serial if active is not None and active.is_marked.is_set() else None
 
     async def _require_marked(self, name: str) -> None:
         if not await self._until_marked(name):

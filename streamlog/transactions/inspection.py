@@ -177,7 +177,7 @@ class Inspection(Forwarding[TransactionCoordinator]):
     # Answers to other nodes.
 
     async def _serve_entries(self, at: Partition, request: pb.EntriesRequest) -> pb.EntriesResponse:
-        state, response = await self._coordinator(at).read(lambda each: each), pb.EntriesResponse()
+        state, response = await self._coordinator(at).inspect(), pb.EntriesResponse()
         for entry in filter(None, map(state.get, request.transactional_ids)):
             mapping.entry_to_proto(entry, response.entries.add())
         return response
@@ -185,7 +185,7 @@ class Inspection(Forwarding[TransactionCoordinator]):
     async def _serve_page(
         self, at: Partition, request: pb.PageRequest, owner: Owner | None
     ) -> pb.PageResponse:
-        buckets = await self._coordinator(at).read(lambda state: state.buckets)
+        buckets = (await self._coordinator(at).inspect()).buckets
         response, now_ms = pb.PageResponse(), self._clock.wall_ms()
         kind = ResourceType.TRANSACTIONAL_ID
         for number in range(request.bucket, len(buckets)):

@@ -64,6 +64,8 @@ class Add(_Command):
     producer: Producer
     partitions: Sequence[tuple[int, int]]
     groups: Sequence[str]
+    marked_serial: int | None = None
+    """All markers of this transaction are stored, so it needs no Complete before this command."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,8 @@ class End(_Command):
     new_epoch: bool
     """Whether each transaction has its own epoch (KIP-890), which fences its late requests."""
     spare_id: int | None = None
+    marked_serial: int | None = None
+    """This means the same as in an Add."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +119,8 @@ class TransactionMachine(StateMachine[State, Command, Record]):
     def decide(self, state: State, command: Command) -> Decision[Record]:
         """Return the command's records and response. Raises StreamlogError or ProducerIdNeeded."""
         entry = state.get(command.transactional_id)
+        if entry is not None and isinstance(command, Add | End):
+            entry = _completed(entry, command.marked_serial) or entry
         match command:
             case Init():
                 return _init(entry, command) if entry else _create(state, command)
@@ -308,13 +314,20 @@ def _own_step(entry: Entry, command: Interrupt | Complete | Expire) -> Record | 
                 was_interrupted=True,
                 changed_at_ms=command.now_ms,
             )
-        case Complete() if entry.phase.is_ending and entry.serial == command.serial:
-            phase = Phase.COMMITTED if entry.phase.commits else Phase.ABORTED
-            return replace(entry, phase=phase, partitions=(), groups=())
+        case Complete():
+            return _completed(entry, command.serial)
         case Expire() if is_expired(entry, command.now_ms, command.unused_ms):
             return Expired(entry.transactional_id)
         case _:
             return None
+
+
+def _completed(entry: Entry, serial: int | None) -> Entry | None:
+    """Return the entry after the markers of this transaction, or None if it is not waiting for them."""
+    if entry.serial != serial or not entry.phase.is_ending:
+        return None
+    phase = Phase.COMMITTED if entry.phase.commits else Phase.ABORTED
+    return replace(entry, phase=phase, partitions=(), groups=())
 
 
 def is_expired(entry: Entry, now_ms: int, unused_ms: int) -> bool:

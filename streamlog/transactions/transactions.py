@@ -87,7 +87,7 @@ class Transactions(Coordinators[TransactionCoordinator]):
 
     async def entry_of(self, name: str) -> Entry | None:
         """Return what the id's coordinator, which must be on this node, knows. Raises StreamlogError."""
-        return await self.routing.call(name, lambda at: at.read(lambda state: state.get(name)))
+        return (await self.routing.call(name, TransactionCoordinator.inspect)).get(name)
 
     def check_id(self, name: str) -> None:
         """Raise StreamlogError unless the cluster has transactions and the id is valid."""

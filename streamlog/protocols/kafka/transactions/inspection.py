@@ -51,7 +51,7 @@ async def list_transactions(
     shown = []
     for coordinator in parts.transactions.coordinators():
         if coordinator.group.role is Role.LEADER:
-            for bucket in await coordinator.read(lambda state: state.buckets):
+            for bucket in (await coordinator.inspect()).buckets:
                 shown += [
                     listed.TransactionState(name, entry.producer.producer_id, STATES[entry.phase])
                     for name, entry in bucket.items()

@@ -3,6 +3,7 @@
 from statistics import median
 
 from jepsen_like.sim.ports.disk import DiskLatency
+from streamlog.protocols.kafka.messages.describe_transactions import DescribeTransactionsRequest
 
 FSYNC_MS = 4
 """It is shorter than the pause after which an idle journal writes a mark."""
@@ -10,7 +11,10 @@ HOP_MS = 0.01, 0.05
 
 
 def test_each_step_of_a_busy_producer_waits_for_the_fewest_fsyncs(make_world):
-    """A begin entry shares the fsync of its batch. A commit needs its decision and then its marker."""
+    """Adding needs no record of the last transaction's end, and a begin entry shares its batch's fsync.
+
+    A commit needs its decision and then its marker.
+    """
     world = make_world(nodes=3)
     producer = world.producer()
     coordinator, leader = world.connect("__transactions"), world.connect("c")
@@ -32,5 +36,13 @@ def test_each_step_of_a_busy_producer_waits_for_the_fewest_fsyncs(make_world):
 
     # Background work of the nodes delays a few of the requests.
     steps = zip(*(transaction() for _ in range(11)), strict=True)
-    assert list(map(median, steps)) == [2, 1, 2]
+    assert list(map(median, steps)) == [1, 1, 2]
     assert world.values() == [b"v"] * 11
+
+
+def test_a_transaction_is_described_as_complete_as_soon_as_its_commit_is_answered(world):
+    producer, coordinator = world.producer(), world.connect("__transactions")
+    assert coordinator.ask(producer.adding("c"))
+    assert coordinator.ask(*producer.ending(True)).error_code == 0
+    (described,) = coordinator.ask(DescribeTransactionsRequest(["p"])).transaction_states
+    assert described.transaction_state == "CompleteCommit"

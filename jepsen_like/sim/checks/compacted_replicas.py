@@ -214,7 +214,10 @@ class CompactedReplicas:
                 return f"{TOPIC}/{number} on node {node.node_id} is unreadable: {error}"
         if len(ends | {partition.log.end.end for _, _, partition in replicas}) != 1:
             return f"{TOPIC}/{number} still grows"
-        self.evidence[number].finals = finals
+        evidence = self.evidence[number]
+        evidence.finals = finals
+        # `unfinished` cannot wait for the last record unless it is known now. It may be known later.
+        evidence.is_fully_compacted &= self.is_recorded(number)
         return None
 
     async def _read_all(self, node: SimNode, partition: Partition) -> Read:

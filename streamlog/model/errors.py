@@ -237,6 +237,7 @@ class Reason(Enum):
         " its metadata, and `record_index` if the record was part of a batch. In the other cases,"
         " fix the client that built the batch. The message names the field, its value and the"
         " allowed range.",
+        metadata=("topic", "record_index"),
     )
     BATCH_TOO_LARGE = ReasonInfo(
         INVALID_ARGUMENT,

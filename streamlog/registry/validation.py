@@ -68,14 +68,15 @@ class _Violation(NamedTuple):
     schema_id: int | None = None
     field: str = ""
 
-    def error(self, topic: Topic, which: str, **metadata: str) -> StreamlogError:
-        metadata |= {"topic": topic.name, "subject": f"{topic.name}-{self.part}"}
-        if self.schema_id is not None:
-            metadata["schema_id"] = str(self.schema_id)
-        if self.field:
-            metadata["field"] = self.field
-        why = f"topic {topic.name!r} refuses {which}, because its {self.part} {self.problem}"
-        return StreamlogError(Reason.SCHEMA_VIOLATION, why, metadata)
+    def error(self, topic: Topic, which: str, index: int | None = None) -> StreamlogError:
+        return StreamlogError(
+            Reason.SCHEMA_VIOLATION,
+            f"topic {topic.name!r} refuses {which}, because its {self.part} {self.problem}",
+            {"topic": topic.name, "subject": f"{topic.name}-{self.part}"}
+            | ({} if self.schema_id is None else {"schema_id": str(self.schema_id)})
+            | ({"field": self.field} if self.field else {})
+            | ({} if index is None else {"record_index": str(index)}),
+        )
 
 
 class SchemaValidator:
@@ -106,7 +107,7 @@ class SchemaValidator:
                 async for violation in violations:
                     index = first + violation.index_
                     which = f"the record at index {index} of the batch"
-                    raise violation.error(topic, which, record_index=str(index))
+                    raise violation.error(topic, which, index)
             first += len(columns[0].records)
 
     async def refusals(

@@ -49,7 +49,7 @@ def metadata_given(tree: ast.AST) -> Iterator[tuple[str, str]]:
         for reason in reasons_named(ast.Module(body=[ast.Expr(node.args[0])], type_ignores=[])):
             if len(node.args) > 3:
                 yield reason, "partitions"
-            for argument in node.args:
+            for argument in (inner for each in node.args for inner in ast.walk(each)):
                 if isinstance(argument, ast.Dict):
                     for key in argument.keys:
                         assert isinstance(key, ast.Constant)

@@ -70,8 +70,9 @@ async def _look_up(query: Query, partition: Partition, answer: Answer) -> tuple[
             answer.log_start_offset = partition.first_offset()
             answer.high_watermark = end = partition.readable_end
             found = await partition.record_at(await _past_aborted(partition, Offset(query.offset)))
-            held_at = partition.held_at
-            answer.held_by_transaction = bool(found and held_at is not None and found[0] >= held_at)
+            if (held_at := partition.held_at) is not None:
+                answer.held_at = held_at
+                answer.held_by_transaction = bool(found and found[0] >= held_at)
             answer.has_holes = has_holes(partition.group)
             return found or (max(query.offset, end), None)
         case _:

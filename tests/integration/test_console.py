@@ -9,6 +9,7 @@ import re
 import socket
 import subprocess
 import sys
+import time
 from html.parser import HTMLParser
 
 import confluent_kafka
@@ -218,6 +219,19 @@ def test_the_tail_gives_one_page_however_much_came(visitor, client, topic):
     assert (shown(first), shown(flood)) == ([], list(range(4_999, 4_949, -1)))
     assert "skipped about 4,950 records" in text_of(flood)
     assert shown(poll(flood)) == [1, 0]
+
+
+def test_records_are_shown_up_to_an_open_transaction(visitor, client, topic):
+    client.producer().send(topic, b"v0.", partition=0)
+    with client.producer(transactional_id=topic).transaction() as tx:
+        tx.send(topic, b"v1.", partition=0)
+        while client.admin().list_offsets([(topic, 0)], "latest")[topic, 0].offset < 2:
+            time.sleep(0.01)
+        page, tail = (visitor.open(path, topic=topic) for path in ("/topic", "/topic/tail"))
+        assert (shown(page), "An open transaction holds" in text_of(page)) == ([0], True)
+        assert "from offset 1 on" in visitor.get(f"/record?topic={topic}&offset=1").text
+    cursor = field_in(tail, 'data-cursor="(.*?)"')
+    assert shown(visitor.open("/topic/tail", topic=topic, cursor=cursor)) == [1]
 
 
 def test_a_reset_does_what_its_preview_showed(visitor, client, topic):

@@ -47,6 +47,8 @@ class RecordAt(NamedTuple):
     held_by_transaction: bool = False
     """Whether an open transaction keeps committed readers from the record."""
     has_holes: bool = False
+    held_at: int | None = None
+    """The offset at which an open transaction holds committed readers up, if there is one."""
 
 
 Position = str | int
@@ -123,4 +125,5 @@ def _record_at(answer: OffsetAnswer) -> RecordAt:
         answer.high_watermark,
         answer.held_by_transaction,
         answer.has_holes,
+        answer.held_at if answer.HasField("held_at") else None,
     )

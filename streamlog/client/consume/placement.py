@@ -15,7 +15,12 @@ from typing import Literal
 from streamlog.client.arguments import offset_number
 from streamlog.client.callbacks import notify
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetLookup, Position
+from streamlog.client.connections.offset_lookup import (
+    OffsetAtTime,
+    OffsetLookup,
+    Position,
+    RecordAt,
+)
 from streamlog.client.consume.fetch_stream import PartitionFetch
 from streamlog.client.consume.fetcher import DENIED_PAUSE_MS, Fetcher
 from streamlog.client.consume.starting import (
@@ -332,6 +337,14 @@ class Placement:
         ids = await self._metadata.partition_ids(pairs)
         found = await self._lookup.find(list(ids.values()), position)
         return dict(zip(ids, found, strict=True))
+
+    async def records_at(
+        self, offsets: Mapping[TopicPartition, int], timeout_ms: float
+    ) -> dict[TopicPartition, RecordAt]:
+        """Look up the record at each offset, where a leader answers in time. Raises ClientError."""
+        ids = await self._metadata.partition_ids(list(offsets))
+        found = await self._lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
+        return {pair: found[each] for pair, each in ids.items() if each in found}
 
     def out_of_range(self, state: PartitionFetch, error: OffsetOutOfRange) -> None:
         """Apply the policy to a position that is outside the leader's log."""

@@ -17,6 +17,7 @@ from streamlog.tools.console.search import (
     Remaining,
     consumer_of,
     offsets_in,
+    readable_bounds,
     record_at,
     search,
 )
@@ -35,9 +36,10 @@ async def browse(visit: Visit) -> Response:
     top, query = await heading(visit), visit.query
     cursors = visit.session.cursors
 
-    async def find() -> tuple[Found, str]:
+    async def find() -> tuple[Found, str, bool]:
+        is_held = False
         if not query["cursor"]:
-            remaining = await _chosen(visit, top["topic"])
+            remaining, is_held = await _chosen(visit, top["topic"])
         elif (kept := cursors.get(query["cursor"])) is not None:
             remaining = kept
         else:
@@ -45,7 +47,8 @@ async def browse(visit: Visit) -> Response:
         found = await search(
             visit.client, visit.decoder(), remaining, _filter(visit), newest=not query["from"]
         )
-        return found, cursors.put(found.remaining, visit.caller) if found.remaining else ""
+        cursor = cursors.put(found.remaining, visit.caller) if found.remaining else ""
+        return found, cursor, is_held
 
     result = await visit.reading_survey(visit.here(), find)
     return visit.page(
@@ -59,7 +62,7 @@ async def tail(visit: Visit) -> Response:
     The browser polls once per second, so its traffic is bounded however fast the topic is written.
     """
     topic = await visit.admin.describe_topic(visit.query["topic"])
-    bounds = await bounds_of(visit.admin, _pairs(visit, topic))
+    bounds = await readable_bounds(visit.client, await bounds_of(visit.admin, _pairs(visit, topic)))
     logs = {TopicPartition(*pair): range(*each) for pair, each in bounds.items()}
     before = visit.session.cursors.get(visit.query["cursor"]) or {}
     new = {pair: range(before.get(pair, log).stop, log.stop) for pair, log in logs.items()}
@@ -132,26 +135,35 @@ def _pairs(visit: Visit, topic: TopicDescription) -> list[TopicPartition]:
     return [TopicPartition(topic.name, n) for n in (range(count) if number is None else [number])]
 
 
-async def _chosen(visit: Visit, topic: TopicDescription) -> Remaining:
-    bounds = await bounds_of(visit.admin, _pairs(visit, topic))
+async def _chosen(visit: Visit, topic: TopicDescription) -> tuple[Remaining, bool]:
+    """Return the offsets to search, and whether an open transaction holds further ones back."""
+    whole = await bounds_of(visit.admin, _pairs(visit, topic))
+    bounds = await readable_bounds(visit.client, whole)
     starts = {}
     if visit.query["from"]:
         place = visit.query.place("from")
         starts = await offsets_at(visit.admin, lambda: consumer_of(visit.client), place, bounds)
-    return {
+    remaining = {
         TopicPartition(*pair): range(clipped(starts.get(pair, 0), log), log[1])
         for pair, log in bounds.items()
     }
+    return remaining, bounds != whole
 
 
 async def _record(visit: Visit) -> ConsumerRecord:
     query = visit.query
     pair = TopicPartition(query["topic"], query.number("partition") or 0)
     offset = query.number("offset") or 0
-    start, end = (await bounds_of(visit.admin, [pair]))[pair]
+    bounds = await bounds_of(visit.admin, [pair])
+    (start, end), (_, stable) = bounds[pair], (await readable_bounds(visit.client, bounds))[pair]
     async with asyncio.timeout(READ_S), visit.reading():
         record = (
-            await record_at(visit.client, pair, range(offset, end)) if offset >= start else None
+            await record_at(visit.client, pair, range(offset, stable)) if offset >= start else None
+        )
+    if record is None and start <= offset < end and stable < end:
+        raise ValueError(
+            f"an open transaction holds back the records of {pair.topic}/{pair.partition} from"
+            f" offset {stable} on"
         )
     if record is None:
         raise ValueError(

@@ -295,8 +295,8 @@ def _check_not_staged(group: Group, partitions: Iterable[TopicPartition]) -> Non
     if staged := tuple(sorted(group.unstable().intersection(partitions))):
         raise GroupError(
             Reason.GROUP_NOT_EMPTY,
-            f"an open transaction has offsets of group {group.name} for {list_of(staged)}: stop its"
-            " producer, and wait until it has ended",
+            f"an open transaction has offsets of group {group.name}: stop its producer and wait"
+            " until it has ended, or find it with 'streamlog transaction list' and abort it",
             partitions=staged,
         )
 

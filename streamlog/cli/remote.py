@@ -17,9 +17,11 @@ import typer
 from streamlog.cli import security
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.names import groups_of, hint, queues_of, topics_of
+from streamlog.cli.output import note
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT, Target, resolve_target
 from streamlog.model.access.client_options import MEANINGS
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.text import first_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, Client, ClientError
@@ -179,14 +181,27 @@ def run(
         work.close()  # Ctrl-C may have arrived before the coroutine started.
 
 
+class _ClientEvents(logging.Handler):
+    """Explains a reading that waits. Commands print their own messages about the other events."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.msg == "reading_awaits_transaction":
+            note(
+                f"waiting for an open transaction in {first_of(vars(record)['partitions'])};"
+                " 'streamlog transaction list' shows it"
+            )
+
+
+_CLIENT_EVENTS: Final = _ClientEvents()
+
+
 def _run(
     work: Coroutine[Any, Any, ResultT], target: Target, reach: bool, missing_topic: str
 ) -> ResultT:
     from streamlog.client import ClientError, GroupUnknown, QueueUnknown, TopicUnknown
     from streamlog.client.connections.process import on_loop_error
 
-    # Commands print their own messages, so suppress the client's log output.
-    logging.getLogger("streamlog.client").addHandler(logging.NullHandler())
+    logging.getLogger("streamlog.client").addHandler(_CLIENT_EVENTS)
 
     terminated = False
 

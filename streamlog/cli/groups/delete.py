@@ -41,7 +41,7 @@ async def delete(
     if not dry_run:
         offsets = counted(count, "committed offset")
         await confirm(f"delete group {group} with {offsets} at {target.bootstrap}?", yes=yes)
-        with advised(GROUP_NOT_EMPTY=STOP_MEMBERS):
+        with advised():  # GROUP_NOT_EMPTY says whether a new member or a transaction is the cause.
             count = await admin.delete_group(group)
     say(
         f"{'would delete' if dry_run else 'deleted'} {group}: {counted(count, 'committed offset')}",

@@ -153,7 +153,7 @@ async def erase(
     if is_refused:
         raise CommandFailed(
             f"nothing was erased, because {missed}; correct the input, or add --allow-unmatched to"
-            " erase the keys as they are"
+            " erase the keys as they are, which also covers the records of aborted transactions"
         )
     if dry_run:
         return

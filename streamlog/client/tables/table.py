@@ -302,7 +302,8 @@ class Table(Mapping[Any, Any]):
                         raise copy_of(self._last_error)
         except TimeoutError:
             raise TimeoutError(
-                f"the table of topic {self._topic} has not caught up within {timeout_ms:g} ms"
+                f"the table of topic {self._topic} has not caught up within {timeout_ms:g} ms;"
+                " it is still loading, cannot reach a leader, or waits for an open transaction"
             ) from None
 
     @property

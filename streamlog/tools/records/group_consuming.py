@@ -11,11 +11,16 @@ import asyncio
 from typing import Final
 
 from streamlog.client import ClientError, Consumer, TopicPartition
+from streamlog.client.consume.held_watch import HeldWatch
 from streamlog.tools.records.consuming import Consumption, Sink
 from streamlog.tools.reporting import Note
 
 NOTHING_ASSIGNED_S: Final = 10.0
 """With `--exit`, a member stops if it is assigned no partitions for this long."""
+NOTHING_ASSIGNED: Final = (
+    "the consumer group has given this member no partition: other members have them all, or an open"
+    " transaction has offsets for them"
+)
 COMMIT_TIMEOUT_S: Final = 5.0
 """How long the final commit may take."""
 
@@ -32,6 +37,7 @@ class GroupConsumption(Consumption):
         self._ends: dict[TopicPartition, int] = {}
         """The end offset of each partition at the time when it was assigned to this member."""
         self._idle_since_s: float | None = None
+        self._held = HeldWatch(consumer)
 
     async def copy_to(self, sink: Sink, count: int | None) -> int:
         """Write records like the base class, and then commit them."""
@@ -59,15 +65,17 @@ class GroupConsumption(Consumption):
         if member.phase != "stable" or not member.assigned:
             if self._idle_since_s is None:
                 self._idle_since_s = now_s
-            return member.phase == "stable" and now_s - self._idle_since_s >= NOTHING_ASSIGNED_S
+            is_over = member.phase == "stable" and now_s - self._idle_since_s >= NOTHING_ASSIGNED_S
+            if is_over:
+                self._note(NOTHING_ASSIGNED)
+            return is_over
         self._idle_since_s = None
         new = [pair for pair in member.assigned if pair not in self._ends]
         if new:
             self._ends |= await self._consumer.end_offsets(new)
-        for pair in member.assigned:
-            if await self._position(pair) < self._ends[pair]:
-                return False
-        return True
+        behind = [p for p in member.assigned if await self._position(p) < self._ends[p]]
+        await self._held.waits_for(behind)
+        return not behind
 
     async def _position(self, pair: TopicPartition) -> int:
         """Return the member's position, or -1 if the partition has been revoked."""

@@ -1,0 +1,43 @@
+"""Explains why a reading that has an end makes no progress, if an open transaction is the cause."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from streamlog.client.consume.consumer import Consumer
+from streamlog.client.errors import ClientError
+from streamlog.client.log import LOG
+from streamlog.client.records import TopicPartition
+
+PATIENCE_MS: Final = 3_000
+LOOKUP_MS: Final = 1_000
+
+
+class HeldWatch:
+    """Logs `reading_awaits_transaction` once for each position at which a consumer is held up."""
+
+    def __init__(self, consumer: Consumer) -> None:
+        self._placement = consumer._placement  # noqa: SLF001 - this is a part of the client
+        self._clock = consumer._metadata.environment.clock  # noqa: SLF001
+        self._positions: dict[TopicPartition, int] = {}
+        self._ask_at_ms: float | None = None
+
+    async def waits_for(self, pairs: Iterable[TopicPartition]) -> None:
+        """Note that these partitions have not reached their ends. Call this after every poll."""
+        states = ((pair, self._placement.fetcher.state_of(pair)) for pair in pairs)
+        positions = {pair: state.fetch_offset for pair, state in states if state is not None}
+        now_ms = self._clock.monotonic_ms()
+        if positions != self._positions:
+            self._positions, self._ask_at_ms = positions, now_ms + PATIENCE_MS
+        elif self._ask_at_ms is not None and now_ms >= self._ask_at_ms:
+            self._ask_at_ms = None
+            with suppress(ClientError):  # The reading reports whatever affects it too.
+                await self._log_held()
+
+    async def _log_held(self) -> None:
+        found = await self._placement.records_at(self._positions, LOOKUP_MS)
+        if held := [pair for pair, at in found.items() if at.held_by_transaction]:
+            names = [f"{topic}/{number}" for topic, number in sorted(held)]
+            LOG.warning("reading_awaits_transaction", extra={"partitions": names})

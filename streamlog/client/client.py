@@ -156,10 +156,11 @@ class Client(ScheduleOperations):
                 also return a list of values and tuples, or yield them. With asyncio, it may be a
                 coroutine function.
             group: The consumer group. Pipelines with the same group share the source's partitions.
-            instance_id: A name for this instance that stays the same across restarts. A restarted
-                instance then resumes at once, without waiting for timeouts. The transactional id is
-                GROUP-INSTANCE_ID, and by default has a random ending.
+            instance_id: A name for this instance that stays the same across restarts. An instance
+                whose process has ended then resumes without waiting for timeouts. The transactional
+                id is GROUP:INSTANCE_ID, and by default has a random ending.
             max_records: The most source records in one transaction, 1 to 1,000,000 (default 1,000).
+                Batches start with one record, and grow while the function needs less than a second.
             transaction_timeout_ms: How long writing a batch may take (default 10,000 ms). An
                 instance that dies holds the target's readers up for at most this long.
             consumer_options: Keyword arguments of `Consumer`, such as `value_deserializer`. Here

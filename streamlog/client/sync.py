@@ -706,11 +706,14 @@ class Pipeline:
         self._worker.stop_soon(self._aio.stop)
 
     def _apply(self, records: list[ConsumerRecord]) -> list[Any]:
-        return [
-            output
-            for record in records
-            for output in aio_pipeline.outputs_of(record, call_plain(self._function, record))
-        ]
+        results: list[Any] = []
+        for record in records:
+            try:
+                results += aio_pipeline.outputs_of(record, call_plain(self._function, record))
+            except Exception as error:
+                aio_pipeline.name_input(error, record)
+                raise
+        return results
 
 
 class Queue(_Blocking, aio=aio_queue.Queue):

@@ -186,10 +186,12 @@ def current(entry: Entry | None, transactional_id: str, producer: Producer) -> E
             f"the transaction of {transactional_id!r} was aborted, by an operator or because it took"
             f" longer than its timeout of {entry.timeout_ms} ms: nothing of it counts",
         )
+    why = "has a newer producer: stop this one, and give each running producer an id of its own"
+    if producer == entry.predecessor:
+        why = "has ended this epoch: continue with the epoch that the coordinator returned last"
     raise StreamlogError(
         Reason.PRODUCER_FENCED,
-        f"the transactional id {transactional_id!r} has a newer producer: stop this one, and give"
-        " each running producer an id of its own",
+        f"the transactional id {transactional_id!r} {why}",
         {"producer_epoch": str(entry.producer.epoch)},
     )
 

@@ -79,7 +79,8 @@ if TYPE_CHECKING:
 IN_FLIGHT_MAX: Final = 5
 """The number of batches that a leader remembers per producer and partition."""
 CLOSE_AFTER_ERROR_MS: Final = 5_000
-TRANSACTION_TIMEOUT_MS_MAX: Final = 86_400_000
+TRANSACTION_TIMEOUTS_MS: Final = 100, 86_400_000
+"""The allowed range. A smaller number is probably in seconds, and few transactions would meet it."""
 SINGLE_RECORDS: Final = 8
 """The number of records sent one by one after the compiled codec has declined a whole run."""
 
@@ -121,8 +122,8 @@ class Producer:
         transactional_id: A name of 1 to 249 printable characters that makes this producer write in
             transactions, and only in them. Starting the producer fences any earlier one with the
             same id, and aborts its open transaction. See `transaction`.
-        transaction_timeout_ms: How long a transaction may stay open after its first write, from 1
-            ms to the nodes' `transaction.max.timeout.ms` (default 60,000).
+        transaction_timeout_ms: How long a transaction may stay open after its first write, from
+            100 ms to the nodes' `transaction.max.timeout.ms` (default 60,000).
         key_serializer: A function that converts a key to bytes. It is not called for None. Its
             exceptions propagate from the call that sent the record.
         value_serializer: The same for values.
@@ -193,7 +194,7 @@ class Producer:
         check_range("max_block_ms", max_block_ms, 0, 86_400_000, none=True)
         level = whole_number("level", level, 1, 19)
         transaction_timeout_ms = whole_number(
-            "transaction_timeout_ms", as_ms(transaction_timeout_ms), 1, TRANSACTION_TIMEOUT_MS_MAX
+            "transaction_timeout_ms", as_ms(transaction_timeout_ms), *TRANSACTION_TIMEOUTS_MS
         )
         if transactional_id is not None:
             _check_transactional_id(transactional_id, idempotence=idempotence)
@@ -639,7 +640,9 @@ class Producer:
                 if not count % YIELD_EVERY_RECORDS:
                     await asyncio.sleep(0)
         except Exception as error:
-            where = f"record {count}; those before it were taken"
+            where = f"record {count}"
+            if not self._sender.is_transactional:
+                where += "; those before it were taken"
             raise name_record(error, where) from error.__cause__
         return count
 
@@ -908,7 +911,10 @@ class Producer:
 def _check_transactional_id(name: str, *, idempotence: bool) -> None:
     check_text(transactional_id=name)
     if not (1 <= len(name) <= 249 and name.isprintable()):
-        raise ValueError(f"transactional_id is {name[:60]!r}; give 1 to 249 printable characters")
+        raise ValueError(
+            f"transactional_id is {name[:60]!r}, with {len(name)} characters; give 1 to 249"
+            " printable characters"
+        )
     if not idempotence:
         raise ValueError("a transactional_id needs idempotence=True")
 

@@ -128,6 +128,11 @@ class Sender:
         ):
             self._tasks.start(coroutine)
 
+    @property
+    def is_transactional(self) -> bool:
+        """Whether the batches belong to a transaction."""
+        return bool(self._transactional_id)
+
     def begin_transaction(self, transactional_id: str, identity: ProducerIdentity) -> None:
         """Send all further batches in this transaction. All earlier ones must have been stored."""
         self._transactional_id, self._identity = transactional_id, identity

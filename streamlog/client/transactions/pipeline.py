@@ -23,16 +23,34 @@ from streamlog.client.arguments import (
 )
 from streamlog.client.connections.backoff import Backoff
 from streamlog.client.consume.consumer import Consumer
-from streamlog.client.errors import ClientError, TransactionOutcomeUnknown, WrongUse
+from streamlog.client.errors import (
+    ClientError,
+    RecordUndecodable,
+    TransactionOutcomeUnknown,
+    WrongUse,
+)
 from streamlog.client.groups.options import GroupOptions, subscription
 from streamlog.client.log import LOG
-from streamlog.client.produce.producer import TRANSACTION_TIMEOUT_MS_MAX, Producer
+from streamlog.client.produce.producer import TRANSACTION_TIMEOUTS_MS, Producer
 from streamlog.client.records import ConsumerRecord
 
 POLL_MS: Final = 200
 """How long an idle pipeline takes to notice `stop`."""
+BATCH_MS: Final = 1_000
+"""Batches shrink to about this much work, so that a slow function misses no deadline of its group."""
+GROWTH: Final = 10
+TURN_MS: Final = 20
+"""A function that never awaits anything lets heartbeats through this often."""
 RETRY_MS_FIRST: Final = 50.0
 RETRY_MS_MAX: Final = 5_000.0
+SKIPPING: Final = (
+    "A pipeline cannot seek. Skip the record with 'streamlog group reset', or deserialize in the"
+    " pipeline's function, which can return None for such a record."
+)
+BAD_RESULT: Final = (
+    "The pipeline's function returned this record, and nothing of its batch counts. Serializers"
+    " belong in the pipeline's producer_options."
+)
 
 Transform = Callable[[list[ConsumerRecord]], Awaitable[list[Any]]]
 """Turns a batch of the source into the records for the target."""
@@ -81,14 +99,17 @@ class Pipeline:
         topics = subscription([source] if isinstance(source, str) else source, "")
         if not topics:
             raise ValueError("source is empty; name at least one topic")
+        if not group:
+            raise ValueError("group is empty; name the consumer group that keeps the offsets")
         GroupOptions(group, topics, instance_id)  # This checks the arguments.
         self._client, self._target, self._function = client, topic_name(target), function
         self._max_records = whole_number("max_records", max_records, 1, 1_000_000)
         timeout_ms = whole_number(
-            "transaction_timeout_ms", as_ms(transaction_timeout_ms), 1, TRANSACTION_TIMEOUT_MS_MAX
+            "transaction_timeout_ms", as_ms(transaction_timeout_ms), *TRANSACTION_TIMEOUTS_MS
         )
         environment = client.settings["environment"]
-        self._name = f"{group}-{instance_id or environment.random_bytes(12).hex()}"
+        # A group's name has no colon, so the pipelines of different groups never fence each other.
+        self._name = f"{group}:{instance_id or environment.random_bytes(12).hex()}"
         self._consumer_options = _merged(
             "consumer_options",
             consumer_options,
@@ -105,6 +126,7 @@ class Pipeline:
             transaction_timeout_ms=timeout_ms,
         )
         self._backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, environment.random)
+        self._clock, self._batch_records = environment.clock, 1
         self._stopping = asyncio.Event()
         self._has_run = False
 
@@ -116,7 +138,8 @@ class Pipeline:
 
         Raises:
             Exception: The function raised it. Nothing of that batch counts.
-            ProducerFenced: Another instance with the same `instance_id` has started.
+            ProducerFenced: Another instance with the same `instance_id` has started. The pipeline
+                notices that when it next writes.
             TransactionAborted: The results cannot be written, for example because the target does
                 not exist or a record is too large.
             ClientError: The cluster was unreachable at the start, or the source cannot be read.
@@ -147,27 +170,52 @@ class Pipeline:
         """Process batches until `stop`, or until a failure that another attempt may not have."""
         while not self._stopping.is_set():
             try:
-                arrived = await consumer.getmany(max_records=self._max_records, timeout_ms=POLL_MS)
+                arrived = await consumer.getmany(
+                    max_records=self._batch_records, timeout_ms=POLL_MS
+                )
+            except RecordUndecodable as error:
+                error.add_note(SKIPPING)
+                raise
             except ClientError as error:
                 return _if_passing(error)
             if not arrived:
                 continue
             # The function runs before the transaction begins, so that it holds no reader up.
-            results = await transform([each for part in arrived.values() for each in part])
+            records = [each for part in arrived.values() for each in part]
+            began_ms = self._clock.monotonic_ms()
+            results = await transform(records)
+            self._resize(len(records), self._clock.monotonic_ms() - began_ms)
             try:
                 async with producer.transaction() as tx:
                     await tx.send_many(self._target, results)
                     await tx.commit_offsets(consumer)
             except ClientError as error:
                 return _if_passing(error)
+            except (TypeError, ValueError) as error:
+                error.add_note(BAD_RESULT)
+                raise
             self._backoff.reset()
         return None
 
+    def _resize(self, count: int, took_ms: float) -> None:
+        """Choose the size of the next batch from the time that the function took for the last."""
+        most = min(self._max_records, max(self._batch_records, GROWTH * count))
+        self._batch_records = max(1, min(most, int(count * BATCH_MS / max(took_ms, 0.001))))
+
     async def _apply(self, records: list[ConsumerRecord]) -> list[Any]:
         results: list[Any] = []
+        now_ms = self._clock.monotonic_ms
+        turn_ends_ms = now_ms() + TURN_MS
         for record in records:
-            result = self._function(record)
-            results += outputs_of(record, await result if isawaitable(result) else result)
+            if now_ms() > turn_ends_ms:
+                await asyncio.sleep(0)
+                turn_ends_ms = now_ms() + TURN_MS
+            try:
+                result = self._function(record)
+                results += outputs_of(record, await result if isawaitable(result) else result)
+            except Exception as error:
+                name_input(error, record)
+                raise
         return results
 
     async def _pause_after(self, failure: ClientError) -> None:
@@ -186,10 +234,14 @@ class Pipeline:
 
 def outputs_of(record: ConsumerRecord, result: object) -> list[Any]:
     """Return the records that a function's result stands for. A bare value keeps the input's key."""
-    if result is None:
-        return []
     results = result if isinstance(result, list | Iterator) else (result,)
-    return [each if isinstance(each, tuple) else (record.key, each) for each in results]
+    return [r if isinstance(r, tuple) else (record.key, r) for r in results if r is not None]
+
+
+def name_input(error: Exception, record: ConsumerRecord) -> None:
+    """Add to an exception of the pipeline's function the record that caused it."""
+    where = f"{record.topic}/{record.partition} at offset {record.offset}"
+    error.add_note(f"The pipeline's function was processing the record of {where}.")
 
 
 def _if_passing(error: ClientError) -> ClientError:

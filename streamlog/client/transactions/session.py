@@ -21,6 +21,7 @@ from streamlog.client.errors import (
     ClientError,
     ProducerFenced,
     RecordsLost,
+    WrongUse,
     closed,
     copy_of,
     defect,
@@ -82,7 +83,9 @@ class Session:
     ) -> None:
         self.name, self._timeout_ms, self._make_writer = name, timeout_ms, make_writer
         self.group_calls, self._calls = CoordinatorCalls(metadata), TransactionCalls(metadata)
-        self.turn = asyncio.Lock()
+        self._turn, self._turns_taken = asyncio.Lock(), 0
+        self._turn_s = (timeout_ms + metadata.policy.total_timeout_ms) / 1_000
+        """The time after which a transaction that still has the turn is taken to be stuck."""
         self.owner: object = None
         """The task or the thread whose transaction has the turn."""
         self.epoch = pb.TransactionEpoch()
@@ -96,6 +99,26 @@ class Session:
         self._idle = asyncio.Event()
         self._idle.set()
         self._tasks = Tasks(self._on_defect)
+
+    async def take_turn(self, owner: object) -> None:
+        """Wait for the transactions before this one. Raises WrongUse if one of them is stuck."""
+        while True:
+            turns_taken = self._turns_taken
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._turn_s if self._turn.locked() else None):
+                    await self._turn.acquire()
+                self.owner, self._turns_taken = owner, self._turns_taken + 1
+                return
+            if self._turns_taken == turns_taken:
+                raise WrongUse(
+                    f"another transaction of this producer has been open for {self._turn_s:g} s;"
+                    " transactions cannot be nested, not even in another task or thread"
+                )
+
+    def pass_turn(self) -> None:
+        """Let the next transaction begin."""
+        self.owner = None
+        self._turn.release()
 
     async def begin(self) -> Writer:
         """Return the writer for a new transaction. The caller must have the turn. Raises ClientError."""

@@ -104,8 +104,8 @@ class Transaction:
             raise WrongUse("transactions cannot be nested; end the open one first")
         self._is_used = True
         try:
-            await session.turn.acquire()
-            session.owner, self._has_turn = owner, True
+            await session.take_turn(owner)
+            self._has_turn = True
             self._writer = await session.begin()
         except BaseException:
             self._leave()
@@ -150,8 +150,8 @@ class Transaction:
         if self.outcome == "open":
             self._session.end(self._ending, commit=False)
         if self._has_turn:
-            self._session.owner, self._has_turn = None, False
-            self._session.turn.release()
+            self._has_turn = False
+            self._session.pass_turn()
 
     def _note_offsets(self) -> None:
         while self._stagings and self.outcome == "committed":
@@ -174,9 +174,11 @@ class Transaction:
         elif isinstance(fatal, ProducerFenced):
             error = copy_of(fatal)
         else:
+            why = known.message if known else repr(cause)
+            if known is None or known.reason != Reason.TRANSACTION_TIMED_OUT.name:
+                why = f"the transaction of {name!r} was aborted, and nothing of it counts: {why}"
             error = TransactionAborted(
-                f"the transaction of {name!r} was aborted, and nothing of it counts:"
-                f" {known.message if known else repr(cause)}",
+                why,
                 reason=known.reason if known else "",
                 code=ABORTED,
                 retriable=known is not None and (known.retriable or known.reason in _PASSING),

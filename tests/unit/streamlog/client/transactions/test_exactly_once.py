@@ -3,12 +3,14 @@
 # ruff: noqa: PT012 - the end of a block is what raises
 
 import asyncio
+import time
 from contextlib import suppress
 from random import Random
 
 import pytest
 
-from streamlog.client import TransactionAborted
+from streamlog.client import Client, ConsumerRecord, RecordUndecodable, TransactionAborted
+from streamlog.client.log import LOG
 from tests.support.simulated.client_world import simulated
 from tests.support.simulated.transactional_clients import take
 from tests.support.tiers import tiered
@@ -136,7 +138,7 @@ async def test_an_instance_that_starts_again_aborts_what_it_left_open(world):
     dead = world.user("dead")
     consumer = dead.consumer(group="pay", topics=["in"], instance_id="a", auto_commit_ms=None)
     values = await take(await consumer.__aenter__(), 4)
-    tx = await dead.producer(transactional_id="pay-a").transaction().__aenter__()
+    tx = await dead.producer(transactional_id="pay:a").transaction().__aenter__()
     await tx.send_many("out", values)
     await tx.commit_offsets(consumer)
     await asyncio.sleep(1)
@@ -148,15 +150,82 @@ async def test_an_instance_that_starts_again_aborts_what_it_left_open(world):
 
 
 @simulated
+async def test_pipelines_whose_names_would_join_to_the_same_text_do_not_fence_each_other(world):
+    await world.feed(range(4))
+    pipelines = [
+        world.user().pipeline("in", "out", lambda r: [None, r.value], group=group, instance_id=name)
+        for group, name in (("pay", "eu-1"), ("pay-eu", "1"))
+    ]
+    await run_until(world, pipelines, [2, 2])
+    while len(await world.values()) < 8:
+        await asyncio.sleep(1)
+    assert await world.values() == sorted([b"0", b"1", b"2", b"3"] * 2)
+
+
+@simulated
+async def test_a_slow_function_gets_small_batches(world):
+    await world.feed(range(400))
+
+    async def slow(record):
+        await asyncio.sleep(0.25)
+        return record.value
+
+    pipeline = world.user().pipeline("in", "out", slow, group="pay")
+    running = asyncio.create_task(pipeline.run())
+    await asyncio.sleep(10)
+    assert 20 <= sum(filter(None, await world.offsets("pay"))) <= 40
+    pipeline.stop()
+    await running
+
+
+async def test_a_function_that_never_awaits_lets_other_tasks_run():
+    turns, seen = [], []
+
+    def blocking(_):
+        time.sleep(0.03)
+        seen.append(len(turns))
+
+    async with Client("127.0.0.1:1") as client:
+        pipeline = client.pipeline("in", "out", blocking, group="pay")
+        asyncio.get_running_loop().call_soon(turns.append, "heartbeat")
+        await pipeline._apply([ConsumerRecord("in", 0, 0, 0, None, None, ())] * 2)
+    assert seen[-1] == 1
+
+
+@simulated
+async def test_a_reading_says_once_that_it_waits_for_a_transaction(world, monkeypatch):
+    events = []
+    monkeypatch.setattr(LOG, "warning", lambda event, extra: events.append((event, extra)))
+
+    async def read():
+        return [record.value async for record in world.root.read("out")]
+
+    async with world.user().producer(transactional_id="pay").transaction() as tx:
+        await tx.send("out", b"v", partition=1)
+        await asyncio.sleep(1)
+        reading = asyncio.create_task(read())
+        await asyncio.sleep(15)
+    assert await reading == [b"v"]
+    assert events == [("reading_awaits_transaction", {"partitions": ["out/1"]})]
+
+
+@simulated
 async def test_a_failure_that_would_repeat_ends_the_pipeline(world):
     await world.feed([1, 0])
     client = world.user()
-    with pytest.raises(ZeroDivisionError):
+    with pytest.raises(ZeroDivisionError, match="processing the record of in/0 at offset 0"):
         await client.pipeline(
             "in", "out", lambda record: 1 / int(record.value) and None, group="pay"
         ).run()
     with pytest.raises(TransactionAborted, match="UNKNOWN_TOPIC"):
         await client.pipeline("in", "missing", lambda record: record.value, group="pay").run()
+    with pytest.raises(TypeError, match=r"(?s)^record 0: .*function returned this record"):
+        await client.pipeline("in", "out", lambda record: "text", group="pay").run()
+    unreadable = {"consumer_options": {"value_deserializer": lambda value: value.missing}}
+    with pytest.raises(RecordUndecodable, match="A pipeline cannot seek"):
+        await client.pipeline("in", "out", print, group="pay", **unreadable).run()
+    with pytest.raises(ValueError, match=r"transaction_timeout_ms is 10\b.* 100 "):
+        client.pipeline("in", "out", print, group="pay", transaction_timeout_ms=10)
     with pytest.raises(ValueError, match="auto_commit_ms, which the pipeline sets"):
         client.pipeline("in", "out", print, group="pay", consumer_options={"auto_commit_ms": 1})
     assert (await world.offsets("pay"))[0] is None

@@ -263,6 +263,14 @@ async def test_wrong_uses_are_named(world):
             client.producer(**options)
 
 
+@simulated
+async def test_a_transaction_that_is_nested_in_another_task_does_not_wait_forever(world):
+    producer = payer(world.user(), transaction_timeout_ms=2_000)
+    with pytest.raises(WrongUse, match="open for 10 s; transactions cannot be nested"):
+        async with asyncio.timeout(60), producer.transaction():
+            await asyncio.gather(write(producer))
+
+
 def impostor(client, name, producer):
     """Return a producer whose batches have the id and the epoch of another's open transaction."""
     epoch, made = producer._session.epoch, client.producer()

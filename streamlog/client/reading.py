@@ -30,7 +30,6 @@ from streamlog.client.consume.starting import as_milliseconds, check_time
 from streamlog.client.operate.admin import Admin
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.scan import OffsetRange, Scan
-from streamlog.client.schemas.cache import SchemaCache
 from streamlog.client.splits import Split, check_same_topic, divided
 from streamlog.client.transport import Clock
 
@@ -246,6 +245,7 @@ class Reading:
         """
         from streamlog.client.arrow.pipeline import infer_registered, infer_schema, record_batches
         from streamlog.client.arrow.values import Layout
+        from streamlog.client.schemas.cache import SchemaCache
 
         if self._deserializes:
             raise ValueError(
@@ -320,6 +320,7 @@ class Reading:
             ModuleNotFoundError: The extra `arrow` is not installed, or `schemas` if it is needed.
         """
         from streamlog.client.arrow.pipeline import infer_registered
+        from streamlog.client.schemas.cache import SchemaCache
 
         async with self._make_consumer() as consumer, self._make_admin() as admin:
             scan = self._begin(consumer, await self._ranges(consumer))

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import copy
 import copyreg
+import re
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from streamlog.client.records import TopicPartition
 from streamlog.client.transport import NotSent, TlsError, TransportError
@@ -29,6 +30,11 @@ from streamlog.v1.error_pb2 import Error
 
 _RETRIABLE_CODES = frozenset({UNAVAILABLE, RESOURCE_EXHAUSTED, ABORTED, DEADLINE_EXCEEDED})
 CANCELLED, UNKNOWN = 1, 2
+_GRPC_PREAMBLE: Final = re.compile(
+    r"failed to connect to all addresses; last error: (\w+: )?(ipv[46]:\S+ )?"
+    r"(Failed to connect to remote host: )?(connect: )?"
+)
+"""The words with which gRPC begins the reason why a connection failed."""
 
 
 class ClientError(Exception):
@@ -531,3 +537,8 @@ def no_leader(message: str) -> ConnectionLost:
 def closed(what: str) -> ClientClosed:
     """Return the error for a call on a closed object."""
     return ClientClosed(f"the {what} is closed", code=FAILED_PRECONDITION)
+
+
+def plain_message(error: ClientError) -> str:
+    """Return an error's message without gRPC's own words about a failed connection."""
+    return _GRPC_PREAMBLE.sub("", error.message)

@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import re
 from collections.abc import Hashable, ItemsView, Iterator, Mapping, Sequence, ValuesView
 from contextlib import suppress
 from functools import partial
@@ -36,7 +35,15 @@ from streamlog.client.arguments import (
 )
 from streamlog.client.connections.cluster_metadata import CallPolicy
 from streamlog.client.consume.record_source import Deserializer
-from streamlog.client.errors import ClientError, ConnectionLost, WrongUse, closed, copy_of, defect
+from streamlog.client.errors import (
+    ClientError,
+    ConnectionLost,
+    WrongUse,
+    closed,
+    copy_of,
+    defect,
+    plain_message,
+)
 from streamlog.client.home import Home
 from streamlog.client.log import LOG
 from streamlog.client.security import Security
@@ -50,11 +57,6 @@ CHECK_MS: Final = 5_000
 """The pause between checks while nobody calls `catch_up`."""
 TRUSTED_SHARE: Final = 0.5
 """The share of `delete.retention.ms` that a table relies on. The rest allows for wrong clocks."""
-_GRPC_PREAMBLE: Final = re.compile(
-    r"failed to connect to all addresses; last error: (\w+: )?(ipv[46]:\S+ )?"
-    r"(Failed to connect to remote host: )?(connect: )?"
-)
-"""The words with which gRPC begins the reason why a connection failed."""
 
 
 class Table(Mapping[Any, Any]):
@@ -361,7 +363,7 @@ class Table(Mapping[Any, Any]):
         what = "catch up" if self._last_good_check else "be loaded"
         return type(error)(
             f"the table of topic {self._topic} cannot {what}, because the cluster is not available:"
-            f" {_GRPC_PREAMBLE.sub('', error.message)}",
+            f" {plain_message(error)}",
             reason=error.reason,
             code=error.code,
             metadata={"topic": self._topic, **error.metadata},

@@ -5,7 +5,8 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final
 
-from streamlog.client import AuthenticationFailed, ClientError
+from streamlog.client import AuthenticationFailed, ClientError, ConnectionLost
+from streamlog.client.errors import plain_message
 from streamlog.model.errors import Reason
 
 
@@ -91,7 +92,10 @@ _FOR_A_VERSION: Final = {
 
 def as_rest_error(error: ClientError) -> RestError:
     """Convert a client's error. One whose outcome is unknown never gets a status below 500."""
-    message = error.message[:1].upper() + error.message[1:]
+    message = plain_message(error)
+    if isinstance(error, ConnectionLost) and not error.indefinite:
+        message = f"the gateway cannot reach the cluster: {message}"
+    message = message[:1].upper() + message[1:]
     if error.indefinite:
         return RestError(Code.TIMEOUT, f"The request may or may not have taken effect. {message}")
     if is_refused_login(error):

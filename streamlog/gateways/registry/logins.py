@@ -53,7 +53,7 @@ class Logins:
     @asynccontextmanager
     async def of(self, authorization: str, address: str) -> AsyncIterator[Login]:
         """Yield the caller's login for one request. Raises RestError or ClientError."""
-        if not authorization:
+        if _is_empty(authorization):
             yield self._anonymous
             return
         key = hashlib.sha256(authorization.encode()).digest()
@@ -97,6 +97,13 @@ class Logins:
                 error.indefinite = False  # The request itself has not been sent.
             raise
         return Login(admin, principal if principal.startswith(USER) else ANONYMOUS)
+
+
+def _is_empty(authorization: str) -> bool:
+    """Return whether a header has no credentials. Some clients send Basic with only a colon."""
+    scheme, _, value = authorization.partition(" ")
+    empty = (("", ""), ("basic", ""), ("basic", "Og=="), ("bearer", ""))
+    return (scheme.lower(), value.strip()) in empty
 
 
 def _security(trust: Security, authorization: str) -> Security:

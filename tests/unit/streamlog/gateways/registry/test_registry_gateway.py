@@ -7,7 +7,7 @@ import httpx
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.client import ClientError, Security
+from streamlog.client import ClientError, ConnectionLost, Security
 from streamlog.gateways.registry import application, logins
 from streamlog.gateways.registry.application import Application
 from streamlog.gateways.registry.errors import as_rest_error
@@ -116,3 +116,27 @@ def test_an_open_outcome_is_never_a_client_error():
     for reason in Reason:
         error = as_rest_error(ClientError("why", reason=reason.name, indefinite=True))
         assert (error.code, error.code.status) == (50002, 500)
+
+
+@simulated
+async def test_empty_credentials_count_as_no_login(world):
+    """python-schema-registry-client sends them by default."""
+    for anonymous, needs_no_login, status in (
+        ("local", True, 200),
+        ("local", False, 401),
+        ("nobody", True, 401),
+    ):
+        gateway = Gateway(world, anonymous, as_node=needs_no_login)
+        for header in (basic("", ""), "basic  Og==", "Basic", "Bearer "):
+            assert await gateway.status(header) == status
+        assert await gateway.status(basic("alice", "")) == 401
+        await gateway.application.aclose()
+
+
+def test_a_cluster_that_is_down_is_reported_in_plain_words():
+    lost = ConnectionLost(
+        "127.0.0.1:1: failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:1:"
+        " Failed to connect to remote host: Connection refused"
+    )
+    expected = "The gateway cannot reach the cluster: 127.0.0.1:1: Connection refused"
+    assert as_rest_error(lost).message == expected

@@ -110,7 +110,7 @@ def _scalar(kind: pa.DataType, text: Callable[[Any], str]) -> Callable[[Any], ob
     if kind == pa.string():
         return lambda v: _encodable(v if type(v) is str else text(v))
     if kind == pa.binary():
-        return lambda v: v if type(v) is bytes else v.encode() if type(v) is str else None
+        return lambda v: v if type(v) is bytes else (v if type(v) is str else text(v)).encode()
     for is_kind, wanted in (
         (pa.types.is_boolean, bool),
         (pa.types.is_timestamp, datetime),

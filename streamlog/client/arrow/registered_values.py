@@ -11,7 +11,7 @@ imported only once a schema has been found.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -24,8 +24,10 @@ from streamlog.client.arrow.json_values import Invalid
 from streamlog.client.arrow.protobuf_values import Conversion
 from streamlog.client.arrow.widening import common, field_count
 from streamlog.client.errors import PermissionDenied, SchemaRejected, SchemaUnknown
+from streamlog.client.log import LOG
 from streamlog.client.schemas.cache import RegistryAbsent, SchemaCache
 from streamlog.schemas import InvalidPayload, Schema, SchemaType, split_header
+from streamlog.schemas.errors import path_text
 from streamlog.schemas.header import HEADER_BYTES
 
 MISSES_MAX: Final = 100
@@ -122,6 +124,7 @@ class RegisteredValues:
         self._type = pa.struct(self.schema)
         self._fit = fitter(self._type)
         self._fit_json = fitter(self._type, is_plain_json=True)
+        self._has_warned = False
 
     def decode(self, values: pa.BinaryArray, schemas: Schemas) -> tuple[list[pa.Array], Invalid]:
         """Return a column per field, and the invalid rows. Null and invalid values give nulls."""
@@ -130,7 +133,7 @@ class RegisteredValues:
         for group in groups:
             own, convert = _conversion(group)
             is_row = _as_row(own) == own
-            decoded = _decoded(group, convert, invalid)
+            decoded = _decoded(group, self._watching(group, convert), invalid)
             if group.schema.schema_type == SchemaType.PROTOBUF:
                 if own == self._type:
                     for row, value in decoded:
@@ -146,6 +149,59 @@ class RegisteredValues:
             except (ValueError, RecursionError) as error:
                 invalid[row] = f"has no registered schema, and is not a JSON object ({error})"
         return pa.array(rows, self._type).flatten(), invalid
+
+    def _watching(self, group: _Group, convert: Fit) -> Fit:
+        """Extend a conversion, so that it logs the first undeclared field that gets no column."""
+        schema_type = group.schema.schema_type
+        if self._has_warned or schema_type == SchemaType.AVRO:
+            return convert
+        own = _conversion(group)[0]
+        # A declared field is never reported, because the caller may have chosen fewer columns.
+        known = common(self._type, _as_row(own))
+        kind = known if _as_row(own) == own else known.field("value").type
+
+        def watch(value: Any) -> object:
+            converted, what = convert(value), ""
+            if schema_type == SchemaType.PROTOBUF:
+                size_bytes = value.ByteSize()
+                value.DiscardUnknownFields()
+                if value.ByteSize() != size_bytes:
+                    what = "an unknown Protobuf field"
+            elif path := _path_without_column(value, kind):
+                what = f"the property {path_text(path)!r}"
+            if what and not self._has_warned:
+                self._has_warned = True
+                LOG.warning("field_left_out", extra={"schema_id": group.schema_id, "what": what})
+            return converted
+
+        return watch
+
+
+def _path_without_column(value: Any, kind: pa.DataType) -> tuple[str | int, ...]:
+    """Return the path of the first property of a JSON value that a type has no place for."""
+    steps: Iterable[tuple[str | int, Any]]
+    if type(value) is dict and (pa.types.is_struct(kind) or pa.types.is_map(kind)):
+        steps = value.items()
+    elif type(value) is list and pa.types.is_list(kind):
+        steps = enumerate(value)
+    else:
+        return ()
+    is_struct = pa.types.is_struct(kind)
+    if is_struct and not kind.num_fields:
+        return ()  # Such a value is stored as JSON text.
+    for step, each in steps:
+        # Arrow refuses to look up half of a surrogate pair, which JSON allows in a name.
+        if is_struct and kind.get_field_index(str(step).encode(errors="surrogatepass")) < 0:
+            return (step,)
+        if type(each) in (dict, list):
+            inner = kind.field(step).type if is_struct else _item_type(kind)
+            if path := _path_without_column(each, inner):
+                return (step, *path)
+    return ()
+
+
+def _item_type(kind: pa.DataType) -> pa.DataType:
+    return kind.item_type if pa.types.is_map(kind) else kind.value_type
 
 
 def _sorted_out(
@@ -199,7 +255,7 @@ def _decoded(group: _Group, convert: Fit, invalid: Invalid) -> Iterator[tuple[in
             if is_protobuf:
                 yield row, convert(message_of(schema, payload))
             else:
-                yield row, schema.decode(payload, native=True)
+                yield row, convert(schema.decode(payload, native=True))
         except ValueError as error:
             invalid[row] = _mismatch(group.schema_id, error)
 

@@ -2,6 +2,8 @@
 
 Types only widen: null to any type, a number to a larger one, a struct by more fields, and any other
 mismatch to string. A string column accepts every value, and stores a nested one as its JSON text.
+A mix with bytes widens further to binary, which stores that text in UTF-8. If binary did not win
+over every type, the result for three types would depend on their order.
 """
 
 from __future__ import annotations
@@ -76,4 +78,4 @@ def _common_scalar(one: pa.DataType, other: pa.DataType) -> pa.DataType:
         return decimal(max(digits) + scale, scale)
     if all(map(types.is_time, both)) or (all(map(types.is_timestamp, both)) and one.tz == other.tz):
         return max(both, key=lambda each: _UNITS.index(each.unit))
-    return pa.binary() if {one, other} == {pa.string(), pa.binary()} else pa.string()
+    return pa.binary() if pa.binary() in both else pa.string()

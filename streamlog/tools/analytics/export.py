@@ -96,8 +96,8 @@ async def _chosen_values(source: Source, client: Client, splits: Sequence[Split]
         fields = await replace(source, values="schema").values_of(client, splits)
         if mark_of(fields) == ONLY_SCHEMAS:
             note(
-                "the values have a registered schema, so each field gets a column; --values bytes"
-                " exports them as they are stored"
+                "the values have a registered schema, so each of its fields gets a column;"
+                " --values bytes exports them as they are stored"
             )
             return fields
     note(

@@ -1,9 +1,12 @@
 """Values with a registered schema as columns: their types, several versions, and bad values."""
 
+import asyncio
 import json
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from functools import reduce
+from itertools import combinations, permutations
+from unittest.mock import MagicMock
 
 import pyarrow as pa
 import pytest
@@ -15,6 +18,7 @@ from streamlog.client.arrow.schema_types import FIELDS_MAX
 from streamlog.client.arrow.values import Layout
 from streamlog.client.arrow.widening import field_count
 from streamlog.schemas import join_header, parse
+from streamlog.tools.analytics.source import Source
 
 MOMENT = datetime(2030, 1, 31, 12, 30, 1, 500_000, UTC)
 UUID = "12345678-1234-5678-1234-567812345678"
@@ -250,3 +254,61 @@ def test_a_small_schema_cannot_make_a_huge_table():
     wide = avro(record(**{f"f{n}": "int" for n in range(FIELDS_MAX + 1)}))
     with pytest.raises(ValueError, match="more than 2,000 fields"):
         table((wide, {f"f{n}": n for n in range(FIELDS_MAX + 1)}))
+
+
+BRANCHES = [
+    ("boolean", True),
+    ("long", 1),
+    ("double", 0.5),
+    ("string", "é"),
+    ("bytes", b"\xff"),
+    (logical("fixed", "decimal", precision=4, scale=2, size=2) | {"name": "D"}, Decimal("1.25")),
+    ({"type": "array", "items": "int"}, [1]),
+    (record("A", x="int"), {"x": 1}),
+]
+
+
+def test_the_order_of_a_union_changes_neither_the_type_nor_the_values():
+    for chosen in combinations(BRANCHES, 3):
+        results = []
+        for order in permutations(kind for kind, _ in chosen):
+            schema = avro(record(a=order))
+            rows = [{"a": {label(kind): value}} for kind, value in chosen]
+            results.append(column(*((schema, row) for row in rows)))
+        assert results == results[:1] * 6, chosen
+    mixed = avro(record(a=["long", "string", "bytes"]))
+    items = [(mixed, {"a": each}) for each in (1, "x", b"\xff")]
+    assert column(*items) == (pa.binary(), [b"1", b"x", b"\xff"])
+
+
+def label(kind):
+    return kind if isinstance(kind, str) else kind.get("name", kind["type"])
+
+
+OPEN = json_schema({"properties": {"a": {"type": "array", "items": X}, "o": {"type": "object"}}})
+PROTO = proto("message A { int32 a = 1; }")
+LATER = proto("message A { int32 b = 2; }").encode({"b": 1})
+
+
+@pytest.mark.parametrize(
+    ("items", "lost"),
+    [
+        ([(OPEN, {"note": 1}), (OPEN, {"other": 1})], "the property 'note'"),
+        ([(OPEN, {"a": [{"x": 1}, {"z": 2}]})], "the property 'a[1].z'"),
+        ([(OPEN, {"o": {"z": 1}}), (json_schema({"properties": {"o": X}}), {})], "'o.z'"),
+        ([(OPEN, {"o": {"z": 1}, "x": 1}), (json_schema(X), {})], None),
+        ([(PROTO, {"a": 1}), join_header(1, LATER)], "an unknown Protobuf field"),
+        ([(PROTO, {"a": 1})], None),
+    ],
+)
+def test_export_and_query_say_once_that_an_undeclared_field_is_left_out(items, lost):
+    notes: list[str] = []
+
+    async def read():
+        source = Source(MagicMock(), MagicMock(), "schema", False, MagicMock(note=notes.append))
+        async with source.connect():
+            table(*items)
+            await asyncio.sleep(0)
+
+    asyncio.run(read())
+    assert [lost in each and "--values bytes" in each for each in notes] == [True] * bool(lost)

@@ -11,6 +11,7 @@ def require_extra(extra: str, *packages: str) -> None:
     for package in packages:
         if find_spec(package) is None:
             raise ModuleNotFoundError(
-                f"{package} is not installed. In a clone of streamlog, run: pip install '.[{extras}]'",
+                f"{package} is not installed. It is in the extra `{extra}`. In a clone of streamlog,"
+                f" run: pip install '.[{extras}]'",
                 name=package,
             )

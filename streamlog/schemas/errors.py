@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import reprlib
 from collections.abc import Iterable
+from datetime import date, time
 from typing import Final
 
 _SHOWN_CHARACTERS: Final = 200
 _REPR: Final = reprlib.Repr()
 _REPR.maxlevel = 2
-_REPR.maxstring = 80
+_REPR.maxstring = _REPR.maxother = 80
 
 
 class InvalidSchema(ValueError):
@@ -59,4 +60,6 @@ def shown(value: object) -> str:
         return {None: "null", True: "true", False: "false"}[value]
     if isinstance(value, int) and value.bit_length() > 256:
         return "a very large number"
+    if isinstance(value, date | time):
+        return value.isoformat()
     return shortened(_REPR.repr(value))

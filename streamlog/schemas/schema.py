@@ -77,13 +77,16 @@ class Schema(ABC):
         """
 
     @abstractmethod
-    def encode(self, value: Any, message: str | None = None) -> bytes:
+    def encode(self, value: Any, message: str | None = None, *, native: bool = False) -> bytes:
         """Return the payload for a value in either of the forms that `decode` returns.
 
         Args:
             value: The value to write. For Protobuf, it may be an instance of a generated class.
             message: The name of a Protobuf message. The default is the schema's first message.
                 The other formats ignore it.
+            native: With True, the value consists of Python's types and did not come from JSON. A
+                string is then never taken for base64, and a union prefers the value's own type.
+                JSON Schema ignores it.
 
         Raises:
             InvalidPayload: The value does not match the schema, or it exceeds a limit.

@@ -253,7 +253,8 @@ def test_without_the_extras(shell):
     absent = "import sys; sys.modules['pyarrow'] = sys.modules['duckdb'] = None"
     assert "export" in run_after(shell, absent, "--help").stdout
     assert run_after(shell, absent, "query", "select 1").stderr == (
-        "error: pyarrow is not installed. In a clone of streamlog, run: pip install '.[all]'\n"
+        "error: pyarrow is not installed. It is in the extra `query`. In a clone of streamlog, run:"
+        " pip install '.[all]'\n"
     )
 
 

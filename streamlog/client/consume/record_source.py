@@ -14,7 +14,13 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from streamlog.client.consume.decoding import decode_records
 from streamlog.client.consume.fetch_stream import PartitionFetch
 from streamlog.client.consume.fetcher import Fetcher
-from streamlog.client.errors import DataCorrupt, RecordUndecodable, SchemaMismatch, SchemaUnknown
+from streamlog.client.errors import (
+    DataCorrupt,
+    RecordUndecodable,
+    SchemaMismatch,
+    SchemaUnknown,
+    WrongUse,
+)
 from streamlog.client.records import (
     ConsumerBatch,
     ConsumerRecord,
@@ -254,6 +260,8 @@ class RecordSource:
             remedy = ""
             if isinstance(error, SchemaMismatch | SchemaUnknown):
                 remedy = f"seek to {offset + 1} to skip it. {error}"
+            elif isinstance(error, WrongUse):
+                remedy = error.message  # The record is not at fault, so skipping it does not help.
             raise RecordUndecodable(topic, partition, offset, part, remedy) from error
         fields = (topic, partition, offset, timestamp_ms, key, value, headers)
         return tuple.__new__(ConsumerRecord, fields)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import date, datetime, time
@@ -69,8 +70,12 @@ def plain(value: Any, depth: int = 0) -> Any:
 class Builder:
     """Makes objects of a shape from decoded values, which may come from any version of a schema."""
 
-    def __init__(self, *, is_json: bool) -> None:
-        """`is_json` says that bytes arrive as base64."""
+    def __init__(self, *, is_json: bool, dry_run: bool = False) -> None:
+        """Create a builder. `is_json` says that bytes arrive as base64.
+
+        With `dry_run`, records stay dicts and sets stay lists, so no code of the application runs.
+        """
+        self._dry_run = dry_run
         self._conversions = _JSON_CONVERSIONS if is_json else _CONVERSIONS
 
     def build(self, shape: Shape, value: Any) -> Any:
@@ -86,7 +91,8 @@ class Builder:
             return self._union(shape, value)
         elif shape.kind == "list" and isinstance(value, list):
             (item,) = shape.children
-            return shape.python([self._child(at, item, each) for at, each in enumerate(value)])
+            items = [self._child(at, item, each) for at, each in enumerate(value)]
+            return items if self._dry_run else shape.python(items)
         elif shape.kind == "map" and isinstance(value, dict):
             keys, item = shape.children
             return {
@@ -132,7 +138,8 @@ class Builder:
                 try:
                     made = self._child(field.name, field.shape, value[field.name])
                 except InvalidPayload:
-                    if not validates:
+                    # No model validates in a dry run, so a Literal must select the branch here.
+                    if not validates or (self._dry_run and field.shape.kind == "choice"):
                         raise
                     made = value[field.name]  # The model's own validators may accept it.
             elif not field.is_required:
@@ -142,7 +149,12 @@ class Builder:
             else:
                 problem = f"is missing, and it has no default in {kind.__name__}"
                 raise InvalidPayload(problem, [field.name])
-            (arguments if field.is_argument else attributes)[field.argument] = made
+            if self._dry_run:
+                arguments[field.name] = made
+            else:
+                (arguments if field.is_argument else attributes)[field.argument] = made
+        if self._dry_run:
+            return arguments
         try:
             result = kind.model_validate(arguments) if validates else kind(**arguments)
         except (ValueError, TypeError) as error:
@@ -152,6 +164,31 @@ class Builder:
         for name, each in attributes.items():
             object.__setattr__(result, name, each)
         return result
+
+
+def check_json_readable(shape: Shape, value: Any, payload: bytes) -> None:
+    """Raise InvalidPayload unless a reader of the shape would get a plain value back from its JSON.
+
+    JSON has only strings for bytes, times, decimals and UUIDs, so its schema cannot tell them apart.
+    """
+    _check_types(value, Builder(is_json=True, dry_run=True).build(shape, json.loads(payload)), ())
+
+
+def _check_types(written: Any, read: Any, path: tuple[str | int, ...]) -> None:
+    if isinstance(read, Enum):
+        return
+    if isinstance(written, dict) and isinstance(read, dict):
+        for key, each in read.items():
+            _check_types(written.get(plain(key)), each, (*path, str(key)))
+    elif isinstance(written, list) and isinstance(read, list):
+        for at, (one, other) in enumerate(zip(written, read, strict=True)):
+            _check_types(one, other, (*path, at))
+    elif (isinstance(written, str) and isinstance(read, bytes)) or (
+        isinstance(written, bytes | date | time | Decimal | UUID)
+        and not isinstance(written, type(read))
+    ):
+        problem = f"is {shown(written)}, which would be read from JSON as {type(read).__name__}"
+        raise InvalidPayload(f"{problem} and not as {type(written).__name__}", path)
 
 
 def _fits_exactly(shape: Shape, value: Any) -> bool:

@@ -22,7 +22,8 @@ from streamlog.client.operate.schemas import (
 )
 from streamlog.client.schemas.cache import SchemaCache
 from streamlog.client.schemas.derivation import derive
-from streamlog.client.schemas.objects import plain
+from streamlog.client.schemas.objects import check_json_readable, plain
+from streamlog.client.schemas.shapes import Shape, shape_of
 from streamlog.schemas import InvalidPayload, Schema, join_header
 
 
@@ -40,11 +41,15 @@ class SchemaSerializer:
     """
 
     def __init__(
-        self, found: SubjectVersion | RegisteredSchema, schema: Schema, message: str | None
+        self,
+        found: SubjectVersion | RegisteredSchema,
+        schema: Schema,
+        message: str | None,
+        json_shape: Shape | None = None,
     ) -> None:
         self.subject, self.version, self.schema_id = found.subject, found.version, found.schema_id
         self.schema_type = str(schema.schema_type)
-        self._schema, self._message = schema, message
+        self._schema, self._message, self._json_shape = schema, message, json_shape
         self._header = join_header(found.schema_id, b"")
 
     def __call__(self, value: Any) -> bytes:
@@ -60,13 +65,34 @@ class SchemaSerializer:
         Raises:
             SchemaMismatch: The value does not match the schema.
         """
+        return self._encode(value, native=True)
+
+    def encode_json(self, value: Any) -> bytes:
+        """Return the bytes for a key or a value that was parsed from JSON.
+
+        Args:
+            value: The result of `json.loads`. A string in a field of bytes is read as base64.
+
+        Returns:
+            The header with the schema's id, followed by the payload.
+
+        Raises:
+            SchemaMismatch: The value does not match the schema.
+        """
+        return self._encode(value, native=False)
+
+    def _encode(self, value: Any, *, native: bool) -> bytes:
         try:
-            return self._header + self._schema.encode(plain(value), self._message)
+            value = plain(value)
+            payload = self._schema.encode(value, self._message, native=native)
+            if native and self._json_shape is not None:
+                check_json_readable(self._json_shape, value, payload)
         except InvalidPayload as error:
             raise SchemaMismatch(
                 f"{error} The schema is version {self.version} of subject {self.subject!r}.",
                 error.field,
             ) from None
+        return self._header + payload
 
     def __repr__(self) -> str:
         return f"<SchemaSerializer of subject {self.subject!r}, version {self.version}>"
@@ -100,6 +126,7 @@ async def make_serializer(
     if schema is not None and version is not None:
         raise ValueError("schema and version exclude each other; a version already has a schema")
     found: SubjectVersion | RegisteredSchema | None = None
+    json_shape = None
     if schema is None:
         found = await admin.get_subject_version(subject, "latest" if version is None else version)
         definition = found.schema
@@ -118,12 +145,13 @@ async def make_serializer(
                 " Protobuf, give a generated class or a SchemaDefinition"
             )
         definition = SchemaDefinition(derive(schema, kind), kind)
+        json_shape = shape_of(schema) if kind == "JSON" else None
     _check_type(schema_type, definition.schema_type)
     parsed = await SchemaCache(admin).parsed(definition)
     if message is not None:
         _check_message(parsed, message)
     found = found or await _version_of(admin, subject, definition, register)
-    return SchemaSerializer(found, parsed, message)
+    return SchemaSerializer(found, parsed, message, json_shape)
 
 
 def _check_type(given: str | None, actual: str) -> None:

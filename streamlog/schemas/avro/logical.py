@@ -97,11 +97,15 @@ def to_stored(node: Type, name: str, value: Any) -> Any:
         return (day - _EPOCH.date()).days
     if name.startswith("time-"):
         clock = _parsed(time.fromisoformat, value, "a time such as 23:59:00")
-        moment = datetime.combine(_EPOCH.date(), clock.replace(tzinfo=None))
+        if clock.tzinfo is not None:
+            raise ValueError("a time without a time zone, such as 23:59:00")
+        moment = datetime.combine(_EPOCH.date(), clock)
         return (moment - _LOCAL_EPOCH) // _unit(name)
     moment = _parsed(datetime.fromisoformat, value, "a time such as 2030-01-31T23:59:00Z")
     if name.startswith("local"):
-        return (moment.replace(tzinfo=None) - _LOCAL_EPOCH) // _unit(name)
+        if moment.tzinfo is not None:
+            raise ValueError("a time without a time zone, such as 2030-01-31T23:59:00")
+        return (moment - _LOCAL_EPOCH) // _unit(name)
     if moment.tzinfo is None:
         raise ValueError("a time with a time zone, such as 2030-01-31T23:59:00Z")
     return (moment - _EPOCH) // _unit(name)

@@ -25,7 +25,7 @@ def read(root: Type, payload: bytes, *, native: bool) -> Any:
     reader = _Reader(payload, native)
     value = reader.value(root, 0)
     if extra := len(payload) - reader.position:
-        raise InvalidPayload(f"ends before the payload does, with {extra:,} of its bytes unread")
+        raise InvalidPayload(f"is followed by {extra:,} extra {'byte' if extra == 1 else 'bytes'}")
     return value
 
 

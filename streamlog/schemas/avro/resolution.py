@@ -106,7 +106,10 @@ class Resolver:
             advice = "Keep the type, or add a field with another name."
             return f"{change}, and {earlier} cannot read {written}. {advice}"
         if written.name and any(branch.kind == written.kind for branch in reader.branches):
-            return f"{change}. Keep the name, or add '{shortened(written.name)}' to the aliases."
+            return (
+                f"{change}. Keep the name. If the schema is not derived from a class, you can"
+                f" instead add '{shortened(written.name)}' to the aliases."
+            )
         return f"{change}, which cannot read {written}. Keep the type, or use a union with it."
 
 

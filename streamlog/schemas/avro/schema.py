@@ -93,9 +93,9 @@ class AvroSchema(Schema):
     def validate(self, payload: bytes) -> None:
         self.decode(payload, native=True)
 
-    def encode(self, value: Any, message: str | None = None) -> bytes:
+    def encode(self, value: Any, message: str | None = None, *, native: bool = False) -> bytes:
         try:
-            datum = Converter(Budget(PAYLOAD_STEPS_MAX)).convert(self._root, value)
+            datum = Converter(Budget(PAYLOAD_STEPS_MAX), native=native).convert(self._root, value)
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
         if self._is_raw:

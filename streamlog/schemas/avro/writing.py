@@ -9,7 +9,10 @@ from __future__ import annotations
 import struct
 from collections.abc import Mapping
 from contextlib import suppress
+from datetime import date, time
+from decimal import Decimal
 from typing import Any, Final
+from uuid import UUID
 
 from streamlog.schemas.avro.logical import logical_type, to_stored
 from streamlog.schemas.avro.types import Type
@@ -26,7 +29,6 @@ _EXPECTED: Final = {
     "float": "a number in the range of a float",
     "double": "a number",
     "string": "a string of valid Unicode",
-    "bytes": "bytes, or their base64 text",
     "array": "a list",
     "map": "an object",
     "record": "an object",
@@ -37,13 +39,15 @@ _BYTES_PER_STEP: Final = 64
 class Converter:
     """Converts values until its budget is spent. Its methods then raise `LimitExceeded`."""
 
-    def __init__(self, budget: Budget, *, defaults: bool = False) -> None:
+    def __init__(self, budget: Budget, *, defaults: bool = False, native: bool = False) -> None:
         """Create a converter for values, or for the `defaults` of fields.
 
         A default has the underlying type of its logical type, and one character for each byte.
+        `Schema.encode` describes `native`.
         """
         self._budget = budget
         self._defaults = defaults
+        self._native = native
 
     def convert(self, node: Type, value: Any, depth: int = 0) -> Any:
         """Return fastavro's form of a value, or raise `InvalidPayload`."""
@@ -68,7 +72,8 @@ class Converter:
         try:
             return self._scalar(node, stored)
         except (ValueError, OverflowError):
-            raise InvalidPayload(f"must be {_expected(node)}, but it is {shown(value)}") from None
+            expected = _expected(node, self._native)
+            raise InvalidPayload(f"must be {expected}, but it is {shown(value)}") from None
 
     def _child(self, step: str | int, node: Type, value: Any, depth: int) -> Any:
         try:
@@ -99,7 +104,7 @@ class Converter:
         self._budget.spend(len(node.children) // 4)
         attempts = [(branch, value) for branch in node.children]
         if not self._defaults:
-            attempts.sort(key=lambda attempt: _is_last_resort(attempt[0], value))
+            attempts.sort(key=lambda attempt: _is_last_resort(attempt[0], value, self._native))
             if isinstance(value, Mapping):
                 # A record with exactly these fields is a better match than one that has defaults.
                 attempts.sort(key=lambda each: not _has_exactly(each[0], value))
@@ -134,7 +139,7 @@ class Converter:
                 struct.pack("<f" if kind == "float" else "<d", float(value))
                 return float(value)
         elif kind in ("bytes", "fixed"):
-            if isinstance(value, str):
+            if isinstance(value, str) and not self._native:
                 value = value.encode("latin-1") if self._defaults else from_base64(value)
             if isinstance(value, bytes | bytearray) and (
                 kind == "bytes" or len(value) == node.size
@@ -150,8 +155,10 @@ def _has_exactly(branch: Type, value: Mapping[Any, Any]) -> bool:
     return branch.kind == "record" and branch.fields.keys() == value.keys()
 
 
-def _is_last_resort(branch: Type, value: Any) -> bool:
+def _is_last_resort(branch: Type, value: Any, native: bool) -> bool:
     """Tell whether a branch would change the value, so that the other branches are tried first."""
+    if native and logical_type(branch):
+        return not isinstance(value, date | time | Decimal | UUID)
     if branch.kind in ("bytes", "fixed"):
         return not isinstance(value, bytes | bytearray) and not logical_type(branch)
     return branch.kind == "float" or (branch.kind == "double" and not isinstance(value, float))
@@ -165,9 +172,10 @@ def _key(key: Any) -> str:
     raise InvalidPayload(f"has the key {shown(key)}, which is not a string of valid Unicode")
 
 
-def _expected(node: Type) -> str:
+def _expected(node: Type, native: bool) -> str:
     if node.kind == "enum":
         return f"one of the symbols {shortened(', '.join(node.symbols[:50]))}"
-    if node.kind == "fixed":
-        return f"{node.size} bytes, or their base64 text"
+    if node.kind in ("bytes", "fixed"):
+        size = f"{node.size} " if node.kind == "fixed" else ""
+        return f"{size}bytes" if native else f"{size}bytes, or their base64 text"
     return _EXPECTED[node.kind]

@@ -50,7 +50,7 @@ class JsonSchema(Schema):
             raise InvalidPayload(str(error)) from None
         return value
 
-    def encode(self, value: Any, message: str | None = None) -> bytes:
+    def encode(self, value: Any, message: str | None = None, *, native: bool = False) -> bytes:
         try:
             payload = json.dumps(
                 value,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, cached_property
 from typing import Any, Final, Self
 
@@ -131,13 +131,13 @@ class ProtobufSchema(Schema):
         _check_required(message)
         return message
 
-    def encode(self, value: Any, message: str | None = None) -> bytes:
+    def encode(self, value: Any, message: str | None = None, *, native: bool = False) -> bytes:
         if isinstance(value, Message):
             return self._encode_message(value)
         indexes = (0,) if message is None else self.indexes(message)
         result = self._class(indexes)()
         try:
-            values.fill(result, value, Budget(PAYLOAD_STEPS_MAX))
+            values.fill(result, value, Budget(PAYLOAD_STEPS_MAX), native=native)
             _check_required(result)
             return wire.write_indexes(indexes) + bytes(result.SerializeToString(deterministic=True))
         except LimitExceeded as error:
@@ -175,7 +175,7 @@ class ProtobufSchema(Schema):
         for part in local_name.split("."):
             names = [message.name for message in messages]
             if part not in names:
-                known = shortened(", ".join(self._descriptor.message_types_by_name)) or "none"
+                known = shortened(", ".join(_names(self.file.descriptor.message_type))) or "none"
                 problem = f"needs the message {shown(name)}, but the schema's messages are: {known}"
                 raise InvalidPayload(problem)
             indexes.append(names.index(part))
@@ -184,6 +184,14 @@ class ProtobufSchema(Schema):
 
     def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
         return evolution.problems(self._descriptor, writer._descriptor, comparison)
+
+
+def _names(messages: Iterable[Any], prefix: str = "") -> Iterator[str]:
+    """Yield the names of messages and of those inside them, except for the entries of maps."""
+    for message in messages:
+        if not message.options.map_entry:
+            yield prefix + message.name
+            yield from _names(message.nested_type, f"{prefix}{message.name}.")
 
 
 def _link(descriptor: FileDescriptorProto, imports: Mapping[str, File]) -> DescriptorPool:

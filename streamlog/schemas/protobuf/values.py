@@ -71,20 +71,20 @@ def _key_text(key: str | int | bool) -> str:
     return str(key).lower() if isinstance(key, bool) else str(key)
 
 
-def fill(message: Any, value: Any, budget: Budget, depth: int = 0) -> None:
+def fill(message: Any, value: Any, budget: Budget, depth: int = 0, *, native: bool) -> None:
     """Set the fields of an empty message from a value, or raise `InvalidPayload`."""
     descriptor = message.DESCRIPTOR
     budget.spend(1 + len(descriptor.fields) // 16, depth)
     message.SetInParent()
     if descriptor.file.name == _WRAPPERS:
-        _set(message, descriptor.fields[0], value, budget, depth)
+        _set(message, descriptor.fields[0], value, budget, depth, native)
     elif descriptor.file.name in _WITH_OWN_JSON and not _is_spelled_out(descriptor, value):
         _fill_well_known(message, value)
     elif isinstance(value, Mapping):
         for name, item in value.items():
             field = _field_named(descriptor, name, budget)
             try:
-                _set(message, field, item, budget, depth)
+                _set(message, field, item, budget, depth, native)
             except InvalidPayload as error:
                 error.path.insert(0, field.name)
                 raise
@@ -128,7 +128,7 @@ def _field_named(descriptor: Any, name: Any, budget: Budget) -> Any:
     raise InvalidPayload(f"is not in the message {shortened(descriptor.full_name)}", [str(name)])
 
 
-def _set(message: Any, field: Any, value: Any, budget: Budget, depth: int) -> None:
+def _set(message: Any, field: Any, value: Any, budget: Budget, depth: int, native: bool) -> None:
     takes_null = field.message_type and field.message_type.full_name == "google.protobuf.Value"
     if value is None and not takes_null:
         return
@@ -136,14 +136,16 @@ def _set(message: Any, field: Any, value: Any, budget: Budget, depth: int) -> No
         raise InvalidPayload(f"is in a oneof with '{other}', so only one of them may be set")
     target = getattr(message, field.name)
     if is_repeated(field):
-        _set_collection(target, field, value, budget, depth)
+        _set_collection(target, field, value, budget, depth, native)
     elif field.message_type:
-        fill(target, value, budget, depth + 1)
+        fill(target, value, budget, depth + 1, native=native)
     else:
-        setattr(message, field.name, _scalar(field, value))
+        setattr(message, field.name, _scalar(field, value, native))
 
 
-def _set_collection(target: Any, field: Any, value: Any, budget: Budget, depth: int) -> None:
+def _set_collection(
+    target: Any, field: Any, value: Any, budget: Budget, depth: int, native: bool
+) -> None:
     key_field, item_field = field.message_type.fields if is_map(field) else (None, field)
     if not isinstance(value, Mapping if key_field else list | tuple):
         raise InvalidPayload(
@@ -153,13 +155,13 @@ def _set_collection(target: Any, field: Any, value: Any, budget: Budget, depth: 
     for step, item in value.items() if isinstance(value, Mapping) else enumerate(value):
         try:
             if key_field and item_field.message_type:
-                fill(target[_key(key_field, step)], item, budget, depth + 2)
+                fill(target[_key(key_field, step)], item, budget, depth + 2, native=native)
             elif key_field:
-                target[_key(key_field, step)] = _scalar(item_field, item)
+                target[_key(key_field, step)] = _scalar(item_field, item, native)
             elif item_field.message_type:
-                fill(target.add(), item, budget, depth + 1)
+                fill(target.add(), item, budget, depth + 1, native=native)
             else:
-                target.append(_scalar(item_field, item))
+                target.append(_scalar(item_field, item, native))
         except InvalidPayload as error:
             error.path.insert(0, str(step) if key_field else step)
             raise
@@ -167,23 +169,23 @@ def _set_collection(target: Any, field: Any, value: Any, budget: Budget, depth: 
 
 def _key(field: Any, key: Any) -> Any:
     is_bool_text = kind(field) == "bool" and key in ("true", "false")
-    return key == "true" if is_bool_text else _scalar(field, key)
+    return key == "true" if is_bool_text else _scalar(field, key, native=False)
 
 
-def _scalar(field: Any, value: Any) -> Any:
+def _scalar(field: Any, value: Any, native: bool) -> Any:
     try:
-        return _converted(field, kind(field), value)
+        return _converted(field, kind(field), value, native)
     except (ValueError, OverflowError):
         expected = f"a valid {kind(field)}"
         if field.enum_type:
             names = ", ".join(item.name for item in field.enum_type.values)
             expected = f"one of the values {shortened(names)}"
         elif kind(field) == "bytes":
-            expected = "bytes, or their base64 text"
+            expected = "bytes" if native else "bytes, or their base64 text"
         raise InvalidPayload(f"must be {expected}, but it is {shown(value)}") from None
 
 
-def _converted(field: Any, name: str, value: Any) -> Any:
+def _converted(field: Any, name: str, value: Any, native: bool) -> Any:
     """Return the value to store, or raise ValueError or OverflowError."""
     if name == "bool" or isinstance(value, bool):
         if name == "bool" and isinstance(value, bool):
@@ -192,7 +194,7 @@ def _converted(field: Any, name: str, value: Any) -> Any:
         if isinstance(value, str):
             return value.encode().decode()
     elif name == "bytes":
-        if isinstance(value, str | bytes | bytearray):
+        if isinstance(value, bytes | bytearray) or (isinstance(value, str) and not native):
             return from_base64(value) if isinstance(value, str) else bytes(value)
     elif name in ("float", "double"):
         if isinstance(value, int | float) or (isinstance(value, str) and value in NOT_FINITE):

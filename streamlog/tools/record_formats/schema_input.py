@@ -42,14 +42,16 @@ def with_schemas(
     is_table: bool,
 ) -> Parser:
     """Return a parser that encodes keys and values. `is_table` says that values are CSV rows."""
-    encode_value: Callable[[SchemaSerializer, bytes, str], bytes] = _row if is_table else _encoded
+    encode_value: Callable[[SchemaSerializer, bytes, str], bytes] = (
+        _row if is_table else encoded_text
+    )
 
     def parse_encoded(line: bytes) -> ParsedRecord | None:
         if (record := parse(line)) is None:
             return None
         key, value = record.key, record.value
         if of_key is not None and key is not None:
-            key = _encoded(of_key, key, "key")
+            key = encoded_text(of_key, key, "key")
         if of_value is not None and value is not None:
             value = encode_value(of_value, value, "value")
         return record._replace(key=key, value=value)
@@ -57,14 +59,17 @@ def with_schemas(
     return parse_encoded
 
 
-def _encoded(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
-    """Encode JSON. If that fails, encode the text as a string, such as a key without quotes."""
+def encoded_text(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
+    """Encode JSON. If that fails, encode the text as a string, such as a key without quotes.
+
+    `part` is "key" or "value". Raises LineUnreadable.
+    """
     try:
         text = data.decode()
     except UnicodeDecodeError:
         raise LineUnreadable(f"its {part} is not UTF-8, so it cannot be read as JSON") from None
     try:
-        return serialize(_DECODER.decode(text))
+        return serialize.encode_json(_DECODER.decode(text))
     except SchemaMismatch as error:
         problem = _mismatch(part, error)
     except (ValueError, RecursionError, LineUnreadable) as error:
@@ -72,7 +77,7 @@ def _encoded(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
     # A JSON Schema without a `type` accepts any string, and would hide a bad object.
     if serialize.schema_type != "JSON" or not text.lstrip().startswith(("{", "[")):
         with suppress(SchemaMismatch):
-            return serialize(text)
+            return serialize.encode_json(text)
     raise LineUnreadable(problem)
 
 
@@ -80,7 +85,9 @@ def _row(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
     """Encode a CSV row without its empty cells, so that those fields get their defaults."""
     cells: dict[str, Any] = _DECODER.decode(data.decode())
     try:
-        return serialize({name: cell for name, cell in cells.items() if cell is not None})
+        return serialize.encode_json(
+            {name: cell for name, cell in cells.items() if cell is not None}
+        )
     except SchemaMismatch as error:
         is_guessed = isinstance(cells.get(error.field), int | float)
         advice = f"; --column-type '{error.field}=string' reads that column as text"

@@ -199,7 +199,7 @@ def test_random_changes_get_apaches_verdict(random):
         ("FORWARD", record(A, B), record(A), "'R.b' was removed, but version 1 has no default"),
         ("BACKWARD", record(A), record(field("a", "string")), "int in version 1, but now string"),
         ("FORWARD", record(A), record(field("a", "long")), "version 1 cannot read long. Keep"),
-        ("BACKWARD", record(A), record(A, name="S"), "add 'R' to the aliases"),
+        ("BACKWARD", record(A), record(A, name="S"), "from a class, you can instead add 'R'"),
         ("BACKWARD", enum("ABC"), enum("A"), "has lost symbols that version 1 has: B, C"),
         ("FORWARD", enum("A"), enum("AB"), "new symbols that version 1 cannot read: B"),
         ("FULL", fixed(1), fixed(2), "has 1 bytes in version 1, but now 2"),

@@ -282,7 +282,7 @@ def test_a_wrong_value_is_refused_with_its_field(kind, value, expected):
     ("kind", "payload", "expected"),
     [
         ("int", b"", "The field 'a' is cut off by the end of the payload."),
-        ("int", b"\0\0", "1 of its bytes unread"),
+        ("int", b"\0\0", "is followed by 1 extra byte"),
         ("int", b"\xff\xff\xff\xff\x10", "does not fit into 32 bits"),
         ("long", b"\x80" * 11, "does not fit into 64 bits"),
         ("boolean", b"\2", "its byte is 2"),

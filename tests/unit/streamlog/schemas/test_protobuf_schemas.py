@@ -347,7 +347,7 @@ def test_a_wrong_value_is_refused_with_its_field(schemas, value, expected):
 
 
 def test_an_unknown_message_is_refused_with_the_known_ones(schemas):
-    with pytest.raises(InvalidPayload, match="messages are: Order, Mixed"):
+    with pytest.raises(InvalidPayload, match=r"are: Order, Order\.Item, Order\.Item\.Part, Mixed"):
         schemas["order.proto"].encode({}, "Other")
 
 

@@ -2,7 +2,11 @@
 
 import asyncio
 from dataclasses import dataclass, make_dataclass
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
+from typing import Literal
 
+import pydantic
 import pytest
 
 from streamlog.client import (
@@ -230,3 +234,84 @@ async def test_careless_uses_of_a_deserializer_are_explained(world):
     await client.close()
     with pytest.raises(ClientClosed):
         await deserializer.decode(data)
+
+
+@simulated
+async def test_a_wrapped_deserializer_is_explained(world):
+    client = world.client(None, as_node=True)
+    await store(world, (await client.serializer("a", Order))(Order(1)))
+    deserializer = client.deserializer()
+    reading = client.read("orders", value_deserializer=lambda data: data[0] or deserializer(data))
+    with pytest.raises(RecordUndecodable, match="pass the deserializer itself") as caught:
+        [each async for each in reading]
+    assert "skip" not in str(caught.value)
+
+
+class Cat(pydantic.BaseModel):
+    kind: Literal["cat"] = "cat"
+    born: str
+
+
+class Dog(pydantic.BaseModel):
+    kind: Literal["dog"] = "dog"
+    born: date
+
+
+NAIVE = datetime(2020, 1, 1, 5, tzinfo=UTC).replace(tzinfo=None)
+FIELD_VALUES = [
+    # The annotation, the value, and the formats that refuse it.
+    (date, NAIVE, "AVRO JSON"),
+    (date, "tomorrow", "AVRO JSON"),
+    (datetime, NAIVE.date(), "AVRO JSON"),
+    (bytes, "abcd", "AVRO JSON"),
+    (list[bytes], ["abcd"], "AVRO JSON"),
+    (str, b"abcd", "AVRO JSON"),
+    (str | bytes, b"a", "JSON"),
+    (bytes | str, "abcd", ""),
+    (time, time(1, 2, tzinfo=UTC), "AVRO"),
+    (Decimal | float, 1.5, ""),
+    (Decimal | int, 1, ""),
+    (Decimal | str, "1.5", ""),
+    (str | Decimal, Decimal("1.5"), "JSON"),
+    (date | int, 5, ""),
+    (date | str, "2020-01-01", ""),
+    (frozenset[Order], frozenset([Order(1)]), ""),
+    (Cat | Dog, Dog(born=NAIVE.date()), ""),
+]
+
+
+@simulated
+async def test_a_serializer_keeps_a_value_or_refuses_it(world):
+    client, wrong = world.client(None, as_node=True), []
+    for number, (annotation, value, refused_by) in enumerate(FIELD_VALUES):
+        kind = make_dataclass("Thing", [("f", annotation)])
+        for name in ("AVRO", "JSON"):
+            serialize = await client.serializer(f"{name}{number}", kind, schema_type=name)
+            try:
+                data = serialize(kind(value))
+            except SchemaMismatch as error:
+                is_right = name in refused_by and error.field.startswith("f")
+            else:
+                read = name in refused_by or (await client.deserializer(kind).decode(data)).f
+                is_right = name not in refused_by and (type(read), read) == (type(value), value)
+            if not is_right:
+                wrong.append((name, annotation, value))
+    assert wrong == []
+
+
+@simulated
+async def test_only_json_input_has_bytes_in_base64(world):
+    client = world.client(None, as_node=True)
+    proto = 'syntax = "proto3"; message A { message B { bytes b = 1; } map<string, B> m = 1; }'
+    serialize = await client.serializer("a", SchemaDefinition(proto, "PROTOBUF"))
+    with pytest.raises(SchemaMismatch, match=r"'m\.k\.b' must be bytes, but it is 'YQ=='"):
+        serialize({"m": {"k": {"b": "YQ=="}}})
+    assert serialize.encode_json({"m": {"k": {"b": "YQ=="}}}) == serialize(
+        {"m": {"k": {"b": b"a"}}}
+    )
+    with pytest.raises(ValueError, match=r"messages are: A, A\.B$"):
+        await client.serializer("a", message="B")
+    serialize = await client.serializer("b", bytes)
+    assert serialize.encode_json("YQ==") == serialize(b"a")
+    with pytest.raises(SchemaMismatch, match=r"with a time zone.*but it is 2020-01-01T05:00:00"):
+        (await client.serializer("c", datetime))(NAIVE)

@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from streamlog.model.access.entries import Operation
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.subjects import NUMBER_MAX
 from streamlog.registry import decisions
@@ -66,7 +67,8 @@ async def import_schema(context: Context, asked: pb.ImportSchemaRequest) -> obje
 
 async def delete(context: Context, asked: pb.DeleteSubjectVersionsRequest) -> object:
     """Delete one version or a whole subject."""
-    return await context.at.execute(partial(decisions.delete, asked))
+    may_see = partial(context.may, Operation.DESCRIBE)
+    return await context.at.execute(partial(decisions.delete, asked, may_see=may_see))
 
 
 async def configure(context: Context, asked: pb.AlterSubjectConfigRequest) -> object:

@@ -8,6 +8,7 @@ Ids and version numbers are chosen here, where commands run one at a time.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from replication.runtime.machine import Decision
@@ -26,6 +27,7 @@ from streamlog.registry.v1.registry_pb2 import RegistryChange, StoredConfig
 from streamlog.v1 import schema_service_pb2 as pb
 
 _READ_ONLY: Final = (pb.SUBJECT_MODE_READONLY, pb.SUBJECT_MODE_READONLY_OVERRIDE)
+_REFERRERS_NAMED_MAX: Final = 5
 _SETTINGS: Final = tuple(pb.SubjectConfig.DESCRIPTOR.fields_by_name)
 
 
@@ -94,12 +96,17 @@ def import_version(
     return Decision(_added(state, basis, version, content), response)
 
 
-def delete(asked: pb.DeleteSubjectVersionsRequest, state: State) -> Decision[RegistryChange]:
-    """Delete one version or the whole subject, softly or permanently."""
+def delete(
+    asked: pb.DeleteSubjectVersionsRequest, state: State, may_see: Callable[[str], bool]
+) -> Decision[RegistryChange]:
+    """Delete one version or the whole subject, softly or permanently.
+
+    `may_see` says whether an error may name another subject to the caller.
+    """
     subject = asked.subject
     doomed = _to_delete(state, asked)
     check_mode(state, subject, "delete", pb.SUBJECT_MODE_READWRITE, pb.SUBJECT_MODE_IMPORT)
-    _check_unreferenced(state, doomed, permanent=asked.permanent)
+    _check_unreferenced(state, doomed, may_see, permanent=asked.permanent)
     if asked.permanent:
         records = [RegistryChange(version_removed=each.message()) for each in doomed]
         gone = dict.fromkeys(doomed)
@@ -215,23 +222,36 @@ def _to_delete(state: State, asked: pb.DeleteSubjectVersionsRequest) -> list[Ver
     return named if asked.permanent else live
 
 
-def _check_unreferenced(state: State, doomed: list[Version], *, permanent: bool) -> None:
+def _check_unreferenced(
+    state: State, doomed: list[Version], may_see: Callable[[str], bool], *, permanent: bool
+) -> None:
     """Refuse to delete a version that a remaining version needs.
 
     A soft-deleted version still decodes old records, so it prevents a permanent deletion.
     """
     gone = dict.fromkeys(doomed)
     for version in doomed:
-        for schema_id in state.referrers_of(version):
-            uses = state.uses_of(schema_id)
-            if any(use not in gone and (permanent or not use.deleted) for use in uses):
-                raise StreamlogError(
-                    Reason.SCHEMA_REFERENCED,
-                    f"the schema with the id {schema_id} refers to version {version.number} of"
-                    f" subject {version.subject!r}; first delete the versions that have this id"
-                    f"{' permanently' if permanent else ''}",
-                    {"schema_id": str(schema_id)},
-                )
+        users = [
+            use
+            for schema_id in state.referrers_of(version)
+            for use in state.uses_of(schema_id)
+            if use not in gone and (permanent or not use.deleted)
+        ]
+        if not users:
+            continue
+        names = [
+            f"version {use.number} of subject {use.subject!r} (id {use.schema_id})"
+            if may_see(use.subject)
+            else f"a version that you may not describe (id {use.schema_id})"
+            for use in users[:_REFERRERS_NAMED_MAX]
+        ]
+        more = f" and {len(users) - len(names):,} more" if len(users) > len(names) else ""
+        raise StreamlogError(
+            Reason.SCHEMA_REFERENCED,
+            f"other schemas refer to version {version.number} of subject {version.subject!r}; first"
+            f"{' permanently' if permanent else ''} delete {', '.join(names)}{more}",
+            {"schema_id": str(users[0].schema_id)},
+        )
 
 
 def _check_settings(asked: pb.AlterSubjectConfigRequest) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from streamlog.client import ClientError, PermissionDenied, Quota, Security
 from streamlog.registry import decisions, queries
-from tests.support.avro_schemas import FIRST, MONEY, SECOND
+from tests.support.avro_schemas import FIRST, MONEY, PRICED, SECOND
 from tests.support.simulated.client_world import PASSWORD, simulated
 from tests.support.simulated.closed_world import acl
 
@@ -86,3 +86,12 @@ async def test_a_user_who_fills_the_registry_leaves_room_for_others(world, monke
         await alice.register_schema("more", FIRST)
     bob = world.client(Security(user="bob", password=PASSWORD)).admin()
     await bob.register_schema("b", SECOND)
+
+
+@simulated
+async def test_a_refused_deletion_does_not_name_a_hidden_subject(world):
+    await world.admin.register_schema("money", MONEY)
+    await world.admin.register_schema("hidden", PRICED)
+    await world.grant(acl("alice", "ALL subject money"))
+    with pytest.raises(ClientError, match=r"delete a version that you may not describe \(id 2\)$"):
+        await world.client().admin().delete_subject("money")

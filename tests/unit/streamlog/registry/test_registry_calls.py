@@ -130,8 +130,12 @@ async def test_a_version_stays_while_a_schema_refers_to_it(world):
     assert await admin.register_schema("a", PRICED) == added
     assert (await admin.get_schema(added.schema_id)).references == PRICED.references
     assert await admin.list_referrers("money") == [added.schema_id]
-    with refused("SCHEMA_REFERENCED", "the id 2"):
+    await admin.register_schema("c", PRICED)
+    both = r"version 1 of subject 'a' \(id 2\), version 1 of subject 'c' \(id 2\)"
+    with refused("SCHEMA_REFERENCED", both):
         await admin.delete_subject("money")
+    for permanent in (False, True):
+        await admin.delete_subject("c", permanent=permanent)
     await admin.delete_subject("a")
     assert await admin.list_referrers("money", 1) == []
     await admin.delete_subject("money")

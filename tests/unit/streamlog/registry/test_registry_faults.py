@@ -128,7 +128,7 @@ async def test_an_open_outcome_is_not_reported_as_a_refusal(world, monkeypatch):
         monkeypatch.undo()
         await execute(self, command)
         request = pb.DeleteSubjectVersionsRequest(subject="a")
-        await execute(self, lambda state: decisions.delete(request, state))
+        await execute(self, lambda state: decisions.delete(request, state, may_see=bool))
         frozen = pb.AlterSubjectConfigRequest(subject="*", set={"mode": 2})
         await execute(self, lambda state: decisions.configure(frozen, "", state))
         raise TimeoutError

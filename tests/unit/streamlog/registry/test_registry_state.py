@@ -54,7 +54,7 @@ def random_decision(random, state):
                 version=random.choice([None, 0, 1, 2, 3]),
                 permanent=random.random() < 0.5,
             )
-            return decisions.delete(deleted, state)
+            return decisions.delete(deleted, state, may_see=bool)
 
 
 def plain(state):

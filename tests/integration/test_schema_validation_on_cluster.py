@@ -46,6 +46,7 @@ def test_produce_names_the_line(kafka_node, validating, tmp_path):
     done = Shell(kafka_node.bootstrap, tmp_path).run("produce", topic, stdin=b'{"id": 1}\n')
     assert (done.returncode, "line 1" in done.stderr) == (1, True)
     assert "refuses this record, because its value does not start with a schema id" in done.stderr
+    assert f"--value-subject {topic}-value" in done.stderr
 
 
 @pytest.mark.exhaustive

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 import time
 from collections.abc import Awaitable, Callable
@@ -18,6 +17,15 @@ from streamlog.cli.output import Output, OutputOption, counted, note, say, table
 from streamlog.cli.records.decoding import Decoding, NoDecode
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.produce import parse_header
+from streamlog.cli.records.schema_options import (
+    KeyMessage,
+    KeySubject,
+    KeyVersion,
+    SchemaChoice,
+    ValueMessage,
+    ValueSubject,
+    ValueVersion,
+)
 from streamlog.cli.remote import ResultT, client_of, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -71,17 +79,26 @@ def add(
             help="The message id, which makes the command safe to repeat. Default: random.",
         ),
     ] = None,
+    value_subject: ValueSubject = None,
+    value_version: ValueVersion = None,
+    value_message: ValueMessage = None,
+    key_subject: KeySubject = None,
+    key_version: KeyVersion = None,
+    key_message: KeyMessage = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """Schedule a record for later, and print its id."""
-    options = _due(delay, at) | {
-        "key": None if key is None else os.fsencode(key),
-        "headers": [parse_header(text) for text in header or []],
-    }
-    data, id_ = os.fsencode(value), secrets.token_hex(16) if message_id is None else message_id
-    is_new = _ask(
-        target, lambda client: client.try_schedule(topic, data, message_id=id_, **options)
-    )
+    of_key = SchemaChoice("key", key_subject, key_version, key_message)
+    of_value = SchemaChoice("value", value_subject, value_version, value_message)
+    options = _due(delay, at) | {"headers": [parse_header(text) for text in header or []]}
+    id_ = secrets.token_hex(16) if message_id is None else message_id
+
+    async def schedule(client: Client) -> bool:
+        key_data = None if key is None else await of_key.encoded(target, key)
+        data = await of_value.encoded(target, value)
+        return await client.try_schedule(topic, data, key=key_data, message_id=id_, **options)
+
+    is_new = _ask(target, schedule)
     say(id_, {"topic": topic, "id": id_}, output)
     if message_id is not None and not is_new:
         note(f"{id_!r} was scheduled before, so nothing was added")

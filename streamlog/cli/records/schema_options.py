@@ -1,7 +1,8 @@
-"""The options of `produce` that choose the schemas of keys and values."""
+"""The options of `produce` and `schedule add` that choose the schemas of keys and values."""
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated
 
@@ -80,3 +81,16 @@ class SchemaChoice:
                 raise CommandFailed(f"--{self.part}-subject: {error}") from None
             except ValueError as error:
                 raise CommandFailed(f"--{self.part}-message: {error}", EXIT_USAGE) from None
+
+    async def encoded(self, target: Target, argument: str) -> bytes:
+        """Return the bytes for a command's argument. Raises ClientError or CommandFailed."""
+        data = os.fsencode(argument)
+        if (serializer := await self.serializer(target)) is None:
+            return data
+        from streamlog.tools.record_formats.parser import LineUnreadable
+        from streamlog.tools.record_formats.schema_input import encoded_text
+
+        try:
+            return encoded_text(serializer, data, self.part)
+        except LineUnreadable as error:
+            raise CommandFailed(f"the record is not valid: {error}", EXIT_USAGE) from None

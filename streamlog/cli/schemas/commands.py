@@ -13,8 +13,9 @@ import typer
 
 from streamlog.cli.command import Command, Group
 from streamlog.cli.confirm import confirm
+from streamlog.cli.names import hint
 from streamlog.cli.options import DryRun, Yes, number_option
-from streamlog.cli.output import Output, OutputOption, counted, say, show
+from streamlog.cli.output import Output, OutputOption, counted, note, say, show
 from streamlog.cli.schemas.importing import import_registry
 from streamlog.cli.schemas.serve import serve
 from streamlog.cli.target import Target
@@ -121,6 +122,12 @@ async def register(
     added = await admin.register_schema(subject, schema, normalize=normalize)
     text = f"the schema is version {added.version} of {subject}, with the id {added.schema_id}"
     say(text, asdict(added), output)
+    if subject.endswith("-key") and added.version > 1:
+        note(
+            "each version of a key schema gives the same key other bytes, and often another"
+            " partition; tombstones, compaction and 'streamlog topic erase' miss the records whose"
+            " keys were written with another version"
+        )
 
 
 async def check(
@@ -134,12 +141,16 @@ async def check(
     """Test whether a schema is compatible with a subject.
 
     The command registers nothing. It lists the incompatibilities and exits with code 1 if there are
-    any.
+    any. A subject without versions accepts every valid schema, and the command says so.
     """
     schema = _definition(file, schema_type, references)
     problems = await admin.check_compatibility(subject, schema)
+    advice = "" if problems else await _hint_without_versions(admin, subject)
     text = "\n".join(problems) or f"the schema is compatible with {subject}"
-    say(text, {"subject": subject, "compatible": not problems, "problems": problems}, output)
+    if advice:
+        text = f"subject {subject!r} has no versions, so the schema would be its first; {advice}"
+    content = {"subject": subject, "compatible": not problems, "problems": problems}
+    say(text, content | {"has_versions": not advice}, output)
     if problems:
         raise CommandFailed(f"the schema is not compatible with {subject}")
 
@@ -238,6 +249,21 @@ async def config(
         for name in ("compatibility", "normalize", "mode")
     ]
     show(rows, output, none="")
+    if subject != ALL_SUBJECTS and (advice := await _hint_without_versions(admin, subject)):
+        note(f"subject {subject!r} has no versions; {advice}")
+
+
+async def _hint_without_versions(admin: Admin, subject: str) -> str:
+    """Return advice if a subject is known to have no versions, and otherwise an empty string."""
+    from streamlog.client import PermissionDenied, SchemaUnknown
+
+    try:
+        await admin.list_subject_versions(subject)
+    except SchemaUnknown:
+        return hint("schema", subject, [each.subject for each in await admin.list_subjects()])
+    except PermissionDenied:
+        pass  # The command itself may need another permission than DESCRIBE.
+    return ""
 
 
 def _definition(file: str, schema_type: str, references: list[str] | None) -> SchemaDefinition:

@@ -84,6 +84,8 @@ class Facts:
     """The held subscriptions, by the name that their SNS topic has in the cluster."""
     transactions: Sequence[TransactionListing] = ()
     """The transactions that have not ended everywhere, and that the user may describe."""
+    missing_subjects: Sequence[tuple[str, str]] = ()
+    """The topic and the part, "key" or "value", of each validation whose subject has no versions."""
 
     @property
     def nodes(self) -> Sequence[NodeDescription]:

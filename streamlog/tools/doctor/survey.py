@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
@@ -24,12 +24,13 @@ from streamlog.client import (
     PermissionDenied,
     QueueDescription,
     QueueUnknown,
+    SchemaUnknown,
     TopicUnknown,
     TransactionListing,
 )
 from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue, sqs_dead_letter_queue
 from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
-from streamlog.model.internal_topics import TRANSACTIONS
+from streamlog.model.internal_topics import SCHEMAS, TRANSACTIONS, is_internal
 from streamlog.tools.doctor.facts import (
     CLUSTER,
     DEAD_LETTERS,
@@ -45,6 +46,8 @@ QUESTION_TIMEOUT_MS: Final = 5_000
 TOTAL_TIMEOUT_MS: Final = 20_000
 QUESTIONS_AT_ONCE: Final = 16
 """The most concurrent requests of one kind."""
+TOPIC_SETTINGS_MAX: Final = 500
+"""The most topics whose settings are checked. Each takes a request, and the newest come first."""
 _POLICY: Final = CallPolicy(request_timeout_ms=3_000, total_timeout_ms=3_000)
 """The client times out before `Survey.ask` does, so the gap gets the client's specific error."""
 
@@ -145,6 +148,7 @@ class Survey:
             [each.name for each in queues if each.name.startswith(SNS_PREFIX)],
             partial(held_subscriptions, self.admin, self._now_ms),
         )
+        missing_subjects = await self._missing_subjects(facts)
         return replace(
             facts,
             described=described,
@@ -155,6 +159,7 @@ class Survey:
             held_subscriptions=held,
             principal=principal,
             transactions=transactions,
+            missing_subjects=missing_subjects,
             gaps=tuple(self.gaps),
         )
 
@@ -166,6 +171,30 @@ class Survey:
         if all(each.topic != TRANSACTIONS for each in facts.replicas):
             return ()  # The cluster has never had any, and its nodes may not know the call.
         return await self.ask("transactions", self.admin.list_transactions) or ()
+
+    async def _missing_subjects(self, facts: Facts) -> list[tuple[str, str]]:
+        newest = sorted(facts.topics, key=lambda each: -each.topic_id)
+        names = [each.name for each in newest if not is_internal(each.name)][:TOPIC_SETTINGS_MAX]
+        topics = await self.ask_each("topic", names, self.admin.describe_topic)
+        validated = {
+            f"{name}-{part}": (name, part)
+            for name, topic in topics.items()
+            for setting in topic.config
+            for part in ("key", "value")
+            if setting.key == f"{part}.schema.validation" and setting.value != "none"
+        }
+        missing = await self.ask_each("subject", validated, self._has_no_versions)
+        return [validated[subject] for subject, is_missing in missing.items() if is_missing]
+
+    async def _has_no_versions(self, subject: str) -> bool:
+        try:
+            # A call to the registry would create its topic, and the doctor changes nothing.
+            with suppress(PermissionDenied):
+                await self.admin.describe_topic(SCHEMAS)
+            await self.admin.list_subject_versions(subject)
+        except (TopicUnknown, SchemaUnknown):
+            return True
+        return False
 
     async def _queues(
         self,

@@ -81,6 +81,9 @@ class Deliveries:
         message = error.message.replace(f"the record at index {index} of the batch", which)
         if error.reason == Reason.INVALID_BATCH.name and (topic := error.metadata.get("topic")):
             message = f"{which} has no key, and topic {topic!r} is compacted: {_GIVE_KEYS}"
+        if error.reason == Reason.SCHEMA_VIOLATION.name and "schema_id" not in error.metadata:
+            subject = error.metadata["subject"]  # Encoded input would have had a schema id.
+            message += f", or add --{subject.rpartition('-')[2]}-subject {subject}"
         own = RecordRejected(message, reason=error.reason, code=error.code, metadata=error.metadata)
         if is_culprit and (self.culprit is None or line < self.culprit[0]):
             self.culprit = line, own

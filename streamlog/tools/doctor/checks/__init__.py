@@ -19,6 +19,7 @@ from streamlog.tools.doctor.checks import (
     nodes,
     partitions,
     queues,
+    schemas,
     security,
     transactions,
 )
@@ -94,6 +95,8 @@ CHECKS: Final = (
           "At the limit, no transaction can begin in the partition."),
     Check(_WARNING, security.certificate_expiring,
           "Once the certificate has expired, new connections to the node fail."),
+    Check(_WARNING, schemas.subject_missing,
+          "The topic refuses every record in which that part is not null."),
     Check(_WARNING, groups.group_missed_records,
           "The consumer group will never receive these records."),
     Check(_WARNING, groups.group_near_retention,

@@ -178,6 +178,9 @@ def _check_types(written: Any, read: Any, path: tuple[str | int, ...]) -> None:
     if isinstance(read, Enum):
         return
     if isinstance(written, dict) and isinstance(read, dict):
+        for key in written:
+            if not isinstance(key, str):
+                raise InvalidPayload(f"has the key {shown(key)}, which is not a string", path)
         for key, each in read.items():
             _check_types(written.get(plain(key)), each, (*path, str(key)))
     elif isinstance(written, list) and isinstance(read, list):

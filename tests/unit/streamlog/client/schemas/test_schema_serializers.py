@@ -266,6 +266,7 @@ FIELD_VALUES = [
     (bytes, "abcd", "AVRO JSON"),
     (list[bytes], ["abcd"], "AVRO JSON"),
     (str, b"abcd", "AVRO JSON"),
+    (dict[str, int], {1: 2}, "AVRO JSON"),
     (str | bytes, b"a", "JSON"),
     (bytes | str, "abcd", ""),
     (time, time(1, 2, tzinfo=UTC), "AVRO"),

@@ -5,6 +5,7 @@ The rules of the protocol are in `consumer_groups.coordinator.classic`.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from functools import partial
 from typing import Any, Final
@@ -62,6 +63,11 @@ _LOGGED: Final = (
 )
 """Errors that are logged, because a person must act and the responses have no message field."""
 
+KAFKA_PYTHON_JOIN_S: Final = 0.5
+"""kafka-python 3.0 asks for its topics' metadata 100 ms after it subscribes. If it has become the
+leader before that, it joins again, and loses that assignment for good if `poll` times out meanwhile.
+Kafka hides this fault, because its first rebalance takes three seconds."""
+
 _LOG = logging.getLogger(__name__)
 
 
@@ -87,6 +93,8 @@ class ClassicMembers:
                 Reason.UNSUPPORTED_VERSION,
                 version_needed("classic groups", KAFKA, state.cluster_version),
             )
+        if request.software == "kafka-python" and not request.body.member_id:
+            await asyncio.sleep(KAFKA_PYTHON_JOIN_S)
         return await self._call(request.body.group_id, partial(self._join, request))
 
     async def _join(

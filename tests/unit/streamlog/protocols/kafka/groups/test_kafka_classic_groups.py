@@ -11,6 +11,7 @@ from streamlog.groups import classic, classic_waits
 from streamlog.model.cluster_version import KAFKA
 from streamlog.protocols.kafka.codec import encode
 from streamlog.protocols.kafka.errors import ErrorCode as Code
+from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from streamlog.protocols.kafka.messages.consumer_protocol_assignment import (
     ConsumerProtocolAssignment,
@@ -135,6 +136,15 @@ def test_any_bytes_pass_in_every_version(world):
         assert a.sync((a, b"!")).pop().assignment == b"!"
         assert a.commit() == a.leave() == 0
         assert a.leave() == a.join(version).joined().error_code == Code.UNKNOWN_MEMBER_ID
+
+
+@pytest.mark.parametrize(("software", "waits"), [("kafka-python", True), ("librdkafka", False)])
+def test_only_kafka_python_gets_time_for_its_metadata_before_it_joins(world, software, waits):
+    a = Member(world)
+    assert a.client.ask(ApiVersionsRequest(software, "3.0.13")).error_code == 0
+    assert len(a.join(7).client.answers) == (0 if waits else 1)
+    world.run(0.5)
+    assert a.joined().error_code == Code.MEMBER_ID_REQUIRED
 
 
 def test_pending_ids_are_bounded_and_make_no_group(world, monkeypatch):

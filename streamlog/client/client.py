@@ -426,7 +426,7 @@ class Client(ScheduleOperations):
         from streamlog.client.schemas.cache import SchemaCache
         from streamlog.client.schemas.deserializer import SchemaDeserializer
 
-        self._schemas = self._schemas or SchemaCache(self.admin(), expects_registry=True)
+        self._schemas = self._schemas or SchemaCache(self.admin(), expects_schemas=True)
         with suppress(RuntimeError):  # Without a running loop, the first use binds it.
             asyncio.get_running_loop()
             self._check_schemas()

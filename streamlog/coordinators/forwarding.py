@@ -43,6 +43,10 @@ class Forwarding(Generic[CoordinatorT]):
         return topic.topic_id, partition_of(key, len(topic.partitions))
 
     async def _internal_topic(self) -> Topic:
+        self._check_cluster_version()
+        return await self._coordinators.topic.ensured()
+
+    def _check_cluster_version(self) -> None:
         state = self._view.state
         assert state is not None  # Calls are refused until the node has joined its cluster.
         if state.cluster_version < self._cluster_version:
@@ -50,7 +54,6 @@ class Forwarding(Generic[CoordinatorT]):
                 Reason.UNSUPPORTED_VERSION,
                 version_needed(self._what, self._cluster_version, state.cluster_version),
             )
-        return await self._coordinators.topic.ensured()
 
     async def _ask(
         self,

@@ -57,6 +57,23 @@ class InternalTopic:
         async with self._making:
             return self.known or await self._make()
 
+    async def existing(self) -> Topic | None:
+        """Return the topic, or None if it did not exist when the call began. Raises as `ensured`."""
+        if (topic := self.known) is not None:
+            return topic
+        try:
+            # This node's metadata may lag, and a trial creation makes the controllers decide.
+            await self._cluster.create_topic(
+                self.name, partition_count=1, replication_factor=1, validate_only=True
+            )
+        except StreamlogError as error:
+            if error.reason is Reason.TOPIC_EXISTS:
+                timeout_ms = self._settings.now.request_timeout_ms
+                return await self._cluster.wait_for_topic(self.name, timeout_ms)
+            if error.reason is not Reason.INVALID_REPLICATION_FACTOR:
+                raise
+        return None
+
     async def _make(self) -> Topic:
         now = self._settings.now
         nodes = len(self._cluster.view.other_nodes()) + 1

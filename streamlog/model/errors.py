@@ -557,10 +557,11 @@ class Reason(Enum):
     )
     UNKNOWN_SCHEMA = ReasonInfo(
         NOT_FOUND,
-        "No schema has this id, or the subject has no version with this schema.",
+        "No schema has this id, or the subject has no version with this schema. `is_empty` is"
+        " present if the registry has no schemas at all.",
         "Register the schema. If a record was written with another registry, [import that"
         " registry's ids](../developers/schema-registry.md#import-another-registry).",
-        metadata=("subject", "schema_id"),
+        metadata=("subject", "schema_id", "is_empty"),
     )
     INVALID_SCHEMA = ReasonInfo(
         INVALID_ARGUMENT,

@@ -11,15 +11,27 @@ from streamlog.model.shares import ANONYMOUS
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.registry.coordinator import RegistryCoordinator
 from streamlog.registry.parsing import Parser
+from streamlog.registry.state import RegistryMachine, State
 
 
 class Context(NamedTuple):
     """The leader's parts, and the user who made the call at some node."""
 
-    at: RegistryCoordinator
+    leader: RegistryCoordinator | None
+    """It is None for a query that arrives before the first change has created the registry."""
     parser: Parser
     view: ClusterView
     caller: Owner | None
+
+    @property
+    def at(self) -> RegistryCoordinator:
+        """The leader, which every change has."""
+        assert self.leader is not None
+        return self.leader
+
+    async def current(self) -> State:
+        """Return a state that includes everything that was committed before the call."""
+        return RegistryMachine().initial() if self.leader is None else await self.leader.current()
 
     @property
     def user(self) -> str:

@@ -22,7 +22,7 @@ VERSIONS_PER_TURN: Final = 200
 
 async def find_schema(context: Context, asked: pb.FindSchemaRequest) -> object:
     """Return the subject's version that has the schema."""
-    state, parser, hidden = await context.at.current(), context.parser, asked.include_deleted
+    state, parser, hidden = await context.current(), context.parser, asked.include_deleted
     versions = lookups.versions_of(state, asked.subject, include_deleted=hidden)
     source = lookups.proposed_source(state, asked.schema, include_deleted=True)
     normalize = asked.normalize or state.effective_config(asked.subject).normalize
@@ -36,7 +36,7 @@ async def find_schema(context: Context, asked: pb.FindSchemaRequest) -> object:
 
 async def check_compatibility(context: Context, asked: pb.CheckCompatibilityRequest) -> object:
     """Compare a schema with one version, or with those that the subject's level selects."""
-    state = await context.at.current()
+    state = await context.current()
     if asked.HasField("version") and asked.version != lookups.LATEST:
         versions = [lookups.version_of(state, asked.subject, asked.version)]
     else:  # Every valid schema can be a subject's first version.
@@ -49,7 +49,7 @@ async def check_compatibility(context: Context, asked: pb.CheckCompatibilityRequ
 
 async def get_schema(context: Context, asked: pb.GetSchemaRequest) -> object:
     """Return the schema with an id."""
-    state = await context.at.current()
+    state = await context.current()
     await _check_readable(context, state, asked.schema_id)
     schema = await context.parser.message(state, asked.schema_id, serialized=asked.serialized)
     return pb.GetSchemaResponse(schema=schema)
@@ -57,7 +57,7 @@ async def get_schema(context: Context, asked: pb.GetSchemaRequest) -> object:
 
 async def list_schema_uses(context: Context, asked: pb.ListSchemaUsesRequest) -> object:
     """Return a page of the versions that have a schema."""
-    state = await context.at.current()
+    state = await context.current()
     await _check_readable(context, state, asked.schema_id)
     uses = state.uses_of(asked.schema_id, _start_of(asked.page_token))
     page, token = await _page(context, Operation.READ, uses, asked.include_deleted)
@@ -66,7 +66,7 @@ async def list_schema_uses(context: Context, asked: pb.ListSchemaUsesRequest) ->
 
 async def list_subjects(context: Context, asked: pb.ListSubjectsRequest) -> object:
     """Return a page of the subjects' latest versions."""
-    state = await context.at.current()
+    state = await context.current()
     following = state.versions.starting_at((max(asked.prefix, _start_of(asked.page_token)[0]),))
     versions = takewhile(lambda each: each.subject.startswith(asked.prefix), following)
     latest = (
@@ -79,14 +79,14 @@ async def list_subjects(context: Context, asked: pb.ListSubjectsRequest) -> obje
 
 async def list_versions(context: Context, asked: pb.ListSubjectVersionsRequest) -> object:
     """Return all versions of a subject."""
-    state = await context.at.current()
+    state = await context.current()
     versions = lookups.versions_of(state, asked.subject, include_deleted=asked.include_deleted)
     return pb.ListSubjectVersionsResponse(versions=map(Version.message, versions))
 
 
 async def get_version(context: Context, asked: pb.GetSubjectVersionRequest) -> object:
     """Return one version and its schema."""
-    state, hidden = await context.at.current(), asked.include_deleted
+    state, hidden = await context.current(), asked.include_deleted
     version = lookups.version_of(state, asked.subject, asked.version, include_deleted=hidden)
     schema = await context.parser.message(state, version.schema_id, serialized=asked.serialized)
     return pb.GetSubjectVersionResponse(version=version.message(), schema=schema)
@@ -94,7 +94,7 @@ async def get_version(context: Context, asked: pb.GetSubjectVersionRequest) -> o
 
 async def list_referrers(context: Context, asked: pb.ListReferrersRequest) -> object:
     """Return the ids of the schemas in use that refer to a version."""
-    state, response = await context.at.current(), pb.ListReferrersResponse()
+    state, response = await context.current(), pb.ListReferrersResponse()
     version = lookups.version_of(state, asked.subject, asked.version)
     for count, schema_id in enumerate(state.referrers_of(version), start=1):
         if not all(use.deleted for use in state.uses_of(schema_id)):
@@ -106,7 +106,7 @@ async def list_referrers(context: Context, asked: pb.ListReferrersRequest) -> ob
 
 async def get_config(context: Context, asked: pb.GetSubjectConfigRequest) -> object:
     """Return the settings of a subject, or the defaults."""
-    state = await context.at.current()
+    state = await context.current()
     return pb.GetSubjectConfigResponse(
         own=state.own_config(asked.subject), effective=state.effective_config(asked.subject)
     )
@@ -116,7 +116,11 @@ async def _check_readable(context: Context, state: State, schema_id: int) -> Non
     """Raise unless the caller may read one of the schema's subjects. The error names none."""
     if state.schemas.get(schema_id) is None:
         why = f"no schema has the id {schema_id}"
-        raise StreamlogError(Reason.UNKNOWN_SCHEMA, why, {"schema_id": str(schema_id)})
+        raise StreamlogError(
+            Reason.UNKNOWN_SCHEMA,
+            why,
+            {"schema_id": str(schema_id)} | ({} if state.schemas else {"is_empty": "true"}),
+        )
     for count, use in enumerate(state.uses_of(schema_id), start=1):
         if context.may(Operation.READ, use.subject):
             return

@@ -39,11 +39,14 @@ CALL_BYTES: Final = 64 << 10
 CALLS_BYTES_MAX: Final = 64 << 20
 """The calls in progress at the leader, which users share. It allows about 1,000 small calls."""
 
-_ANSWERS: Final[dict[str, Callable[[Context, Any], Awaitable[object]]]] = {
+_Answers = dict[str, Callable[[Context, Any], Awaitable[object]]]
+_CHANGES: Final[_Answers] = {
     "RegisterSchema": changes.register,
     "ImportSchema": changes.import_schema,
     "DeleteSubjectVersions": changes.delete,
     "AlterSubjectConfig": changes.configure,
+}
+_ANSWERS: Final[_Answers] = _CHANGES | {
     "FindSchema": queries.find_schema,
     "CheckCompatibility": queries.check_compatibility,
     "GetSchema": queries.get_schema,
@@ -100,26 +103,33 @@ class SchemaService(Forwarding[RegistryCoordinator]):
 
     async def _read(self, name: str, **fields: object) -> Any:
         """Call a method for the node itself, which needs no permission."""
-        request = _class(name, "Request")(**fields)
-        return await self._ask(
-            await self._partition_of(""), name, request, _class(name, "Response")
-        )
+        return await self._call(name, _class(name, "Request")(**fields), None)
+
+    async def _call(self, name: str, request: Message, owner: Owner | None) -> Any:
+        """Ask the leader. Only a change creates the registry, so a query may find none to ask."""
+        self._check_cluster_version()
+        if name not in _CHANGES and await self._coordinators.topic.existing() is None:
+            return await self._answer(name, None, request, owner)
+        to = await self._partition_of("")
+        return await self._ask(to, name, request, _class(name, "Response"), owner)
 
     async def _forward(self, name: str, call: Call, data: bytes) -> bytes:
         request = parse(_class(name, "Request"), data)
         request.DiscardUnknownFields()
         _check(name, request)
-        to = await self._partition_of("")
         try:
-            response = await self._ask(to, name, request, _class(name, "Response"), owner_of(call))
+            response: Message = await self._call(name, request, owner_of(call))
         except StreamlogError as error:
             if error.reason is Reason.PERMISSION_DENIED and isinstance(call.permit, UserPermit):
                 call.permit.audit_denial(error)
             raise
         return response.SerializeToString()
 
-    async def _answer(self, name: str, at: Partition, request: Message, owner: Owner | None) -> Any:
-        context = Context(self._coordinator(at), self._parser, self._view, owner)
+    async def _answer(
+        self, name: str, at: Partition | None, request: Message, owner: Owner | None
+    ) -> Any:
+        leader = None if at is None else self._coordinator(at)
+        context = Context(leader, self._parser, self._view, owner)
         user, size_bytes = context.user, CALL_BYTES + request.ByteSize()
         if not self._in_progress.fits(user, size_bytes):
             why = f"the registry has too many calls in progress{self._in_progress.explain(user)}"

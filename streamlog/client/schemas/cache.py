@@ -29,10 +29,8 @@ from streamlog.client.operate.schemas import (
     schema_message,
 )
 from streamlog.model.errors import UNIMPLEMENTED, Reason
-from streamlog.model.internal_topics import SCHEMAS
 from streamlog.model.subjects import REFERENCES_MAX
 from streamlog.schemas import InvalidSchema, Schema, parse
-from streamlog.v1.log_service_pb2 import GetMetadataRequest, GetMetadataResponse
 
 SCHEMAS_MAX: Final = 1_000
 SCHEMAS_BYTES_MAX: Final = 32 << 20
@@ -46,15 +44,13 @@ STALE_MS: Final = 30_000
 """How long an expired schema is used again after the registry has failed to answer."""
 REFUSAL_MS: Final = 10_000
 """How long the cache remembers that an id is unknown or forbidden, or that there is no registry."""
-_MAY_EXIST: Final = ("", Reason.PERMISSION_DENIED.name)
-"""The answers about the registry's topic that do not rule out a registry."""
 
 _Sources = dict[tuple[str, int | None], SchemaDefinition]
 """Referenced schemas by subject and version. Each comes after those that it refers to."""
 
 
 class RegistryAbsent(SchemaUnknown):
-    """The cluster has no schema registry, because it is too old or has never used one."""
+    """The cluster has no schemas, because it is too old or its registry is empty."""
 
 
 @dataclass(slots=True)
@@ -77,8 +73,8 @@ class SchemaCache:
     It needs no closing, and it works for as long as the `Admin` is open.
     """
 
-    def __init__(self, admin: SchemaOperations, *, expects_registry: bool = False) -> None:
-        """With `expects_registry`, do not look for its topic first, which a lagging node may lack."""
+    def __init__(self, admin: SchemaOperations, *, expects_schemas: bool = False) -> None:
+        """With `expects_schemas`, ask for every new id even if the registry was empty just now."""
         self._admin = admin
         self._metadata = admin._metadata  # noqa: SLF001  # Both are parts of the client.
         self._now_ms = self._metadata.environment.clock.monotonic_ms
@@ -88,7 +84,7 @@ class SchemaCache:
         self._refusals: dict[int | None, tuple[float, ClientError]] = {}
         """Errors by id, with the times at which they expire. The key None stands for all ids."""
         self._fetching: WeakValueDictionary[int, _Fetch] = WeakValueDictionary()
-        self._registry_exists = expects_registry
+        self._expects_schemas = expects_schemas
 
     def cached(self, schema_id: int) -> Schema | None:
         """Return a schema without waiting, or None if `get` has to fetch or refresh it."""
@@ -161,29 +157,15 @@ class SchemaCache:
         return await self._parse(definition, await self._sources(definition.references, {}))
 
     async def _fetch(self, schema_id: int) -> SchemaDefinition:
-        if await self._may_have_registry():
-            try:
-                definition = await self._admin.get_schema(schema_id)
-            except ClientError as error:
-                if error.reason != Reason.UNSUPPORTED_VERSION.name and error.code != UNIMPLEMENTED:
-                    raise
-            else:
-                self._registry_exists = True
-                return definition
+        try:
+            return await self._admin.get_schema(schema_id)
+        except ClientError as error:
+            is_old = error.reason == Reason.UNSUPPORTED_VERSION.name or error.code == UNIMPLEMENTED
+            if not is_old and (self._expects_schemas or "is_empty" not in error.metadata):
+                raise
         unknown = Reason.UNKNOWN_SCHEMA
-        message = "the schema is unknown, because the cluster has no schema registry"
+        message = "the schema is unknown, because the cluster has no schemas"
         raise RegistryAbsent(message, reason=unknown.name, code=unknown.info.code)
-
-    async def _may_have_registry(self) -> bool:
-        """Look for the registry's topic, because a call to the registry would create it.
-
-        A user who may not describe the topic learns nothing here, and has to make the call.
-        """
-        if not self._registry_exists:
-            request = GetMetadataRequest(topics=[SCHEMAS])
-            answer = await self._metadata.call_any(request, GetMetadataResponse, idempotent=True)
-            self._registry_exists = answer.topics[0].error.reason in _MAY_EXIST
-        return self._registry_exists
 
     async def _sources(self, references: Iterable[SchemaReference], found: _Sources) -> _Sources:
         for each in references:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
@@ -30,7 +30,7 @@ from streamlog.client import (
 )
 from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue, sqs_dead_letter_queue
 from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
-from streamlog.model.internal_topics import SCHEMAS, TRANSACTIONS, is_internal
+from streamlog.model.internal_topics import TRANSACTIONS, is_internal
 from streamlog.tools.doctor.facts import (
     CLUSTER,
     DEAD_LETTERS,
@@ -188,11 +188,8 @@ class Survey:
 
     async def _has_no_versions(self, subject: str) -> bool:
         try:
-            # A call to the registry would create its topic, and the doctor changes nothing.
-            with suppress(PermissionDenied):
-                await self.admin.describe_topic(SCHEMAS)
             await self.admin.list_subject_versions(subject)
-        except (TopicUnknown, SchemaUnknown):
+        except SchemaUnknown:
             return True
         return False
 

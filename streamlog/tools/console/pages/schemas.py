@@ -17,12 +17,8 @@ from streamlog.client import (
     RegisteredSchema,
     SubjectConfig,
     SubjectVersion,
-    TopicUnknown,
 )
-from streamlog.client.errors import rejected
-from streamlog.model.cluster_version import SCHEMA_REGISTRY, version_needed
 from streamlog.model.errors import UNIMPLEMENTED, Reason
-from streamlog.model.internal_topics import SCHEMAS
 from streamlog.model.subjects import NUMBER_MAX
 from streamlog.tools.console import schema_text
 from streamlog.tools.console.cluster import DESCRIBED_AT_ONCE
@@ -62,7 +58,6 @@ async def by_id(visit: Visit) -> Response:
     schema_id = visit.query.number("id", 1, NUMBER_MAX)
     if schema_id is None:
         raise ValueError("the address lacks the id of a schema")
-    await _require_registry(visit.admin)
     uses = await visit.admin.list_schema_uses(schema_id, include_deleted=True)
     use = min(uses, key=lambda u: (not _belongs(u.subject, visit.query["topic"]), u.deleted))
     return RedirectResponse(visit.url("/subject", subject=use.subject, version=use.version), 303)
@@ -107,33 +102,10 @@ async def compare(visit: Visit) -> Response:
         )
 
 
-async def _has_registry(admin: Admin) -> bool:
-    """Look for the registry's topic, because a call to the registry would create it.
-
-    A user who may not describe that topic has to make the call. Raises ClientError with
-    UNSUPPORTED_VERSION if the cluster is known to be too old.
-    """
-    try:
-        with suppress(PermissionDenied):
-            await admin.describe_topic(SCHEMAS)
-    except TopicUnknown:
-        with suppress(PermissionDenied):
-            if (version := (await admin.describe_cluster()).cluster_version) < SCHEMA_REGISTRY:
-                why = version_needed("schemas", SCHEMA_REGISTRY, version)
-                raise rejected(Reason.UNSUPPORTED_VERSION, why) from None
-        return False
-    return True
-
-
-async def _require_registry(admin: Admin) -> None:
-    if not await _has_registry(admin):
-        raise rejected(Reason.UNKNOWN_SCHEMA, "no schema has been registered in this cluster yet")
-
-
 async def _subjects(admin: Admin, prefix: str = "") -> tuple[list[SubjectVersion], str]:
     """Return the subjects, or the reason why this cluster cannot have any."""
     try:
-        return (await admin.list_subjects(prefix) if await _has_registry(admin) else []), ""
+        return await admin.list_subjects(prefix), ""
     except ClientError as error:
         if error.reason == Reason.UNSUPPORTED_VERSION.name:
             return [], error.message
@@ -170,7 +142,6 @@ async def _rows(visit: Visit, listed: Sequence[SubjectVersion]) -> dict[str, Any
 async def _heading(visit: Visit) -> dict[str, Any]:
     """Return the values for the heading that the pages of a subject share. Raises SchemaUnknown."""
     name = visit.query["subject"]
-    await _require_registry(visit.admin)
     versions = await visit.admin.list_subject_versions(name, include_deleted=True)
     return {
         "subject": name,

@@ -29,6 +29,10 @@ async def erase(admin, subject, **options):
 @simulated
 async def test_a_schema_has_one_id_and_a_subject_has_it_once(world):
     admin = world.admin
+    assert await admin.list_subjects() == []
+    assert not await admin.check_compatibility("a", FIRST)
+    with refused("UNKNOWN_SCHEMA"):
+        await admin.get_schema(1)
     assert "__schemas" not in [each.name for each in await admin.list_topics()]
     assert await admin.register_schema("a", FIRST) == SubjectVersion("a", 1, 1)
     assert await admin.register_schema("a", SECOND) == SubjectVersion("a", 2, 2)

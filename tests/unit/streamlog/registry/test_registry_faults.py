@@ -11,6 +11,7 @@ from streamlog import schemas
 from streamlog.client import Acl, ClientError, Operation, ResourceType, SubjectVersion
 from streamlog.cluster import membership_rules
 from streamlog.cluster.calls import reason_of
+from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.model.cluster_version import SCHEMA_REGISTRY
 from streamlog.registry import decisions, service
 from streamlog.registry.coordinator import RegistryCoordinator
@@ -59,6 +60,21 @@ async def outcome(call):
         return await call
     except ClientError as error:
         return "unknown" if error.indefinite else error.reason
+
+
+@simulated
+async def test_a_node_that_has_not_heard_of_the_registry_does_not_answer_as_if_it_were_empty(
+    world, monkeypatch
+):
+    await world.admin.register_schema("a", FIRST)
+    lags, known = [None], vars(InternalTopic)["known"].fget
+
+    def lagging(topic):
+        return lags.pop() if lags and topic.name == "__schemas" else known(topic)
+
+    monkeypatch.setattr(InternalTopic, "known", property(lagging))
+    assert await world.admin.list_subjects() == [SubjectVersion("a", 1, 1)]
+    assert not lags
 
 
 @simulated

@@ -134,7 +134,7 @@ async def test_the_decoder_names_the_missing_extra(world, monkeypatch):
 async def test_reading_creates_no_registry(world):
     values = [join_header(each, SEVEN) for each in range(1, 50)]
     assert await shown(LenientDecoder(counted_cache(world)), *values) == [None] * len(values)
-    assert (world.calls["GetMetadata"], world.calls["GetSchema"]) == (1, 0)
+    assert world.calls["GetSchema"] == 1
     assert "__schemas" not in [each.name for each in await world.admin.list_topics()]
 
 

@@ -212,6 +212,7 @@ class Cleaner:
             compression_level=0 if config.compression_type == "none" else config.compression_level,
             map_bytes=self._settings.now.cleaner_memory_bytes,
             secret=self._random.getrandbits(128).to_bytes(16),
+            bytes_per_second=self._settings.now.cleaner_bytes_per_second,
         )
 
     def _names(self, group: ReplicatedGroup) -> dict[str, object]:

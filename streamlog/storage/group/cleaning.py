@@ -26,12 +26,14 @@ from streamlog.storage.group.group_files import LogHost
 from streamlog.storage.group.records import StoredRecords
 from streamlog.storage.history.history_file import FileWriter, HistoryFile
 from streamlog.storage.history.rewriter import Rewriter
-from streamlog.storage.history.sieve import KeyMap, Rules, cost_bytes
+from streamlog.storage.history.sieve import CALL_BYTES, KeyMap, Rules, cost_bytes
 from streamlog.storage.segments.orders import Order
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 from streamlog.storage.segments.transactions import Transactions
 
 READ_BYTES: Final = 256 << 10
+READS_PER_SECOND: Final = 256
+"""A pass whose rate allows more reads than this makes them larger, because each has a fixed cost."""
 TOUCH_BYTES: Final = 2 << 20
 FILES_MAX: Final = 1_000
 """A history has about this many files at most. If necessary, they are larger than segments."""
@@ -50,6 +52,8 @@ class CleaningSettings:
     map_bytes: int
     secret: bytes
     """Sixteen random bytes, so that nobody can choose keys whose digests collide."""
+    bytes_per_second: int = 0
+    """The rate that `Pace` keeps to, or 0 if it is not known."""
 
 
 class Pace(Protocol):
@@ -119,6 +123,7 @@ class CleaningPass:
         self._worker = host.segment_logs.resources.worker
         self._start = max(order.start, self._history.manifest.start)
         self._transactions = transactions
+        self._read_bytes = READ_BYTES
         self.removed = 0
         """The number of records that the pass has removed so far."""
 
@@ -252,8 +257,12 @@ class CleaningPass:
 
     async def _read(self, offset: Offset, end: Offset) -> bytes:
         position = self._records.creation.first_position(end)
-        frames = await self._records.read(offset, position, READ_BYTES, self._transactions)
-        await self._pace(cost_bytes(frames))
+        frames = await self._records.read(offset, position, self._read_bytes, self._transactions)
+        cost, self._read_bytes = cost_bytes(frames), READ_BYTES
+        if cost == len(frames):  # Of compressed frames, one call could not handle more.
+            allowed_bytes = self._settings.bytes_per_second // READS_PER_SECOND
+            self._read_bytes = max(READ_BYTES, min(allowed_bytes, CALL_BYTES))
+        await self._pace(cost)
         return frames
 
     async def _write(self, writer: FileWriter, frames: bytes) -> None:

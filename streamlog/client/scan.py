@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 
 from streamlog.client.consume.consumer import Consumer, StoredBatch
 from streamlog.client.consume.decoding import checked_payload
-from streamlog.client.consume.held_watch import HeldWatch
 from streamlog.client.consume.record_source import CORRUPT_RETRIES_MAX
 from streamlog.client.errors import DataCorrupt
 from streamlog.client.records import ConsumerBatch, TopicPartition
@@ -44,7 +43,7 @@ class Scan:
     """One pass over offset ranges. Iterate once, over either `records` or `slices`."""
 
     def __init__(self, consumer: Consumer, ranges: Sequence[OffsetRange]) -> None:
-        self._consumer, self._held = consumer, HeldWatch(consumer)
+        self._consumer = consumer
         consumer._returns_at_gaps = True  # noqa: SLF001 - this is a part of the client
         self._left: dict[TopicPartition, deque[tuple[int, int]]] = {}
         for pair, start, end in ranges:
@@ -119,7 +118,7 @@ class Scan:
         """Update all ranges, because gaps and retention advance without records."""
         for pair in list(self._left):
             await self._advance(pair, await self._consumer.position(pair))
-        await self._held.waits_for(self._left)
+        await self._consumer._held.waits_for(self._left)  # noqa: SLF001
 
     async def _advance(self, pair: TopicPartition, position: int) -> None:
         ranges = self._left[pair]

@@ -30,6 +30,7 @@ from streamlog.client.connections.leader_calls import LeaderCalls
 from streamlog.client.connections.offset_lookup import OffsetLookup
 from streamlog.client.consume.fetch_stream import FetchPolicy
 from streamlog.client.consume.fetcher import Fetcher
+from streamlog.client.consume.held_watch import HeldWatch
 from streamlog.client.consume.placement import Placement
 from streamlog.client.consume.record_source import Deserializer, RecordSource
 from streamlog.client.consume.starting import Policy, PositionPolicies, PositionReset
@@ -241,6 +242,8 @@ class Consumer(GroupCalls):
                 self._source,
             )
         self._closed = self._closing = False
+        self._held = HeldWatch(self._placement, environment.clock)
+        """A reader with an end offset tells it which partitions it still waits for."""
         self._returns_at_gaps = False
         """Whether a poll also ends when a position has passed offsets without records. A reader with
         an end offset sets this, because it may have reached that end.

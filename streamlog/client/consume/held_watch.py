@@ -6,10 +6,11 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from streamlog.client.consume.consumer import Consumer
+from streamlog.client.consume.placement import Placement
 from streamlog.client.errors import ClientError
 from streamlog.client.log import LOG
 from streamlog.client.records import TopicPartition
+from streamlog.client.transport import Clock
 
 PATIENCE_MS: Final = 3_000
 LOOKUP_MS: Final = 1_000
@@ -18,9 +19,8 @@ LOOKUP_MS: Final = 1_000
 class HeldWatch:
     """Logs `reading_awaits_transaction` once for each position at which a consumer is held up."""
 
-    def __init__(self, consumer: Consumer) -> None:
-        self._placement = consumer._placement  # noqa: SLF001 - this is a part of the client
-        self._clock = consumer._metadata.environment.clock  # noqa: SLF001
+    def __init__(self, placement: Placement, clock: Clock) -> None:
+        self._placement, self._clock = placement, clock
         self._positions: dict[TopicPartition, int] = {}
         self._ask_at_ms: float | None = None
 

@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from typing import Final
 
 from streamlog.client.consume.consumer import Consumer
-from streamlog.client.consume.held_watch import HeldWatch
 from streamlog.client.records import ConsumerRecord, TopicPartition
 
 POLL_MS: Final = 500
@@ -33,7 +32,7 @@ class BoundedReading:
     def __init__(self, consumer: Consumer, ends: Mapping[TopicPartition, int]) -> None:
         self._consumer = consumer
         consumer._returns_at_gaps = True  # noqa: SLF001 - this is a part of the client
-        self._ends, self._held = ends, HeldWatch(consumer)
+        self._ends = ends
         self._open = dict(ends)
         """The ends of the partitions that have not reached them yet."""
 
@@ -43,7 +42,7 @@ class BoundedReading:
             if await self._consumer.position(pair) >= end:
                 self._consumer.pause(pair)
                 del self._open[pair]
-        await self._held.waits_for(self._open)
+        await self._consumer._held.waits_for(self._open)  # noqa: SLF001
         return not self._open
 
     def within(self, pair: TopicPartition, records: list[ConsumerRecord]) -> list[ConsumerRecord]:

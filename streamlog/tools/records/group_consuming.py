@@ -11,7 +11,6 @@ import asyncio
 from typing import Final
 
 from streamlog.client import ClientError, Consumer, TopicPartition
-from streamlog.client.consume.held_watch import HeldWatch
 from streamlog.tools.records.consuming import Consumption, Sink
 from streamlog.tools.reporting import Note
 
@@ -37,7 +36,6 @@ class GroupConsumption(Consumption):
         self._ends: dict[TopicPartition, int] = {}
         """The end offset of each partition at the time when it was assigned to this member."""
         self._idle_since_s: float | None = None
-        self._held = HeldWatch(consumer)
 
     async def copy_to(self, sink: Sink, count: int | None) -> int:
         """Write records like the base class, and then commit them."""
@@ -74,7 +72,7 @@ class GroupConsumption(Consumption):
         if new:
             self._ends |= await self._consumer.end_offsets(new)
         behind = [p for p in member.assigned if await self._position(p) < self._ends[p]]
-        await self._held.waits_for(behind)
+        await self._consumer._held.waits_for(behind)  # noqa: SLF001
         return not behind
 
     async def _position(self, pair: TopicPartition) -> int:

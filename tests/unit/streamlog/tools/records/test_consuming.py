@@ -8,6 +8,7 @@ from contextlib import nullcontext
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given
@@ -32,6 +33,8 @@ Logs = dict[TopicPartition, list[int]]
 class FakeCluster:
     """Consumer and administrator of logs in memory; each question brings a record more, as when
     somebody goes on writing."""
+
+    _held = AsyncMock()
 
     def __init__(self, logs: Logs, starts: Mapping[TopicPartition, int], batch: int) -> None:
         self.logs, self.starts, self.batch = logs, starts, batch

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import cast
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -38,6 +39,7 @@ class FakeConsumer:
     refusal: ClientError | None = None
     at: int = 0
     committed: list[int] = field(default_factory=list)
+    _held: AsyncMock = field(default_factory=AsyncMock)
 
     async def getmany(
         self, *, max_records: int, timeout_ms: float

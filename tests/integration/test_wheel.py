@@ -318,7 +318,7 @@ for module in pkgutil.walk_packages(streamlog.__path__, "streamlog."):
     try:
         importlib.import_module(module.name)
     except ModuleNotFoundError as error:
-        if module.name.startswith(tuple(f"streamlog.schemas.{name}." for name in ("avro", "json_schema", "protobuf"))):
+        if module.name.startswith(tuple(f"streamlog.schemas.{name}" for name in ("avro.", "json_schema.", "protobuf.", "structure"))):
             assert error.name in ("fastavro", "jsonschema_rs", "re2"), error
             continue
         assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn", "pytest"), error

@@ -179,6 +179,7 @@ def test_a_second_node_with_the_same_id_is_refused(tmp_path: Path) -> None:
         second.kill()
 
 
+@pytest.mark.exhaustive
 def test_a_directory_of_another_cluster_is_refused(tmp_path: Path) -> None:
     """Both clusters are named, and neither learns of the other."""
     ours, theirs, spare = free_addresses(3)

@@ -106,6 +106,7 @@ def test_without_the_fixture():
     assert clusters_started(pytester) == 1
 
 
+@pytest.mark.exhaustive
 def test_careless_tests_do_not_affect_the_next(pytester):
     pytester.makepyfile(f"""{HELPERS}
 left_open = []

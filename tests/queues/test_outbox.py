@@ -16,6 +16,7 @@ from streamlog.tools.local_cluster import LocalCluster
 from streamlog.tools.outbox.batches import Batches
 from streamlog.tools.outbox.table import DEFINITION, Row, quoted
 from tests.support.processes.postgres import running_postgres
+from tests.support.tiers import tiered
 
 STREAMLOG = sys.executable, "-m", "streamlog.cli.main"
 WAITING = "SELECT 1 FROM pg_locks WHERE NOT granted"
@@ -426,7 +427,9 @@ async def test_rows_wait_for_the_right_to_write(box):
     assert await box.values() == {"k": [1]}
 
 
-@pytest.mark.parametrize("cluster", [(1, False), (3, False)], ids=["one", "three"], indirect=True)
+@pytest.mark.parametrize(
+    "cluster", tiered([(3, False), (1, False)], ci=1), ids=["three", "one"], indirect=True
+)
 async def test_kills_of_readers_nodes_and_the_database_beside_another_producer(box):
     async def produce():
         producer = box.client.producer()

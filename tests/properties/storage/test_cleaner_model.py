@@ -403,7 +403,7 @@ IN_THE_HISTORY += [("compact", 1.0, 1.0)]
     [
         ([*IN_THE_LOG, ("clean",), ("install",)], 1 << 20),
         (IN_THE_HISTORY, 1 << 20),
-        (IN_THE_HISTORY, 1),
+        pytest.param(IN_THE_HISTORY, 1, marks=pytest.mark.exhaustive),
     ],
     ids=["install", "one-pass", "many-passes"],
 )
@@ -423,7 +423,7 @@ def test_the_cleaner_leaves_the_records_of_the_model(steps, shape):
     check(steps, shape, crashes=False)
 
 
-@pytest.mark.parametrize("examples", tiered([5, 150], ci=1))
+@pytest.mark.parametrize("examples", tiered([3, 150], ci=1))
 def test_the_cleaner_survives_a_crash_at_every_step(examples):
     @settings(PATIENT, max_examples=examples)
     @given(PROGRAMS, SHAPES)

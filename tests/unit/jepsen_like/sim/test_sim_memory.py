@@ -11,6 +11,7 @@ from jepsen_like.sim.simulation import simulate
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.exhaustive
 def test_a_simulation_leaves_no_garbage() -> None:
     """What a run left would be frozen by the next one, and never be collected."""
     simulate(7)

@@ -43,6 +43,7 @@ def _led(cluster: Cluster) -> dict[int, int]:
     }
 
 
+@pytest.mark.exhaustive
 def test_idle_groups_run_no_code() -> None:
     """1,000 idle groups on each of 3 nodes: in 10 s not one event reaches a replica, no group has
     a deadline, and leaders are spread evenly; the cost on the machine is printed."""

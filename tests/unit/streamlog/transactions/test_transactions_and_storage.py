@@ -26,7 +26,7 @@ def everywhere(world):
     return first
 
 
-@pytest.mark.parametrize("slot_bits", tiered([12, 2, 0], quick=1))
+@pytest.mark.parametrize("slot_bits", tiered([12, 2, 0], quick=1, ci=2))
 def test_open_and_aborted_transactions_survive_a_power_cut(make_world, slot_bits):
     world = make_world(nodes=3, slot_bits=slot_bits, snapshot_records=10)
     producer, committed = world.producer(), []

@@ -126,6 +126,16 @@ def test_a_late_add_does_not_hide_a_commit_behind_another_transaction(world):
     assert producer.commit() == OK
 
 
+def test_the_late_requests_of_an_ended_epoch_do_not_reach_the_next_transaction(world):
+    producer = world.producer(own_epochs=True)
+    producer.write(b"a")
+    late = copy(producer)
+    assert producer.abort() == OK
+    producer.write(b"b", topic="t")
+    assert (late.produce(b"late") == OK, late.commit() == OK) == (False, False)
+    assert (producer.commit(), world.values()) == (OK, [])
+
+
 def test_a_marker_does_not_undo_a_later_commit_of_offsets(world):
     producer = world.producer(own_epochs=True)
     assert producer.stage(5) == OK

@@ -337,9 +337,11 @@ class Simulation:
             return
         for task in clients.finish_writers():
             self._complete("end transactions", task, FINISH_WITHIN_S)
-        read = partial(clients.replicas.read_finals, clients.evidence.finals, [SOURCE])
+        # These reads are no evidence, because a replica that is still being added may be empty.
+        sources: list[transaction_checks.Read] = []
+        read = partial(clients.replicas.read_finals, sources, [SOURCE])
         self._until("the sources are not stable", REPAIRED_WITHIN_S, read)
-        for task in clients.finish_pipelines():
+        for task in clients.finish_pipelines(sources):
             self._complete("end transactions", task, FINISH_WITHIN_S)
         self._complete("end transactions", clients.read_group_offsets(), STABLE_WITHIN_S)
 

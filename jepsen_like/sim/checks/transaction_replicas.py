@@ -59,6 +59,11 @@ class TransactionReplicas:
         """Return the replicas that lead."""
         return [(node, partition) for _, node, partition in self._all() if partition.leads]
 
+    def follows(self, node_id: int, place: Place) -> bool:
+        """Return whether the node has a replica of the partition that does not lead."""
+        replicas = self._topics[place[0]].of(place[1])
+        return any(node.node_id == node_id and not each.leads for node, _, each in replicas)
+
     def _observe(self) -> None:
         counts = self._counts
         for (topic, _), _, partition in self._all():

@@ -151,6 +151,8 @@ def _missing_records(evidence: Evidence, counted: Mapping[str, Write]) -> Iterat
     needed = {place: _latest(sorted(log), counted) for place, log in logs.items()}
     whole = (read._replace(end=1 << 62) for read in evidence.finals)
     for read in (*evidence.reads, *whole):
+        if read.skips_deleted and not evidence.finals and read.place in evidence.deletable_below:
+            continue  # The run has failed early, so nobody knows which records were deleted.
         log, got = needed.get(read.place, []), set(read.records)
         first = max(read.first, starts[read.place]) if read.skips_deleted else read.first
         for record in log[bisect_left(log, (first,)) : bisect_left(log, (read.end,))]:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from jepsen_like.access.load import is_defect
 from jepsen_like.kafka_wire import fetched_batches
-from jepsen_like.sim.checks.transactions import Evidence, Place, Read
+from jepsen_like.sim.checks.transactions import Place, Read
 from jepsen_like.sim.clients.recorder import name_of
-from jepsen_like.sim.clients.workload import POLL_MS, Workload
+from jepsen_like.sim.clients.transaction_load import TransactionLoad
+from jepsen_like.sim.clients.workload import POLL_MS
 from jepsen_like.sim.kafka.client import BACKOFF_S, MOVED, Fatal, KafkaClient, expect
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError
@@ -32,12 +33,14 @@ class CommittedReaders:
     """Two readers follow all partitions, and now and then start again from the beginning."""
 
     def __init__(
-        self, workload: Workload, evidence: Evidence, places: Sequence[Place], counts: Counter[str]
+        self, load: TransactionLoad, places: Sequence[Place], follows: Callable[[int, Place], bool]
     ) -> None:
+        """`follows` says whether a node is a follower of a partition."""
+        workload, self._follows = load.workload, follows
         self.rewinds = True
         """Set this to False to keep the readers from going back."""
         self.positions = {"library reader": Counter[Place](), "kafka reader": Counter[Place]()}
-        self._workload, self._evidence, self._counts = workload, evidence, counts
+        self._workload, self._evidence, self._counts = workload, load.evidence, load.counts
         self._scheduler, self._options, self._places = workload.scheduler, workload.options, places
 
     def start(self) -> list[asyncio.Task[None]]:
@@ -112,6 +115,8 @@ class CommittedReaders:
         if answer.records and end <= offset:
             raise Fatal(f"a fetch from offset {offset} of {place} ends at {end}")
         got = tuple((at, name_of(value)) for at, _, value, *_ in records if at >= offset)
+        if got and self._follows(node, place):
+            self._workload.witnessed["Kafka read on follower"] += 1
         self._counts["reader held up"] += answer.last_stable_offset < answer.high_watermark
         return self._note(Read(client.name, self._now_s, place, offset, max(offset, end), got))
 

@@ -19,7 +19,7 @@ from unittest.mock import patch
 
 from jepsen_like.access.load import is_defect
 from jepsen_like.sim.checks.transaction_replicas import TransactionReplicas
-from jepsen_like.sim.checks.transactions import Outcome, Place, Write
+from jepsen_like.sim.checks.transactions import Outcome, Place, Read, Write
 from jepsen_like.sim.clients.committed_readers import CommittedReaders
 from jepsen_like.sim.clients.compaction_clients import short_waits
 from jepsen_like.sim.clients.native_transactions import GROUP as NATIVE_GROUP
@@ -86,7 +86,7 @@ class TransactionClients:
         numbers = range(self._options.partitions)
         self._places = [(topic, number) for topic in TRANSACTION_TOPICS for number in numbers]
         self.replicas = TransactionReplicas(self._scheduler, cluster, self._places, self.counts)
-        self._readers = CommittedReaders(workload, self.evidence, self._places, self.counts)
+        self._readers = CommittedReaders(load, self._places, self.replicas.follows)
         self._operator = workload.client("transaction operator", "keeper")
         self._late_probability = rng.choice([0.0, 0.05, 0.2])
         self._native_writers = rng.choice([0.0, 0.3, 0.6])
@@ -117,9 +117,9 @@ class TransactionClients:
         self._load.is_calm, self._readers.rewinds = True, False
         return [*self._writers, self._operating]
 
-    def finish_pipelines(self) -> list[asyncio.Task[None]]:
-        """Return tasks that end when all is copied. The final reads of the sources must exist."""
-        self._source_ends = self._ends()
+    def finish_pipelines(self, sources: Sequence[Read]) -> list[asyncio.Task[None]]:
+        """Return tasks that end when every record in these reads of the sources is copied."""
+        self._source_ends = _ends(sources)
         return self._pipelines
 
     def read_group_offsets(self) -> asyncio.Task[None]:
@@ -139,7 +139,7 @@ class TransactionClients:
             if task.done():
                 task.result()
         for reader, positions in self._readers.positions.items():
-            for place, end in self._ends().items():
+            for place, end in _ends(self.evidence.finals).items():
                 if positions[place] < end:
                     return f"{reader} is at offset {positions[place]} of {place}, not at {end}"
         return None
@@ -158,9 +158,6 @@ class TransactionClients:
                 self.counts["record copied by a native pipeline"] += len(read.records)
             if self._has_retention and not self.counts["trimmed"]:
                 self.counts["records deleted by retention"] += read.first
-
-    def _ends(self) -> dict[Place, int]:
-        return {e.place: e.records[-1][0] + 1 for e in self.evidence.finals if e.records}
 
     async def _create(self) -> None:
         options = self._options
@@ -316,6 +313,11 @@ class TransactionClients:
                 await asyncio.sleep(0.8 * rng.random())
             await producer.end(transaction, commit=(commit := rng.random() < 0.8))
             offset = position = position if commit else offset
+
+
+def _ends(reads: Sequence[Read]) -> dict[Place, int]:
+    """Return for each partition the offset after the last record that any of the reads has."""
+    return dict(sorted((each.place, each.records[-1][0] + 1) for each in reads if each.records))
 
 
 async def _join(requests: Requests, group: str) -> tuple[int, str, str]:

@@ -78,6 +78,14 @@ def test_only_a_trim_excuses_a_missing_record(trimmed, skips, expected):
     assert kinds(evidence) == expected
 
 
+def test_a_run_without_final_reads_does_not_mistake_a_trim_for_a_torn_transaction():
+    evidence = written()
+    evidence.reads = [read(SOURCE)._replace(skips_deleted=True)]
+    assert kinds(evidence) == ["torn transaction"]
+    evidence.deletable_below[SOURCE] = 1
+    assert kinds(evidence) == []
+
+
 def test_a_transaction_that_an_operator_has_aborted_must_not_count():
     evidence = written()
     evidence.writes["a"].transaction.is_aborted_by_operator = True

@@ -34,6 +34,7 @@ from jepsen_like.sim.options import TRANSACTION_TOPICS, SimOptions
 from jepsen_like.task_group import OrderedTaskGroup
 from streamlog.client.errors import ClientError
 from streamlog.client.operate.admin import Admin
+from streamlog.client.transactions import session
 from streamlog.model.errors import Reason
 from streamlog.partitions import transactions as in_partitions
 from streamlog.protocols.kafka.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -71,6 +72,7 @@ def small_limits(options: SimOptions) -> Iterator[None]:
 
             stack.enter_context(patch.object(machine, "is_expired", expires_sooner))
             stack.enter_context(patch.object(coordinator, "EXPIRE_CHECK_MS", 200))
+            stack.enter_context(patch.object(session, "RENEW_AFTER_MS", options.id_expiry_ms / 2))
         yield
 
 

@@ -35,6 +35,9 @@ from streamlog.v1 import transaction_service_pb2 as pb
 
 ABORT_WAIT_S: Final = 5.0
 """How long a failed block, or `close`, waits for the coordinator."""
+RENEW_AFTER_MS: Final = 30_000
+"""An id that was unused for this long is initialized again before its next transaction, because it
+may have expired. This is half of the lowest `transactional.id.expiration.ms` that nodes allow."""
 
 Outcome = Literal["open", "committed", "aborted", "unknown"]
 
@@ -89,6 +92,8 @@ class Session:
         self.owner: object = None
         """The task or the thread whose transaction has the turn."""
         self.epoch = pb.TransactionEpoch()
+        self._now_ms, self._used_ms = metadata.environment.clock.monotonic_ms, 0.0
+        """The clock, and the time at which the coordinator returned `epoch`."""
         self.fatal: ClientError | None = None
         self._init: pb.InitTransactionsRequest | None = self._init_request(None)
         """The request that must succeed before the next transaction, if there is one."""
@@ -122,6 +127,9 @@ class Session:
 
     async def begin(self) -> Writer:
         """Return the writer for a new transaction. The caller must have the turn. Raises ClientError."""
+        is_idle = self._init is None and self._ending is None
+        if is_idle and self._now_ms() - self._used_ms >= RENEW_AFTER_MS:
+            self._init = self._init_request(self.epoch)
         await self.settled()
         if error := self.fatal or self._failure:
             raise copy_of(error)
@@ -188,7 +196,7 @@ class Session:
                 await self._abort()
             if self._init is not None:
                 answer = await self._calls.call(self.name, self._init, pb.InitTransactionsResponse)
-                self.epoch, self._init = answer.next, None
+                self.epoch, self._init, self._used_ms = answer.next, None, self._now_ms()
         except ClientError as error:
             self._failure = error
             if error.reason == _FENCED:
@@ -233,7 +241,7 @@ class Session:
         answer = await self._calls.call(
             self.name, request, pb.EndTransactionResponse, on_failure=on_failure
         )
-        self.epoch, self._ending = answer.next, None
+        self.epoch, self._ending, self._used_ms = answer.next, None, self._now_ms()
         if not answer.HasField("next"):
             self._fence()
 

@@ -311,10 +311,7 @@ async def test_a_plain_batch_with_the_producers_id_cannot_replace_a_record(world
     assert await world.values() == [b"plain"] * forged
 
 
-@simulated
-async def test_a_producer_continues_after_its_id_has_expired(world, monkeypatch):
-    producer = payer(world.user())
-    await write(producer, b"a")
+async def expire(world, monkeypatch):
     await asyncio.sleep(1)
     with monkeypatch.context() as patch:
         patch.setattr(machine, "is_expired", lambda *_: True)
@@ -323,8 +320,48 @@ async def test_a_producer_continues_after_its_id_has_expired(world, monkeypatch)
             routing.call("payer", lambda at: at.execute(machine.Expire("payer", 0, 0)))
         )
         await asyncio.sleep(1)
+
+
+SHORTEST_EXPIRY_S = 60
+
+
+@pytest.mark.parametrize("has_empty_blocks", [False, True])
+@simulated
+async def test_an_id_that_expired_between_transactions_is_renewed(
+    world, monkeypatch, has_empty_blocks
+):
+    """An empty block does not reach the coordinator, so it must not count as a use of the id."""
+    producer = payer(world.user())
+    await write(producer, b"a")
+    await expire(world, monkeypatch)
+    for _ in range(6):
+        await asyncio.sleep(SHORTEST_EXPIRY_S / 6)
+        if has_empty_blocks:
+            await write(producer)
+    await write(producer, b"b")
+    assert await world.values() == [b"a", b"b"]
+
+
+@simulated
+async def test_an_idle_producer_does_not_take_its_id_back_from_a_successor(world):
+    old, new = payer(world.user()), payer(world.user())
+    await write(old, b"a")
+    await asyncio.sleep(SHORTEST_EXPIRY_S)
+    await write(new, b"b")
+    with pytest.raises(ProducerFenced):
+        await write(old, b"zombie")
+    await write(new, b"c")
+    assert await world.values() == [b"a", b"b", b"c"]
+
+
+@simulated
+async def test_a_producer_continues_after_its_id_has_expired(world, monkeypatch):
+    producer = payer(world.user())
+    await write(producer, b"a")
     with pytest.raises(TransactionAborted, match="UNKNOWN_TRANSACTIONAL_ID") as caught:
-        await write(producer, b"lost")
+        async with producer.transaction() as tx:
+            await expire(world, monkeypatch)
+            await tx.send("out", b"lost")
     assert caught.value.retriable
     await write(producer, b"b")
     assert await world.values() == [b"a", b"b"]

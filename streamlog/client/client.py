@@ -150,7 +150,7 @@ class Client(ScheduleOperations):
 
         Args:
             source: The name of the topic to read, or several names.
-            target: The name of the topic to write.
+            target: The name of the topic to write. It must not be a source.
             function: A function that takes a `ConsumerRecord`. It returns None to write nothing, a
                 value to write under the record's key, or a tuple as in `Producer.send_many`. It can
                 also return a list of values and tuples, or yield them. With asyncio, it may be a

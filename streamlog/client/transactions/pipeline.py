@@ -103,6 +103,11 @@ class Pipeline:
             raise ValueError("group is empty; name the consumer group that keeps the offsets")
         GroupOptions(group, topics, instance_id)  # This checks the arguments.
         self._client, self._target, self._function = client, topic_name(target), function
+        if self._target in topics.topics:
+            raise ValueError(
+                f"the target {target!r} is also a source, so the pipeline would process its own"
+                " results; choose another topic, or write such a loop with tx.commit_offsets"
+            )
         self._max_records = whole_number("max_records", max_records, 1, 1_000_000)
         timeout_ms = whole_number(
             "transaction_timeout_ms", as_ms(transaction_timeout_ms), *TRANSACTION_TIMEOUTS_MS

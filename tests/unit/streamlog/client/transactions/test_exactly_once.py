@@ -226,6 +226,8 @@ async def test_a_failure_that_would_repeat_ends_the_pipeline(world):
         await client.pipeline("in", "out", print, group="pay", **unreadable).run()
     with pytest.raises(ValueError, match=r"transaction_timeout_ms is 10\b.* 100 "):
         client.pipeline("in", "out", print, group="pay", transaction_timeout_ms=10)
+    with pytest.raises(ValueError, match="'out' is also a source"):
+        client.pipeline(["in", "out"], "out", print, group="pay")
     with pytest.raises(ValueError, match="auto_commit_ms, which the pipeline sets"):
         client.pipeline("in", "out", print, group="pay", consumer_options={"auto_commit_ms": 1})
     assert (await world.offsets("pay"))[0] is None

@@ -133,7 +133,7 @@ class RegisteredValues:
         for group in groups:
             own, convert = _conversion(group)
             is_row = _as_row(own) == own
-            decoded = _decoded(group, self._watching(group, convert), invalid)
+            decoded = _decoded(group, self._watching(group, own, convert), invalid)
             if group.schema.schema_type == SchemaType.PROTOBUF:
                 if own == self._type:
                     for row, value in decoded:
@@ -150,12 +150,11 @@ class RegisteredValues:
                 invalid[row] = f"has no registered schema, and is not a JSON object ({error})"
         return pa.array(rows, self._type).flatten(), invalid
 
-    def _watching(self, group: _Group, convert: Fit) -> Fit:
-        """Extend a conversion, so that it logs the first undeclared field that gets no column."""
+    def _watching(self, group: _Group, own: pa.DataType, convert: Fit) -> Fit:
+        """Extend a conversion to `own`, so that it logs the first undeclared field without a column."""
         schema_type = group.schema.schema_type
         if self._has_warned or schema_type == SchemaType.AVRO:
             return convert
-        own = _conversion(group)[0]
         # A declared field is never reported, because the caller may have chosen fewer columns.
         known = common(self._type, _as_row(own))
         kind = known if _as_row(own) == own else known.field("value").type

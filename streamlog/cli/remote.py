@@ -21,7 +21,7 @@ from streamlog.cli.output import note
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT, Target, resolve_target
 from streamlog.model.access.client_options import MEANINGS
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.text import first_of
+from streamlog.tools.client_events import EventNotes
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, Client, ClientError
@@ -181,18 +181,8 @@ def run(
         work.close()  # Ctrl-C may have arrived before the coroutine started.
 
 
-class _ClientEvents(logging.Handler):
-    """Explains a reading that waits. Commands print their own messages about the other events."""
-
-    def emit(self, record: logging.LogRecord) -> None:
-        if record.msg == "reading_awaits_transaction":
-            note(
-                f"waiting for an open transaction in {first_of(vars(record)['partitions'])};"
-                " 'streamlog transaction list' shows it"
-            )
-
-
-_CLIENT_EVENTS: Final = _ClientEvents()
+_CLIENT_EVENTS: Final = EventNotes(note, "reading_awaits_transaction")
+"""Explains a reading that waits. Commands print their own messages about the other events."""
 
 
 def _run(

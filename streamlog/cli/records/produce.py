@@ -44,7 +44,7 @@ from streamlog.cli.remote import policy, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import TIMES
-from streamlog.model.settings.quantity import quantity_text
+from streamlog.tools.client_events import EventNotes
 from streamlog.tools.pacing import Pacer
 from streamlog.tools.record_formats import parser
 from streamlog.tools.record_formats.input_lines import open_input, read_lines
@@ -253,7 +253,9 @@ def produce(
         from streamlog.client import Producer
         from streamlog.tools.records.producing import Interrupted, Production
 
-        logging.getLogger("streamlog.client").addHandler(OldRecords())
+        logging.getLogger("streamlog.client").addHandler(
+            EventNotes(note, "timestamps_look_like_seconds", "records_expired_already")
+        )
         progress = Progress(shown=shown)
         pacer = None if rate is None else Pacer(rate, asyncio.get_running_loop().time)
         async with (
@@ -295,22 +297,6 @@ def produce(
         echo(production.outcome() + _speed(progress), err=True)
 
     run(work(), target, missing_topic=f"'streamlog topic create {topic}' creates it")
-
-
-class OldRecords(logging.Handler):
-    """Prints a note when the producer warns that retention will delete new records at once."""
-
-    def emit(self, record: logging.LogRecord) -> None:
-        """Print a note for the two relevant events, whose fields are attributes of `record`."""
-        event = vars(record)
-        if record.msg == "timestamps_look_like_seconds":
-            cause = f"have timestamps like {event['timestamp_ms']}: are those seconds, not milliseconds?"
-        elif record.msg == "records_expired_already":
-            kept = quantity_text(event["retention_ms"], "ms")
-            cause = f"are older than the topic's retention (retention.ms is {kept})."
-        else:
-            return
-        note(f"records {cause} They are deleted soon after they are stored")
 
 
 def parse_header(text: str) -> tuple[str, bytes | None]:

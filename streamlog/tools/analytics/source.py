@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
@@ -15,26 +14,10 @@ from streamlog.client.log import LOG
 from streamlog.client.operate.places import offsets_at
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.places import Place, Range, TopicChoice, clipped, refuse_outside
+from streamlog.tools.client_events import EventNotes
 from streamlog.tools.reporting import Reporter
 
 STATUS_EVERY_S: Final = 1.0
-
-
-class _LeftOutFields(logging.Handler):
-    """Turns the event `field_left_out`, which a decoding thread logs, into a note."""
-
-    def __init__(self, reporter: Reporter) -> None:
-        super().__init__()
-        self._reporter, self._loop = reporter, asyncio.get_running_loop()
-
-    def emit(self, record: logging.LogRecord) -> None:
-        if record.msg == "field_left_out":
-            event = vars(record)
-            self._loop.call_soon_threadsafe(
-                self._reporter.note,
-                f"a value has {event['what']}, which schema {event['schema_id']} does not declare;"
-                " undeclared fields are left out, and --values bytes keeps everything",
-            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +40,12 @@ class Source:
         """Yield a client. An InvalidValue becomes a CommandFailed that names the options to avoid
         it. A field that gets no column becomes a note.
         """
-        LOG.addHandler(left_out := _LeftOutFields(self.reporter))
+        loop = asyncio.get_running_loop()
+
+        def note(text: str) -> None:
+            loop.call_soon_threadsafe(self.reporter.note, text)  # A decoding thread logs the event.
+
+        LOG.addHandler(left_out := EventNotes(note, "field_left_out"))
         try:
             async with self.new_client() as client:
                 yield client

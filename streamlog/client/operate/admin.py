@@ -28,7 +28,12 @@ from streamlog.client.connections.cluster_metadata import (
 )
 from streamlog.client.connections.connection import Connection, all_pages
 from streamlog.client.connections.leader_calls import LeaderCalls
-from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetLookup, Position
+from streamlog.client.connections.offset_lookup import (
+    OffsetAtTime,
+    OffsetLookup,
+    Position,
+    RecordAt,
+)
 from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown
 from streamlog.client.groups.coordinator_calls import CoordinatorCalls
 from streamlog.client.operate.access import AccessOperations
@@ -744,6 +749,14 @@ class Admin(
             return dict(zip(ids, found, strict=True))
 
         return await self._metadata.by_current_ids(look_up)
+
+    async def _look_up_records(
+        self, offsets: Mapping[TopicPartition, int], timeout_ms: float
+    ) -> dict[TopicPartition, RecordAt]:
+        """Look up the record at each offset, where a leader answers in time. Raises ClientError."""
+        ids = await self._metadata.partition_ids(list(offsets))
+        found = await self._lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
+        return {pair: found[each] for pair, each in ids.items() if each in found}
 
     async def trim(self, before: Mapping[tuple[str, int], int]) -> dict[TopicPartition, int]:
         """Permanently delete the oldest records of partitions.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.client.operate.admin import Admin
 from streamlog.client.operate.group_views import GroupPartitionLag
@@ -12,6 +12,9 @@ from streamlog.model.places import Place, clipped
 
 if TYPE_CHECKING:
     from streamlog.client.consume.consumer import Consumer
+
+LOOKUP_MS: Final = 2_000
+"""How long `readable_bounds` waits for a leader. It then leaves the partition's bounds whole."""
 
 Offsets = dict[tuple[str, int], int]
 Bounds = Mapping[tuple[str, int], tuple[int, int]]
@@ -23,6 +26,20 @@ async def bounds_of(admin: Admin, pairs: Sequence[tuple[str, int]]) -> Bounds:
     starts = await admin.list_offsets(pairs, "earliest")
     ends = await admin.list_offsets(pairs, "latest")
     return {pair: (start.offset, ends[pair].offset) for pair, start in starts.items()}
+
+
+async def readable_bounds(admin: Admin, bounds: Bounds) -> Bounds:
+    """Cut the result of `bounds_of` off at each partition's first open transaction.
+
+    Reading beyond that would wait. Raises ClientError.
+    """
+    ends = {TopicPartition(*pair): end for pair, (_, end) in bounds.items()}
+    found = await admin._look_up_records(ends, LOOKUP_MS)  # noqa: SLF001 - a part of the client
+    readable = dict(bounds)
+    for pair, at in found.items():
+        if at.held_at is not None:
+            readable[pair] = bounds[pair][0], clipped(at.held_at, bounds[pair])
+    return readable
 
 
 async def offsets_at(

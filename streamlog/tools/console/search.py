@@ -21,9 +21,7 @@ from itertools import compress, islice
 from typing import Final, NamedTuple
 
 from streamlog.client import Client, Consumer, ConsumerRecord, TopicPartition
-from streamlog.client.operate.places import Bounds
 from streamlog.client.scan import OffsetRange, Scan
-from streamlog.model.places import clipped
 from streamlog.tools.console.decoding import Decoder
 
 PAGE_RECORDS: Final = 50
@@ -35,7 +33,6 @@ WINDOW_OFFSETS_MAX: Final = 200_000
 Each partition still gets at least one page, however many partitions there are.
 """
 GROWTH: Final = 4
-LOOKUP_MS: Final = 2_000
 
 Remaining = dict[TopicPartition, range]
 """The offsets that are still to be searched."""
@@ -95,21 +92,6 @@ def offsets_in(remaining: Remaining) -> int:
 def consumer_of(client: Client) -> Consumer:
     """Return a consumer that prefetches little, because a page needs only a few records."""
     return client.consumer(below_start="earliest", prefetch_bytes=1 << 20, response_bytes=1 << 17)
-
-
-async def readable_bounds(client: Client, bounds: Bounds) -> Bounds:
-    """Cut partitions off at their first open transaction, because reading it would wait.
-
-    Raises ClientError.
-    """
-    ends = {TopicPartition(*pair): end for pair, (_, end) in bounds.items()}
-    async with consumer_of(client) as consumer:
-        found = await consumer._placement.records_at(ends, LOOKUP_MS)  # noqa: SLF001
-    readable = dict(bounds)
-    for pair, at in found.items():
-        if at.held_at is not None:
-            readable[pair] = bounds[pair][0], clipped(at.held_at, bounds[pair])
-    return readable
 
 
 async def record_at(client: Client, pair: TopicPartition, offsets: range) -> ConsumerRecord | None:

@@ -8,7 +8,7 @@ from typing import Final
 from starlette.responses import Response
 
 from streamlog.client import ConsumerRecord, TopicDescription, TopicPartition
-from streamlog.client.operate.places import bounds_of, offsets_at
+from streamlog.client.operate.places import bounds_of, offsets_at, readable_bounds
 from streamlog.model.places import clipped
 from streamlog.tools.console.pages.topics import figures, heading
 from streamlog.tools.console.search import (
@@ -17,7 +17,6 @@ from streamlog.tools.console.search import (
     Remaining,
     consumer_of,
     offsets_in,
-    readable_bounds,
     record_at,
     search,
 )
@@ -62,7 +61,7 @@ async def tail(visit: Visit) -> Response:
     The browser polls once per second, so its traffic is bounded however fast the topic is written.
     """
     topic = await visit.admin.describe_topic(visit.query["topic"])
-    bounds = await readable_bounds(visit.client, await bounds_of(visit.admin, _pairs(visit, topic)))
+    bounds = await readable_bounds(visit.admin, await bounds_of(visit.admin, _pairs(visit, topic)))
     logs = {TopicPartition(*pair): range(*each) for pair, each in bounds.items()}
     before = visit.session.cursors.get(visit.query["cursor"]) or {}
     new = {pair: range(before.get(pair, log).stop, log.stop) for pair, log in logs.items()}
@@ -138,7 +137,7 @@ def _pairs(visit: Visit, topic: TopicDescription) -> list[TopicPartition]:
 async def _chosen(visit: Visit, topic: TopicDescription) -> tuple[Remaining, bool]:
     """Return the offsets to search, and whether an open transaction holds further ones back."""
     whole = await bounds_of(visit.admin, _pairs(visit, topic))
-    bounds = await readable_bounds(visit.client, whole)
+    bounds = await readable_bounds(visit.admin, whole)
     starts = {}
     if visit.query["from"]:
         place = visit.query.place("from")
@@ -155,7 +154,7 @@ async def _record(visit: Visit) -> ConsumerRecord:
     pair = TopicPartition(query["topic"], query.number("partition") or 0)
     offset = query.number("offset") or 0
     bounds = await bounds_of(visit.admin, [pair])
-    (start, end), (_, stable) = bounds[pair], (await readable_bounds(visit.client, bounds))[pair]
+    (start, end), (_, stable) = bounds[pair], (await readable_bounds(visit.admin, bounds))[pair]
     async with asyncio.timeout(READ_S), visit.reading():
         record = (
             await record_at(visit.client, pair, range(offset, stable)) if offset >= start else None

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Sequence
 from typing import Final, NamedTuple
 
-from streamlog.client.consume.consumer import Consumer, StoredBatch
+from streamlog.client.consume.consumer import Consumer, StoredBatch, prepare_bounded_read
 from streamlog.client.consume.decoding import checked_payload
 from streamlog.client.consume.record_source import CORRUPT_RETRIES_MAX
 from streamlog.client.errors import DataCorrupt
@@ -44,7 +44,7 @@ class Scan:
 
     def __init__(self, consumer: Consumer, ranges: Sequence[OffsetRange]) -> None:
         self._consumer = consumer
-        consumer._returns_at_gaps = True  # noqa: SLF001 - this is a part of the client
+        self._held = prepare_bounded_read(consumer)
         self._left: dict[TopicPartition, deque[tuple[int, int]]] = {}
         for pair, start, end in ranges:
             if start < end:
@@ -118,7 +118,7 @@ class Scan:
         """Update all ranges, because gaps and retention advance without records."""
         for pair in list(self._left):
             await self._advance(pair, await self._consumer.position(pair))
-        await self._consumer._held.waits_for(self._left)  # noqa: SLF001
+        await self._held.waits_for(self._left)
 
     async def _advance(self, pair: TopicPartition, position: int) -> None:
         ranges = self._left[pair]

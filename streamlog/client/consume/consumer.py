@@ -243,11 +243,8 @@ class Consumer(GroupCalls):
             )
         self._closed = self._closing = False
         self._held = HeldWatch(self._placement, environment.clock)
-        """A reader with an end offset tells it which partitions it still waits for."""
         self._returns_at_gaps = False
-        """Whether a poll also ends when a position has passed offsets without records. A reader with
-        an end offset sets this, because it may have reached that end.
-        """
+        """Whether a poll also ends at offsets without records. `prepare_bounded_read` sets this."""
 
     async def __aenter__(self) -> Self:
         self._enter()
@@ -508,3 +505,14 @@ class Consumer(GroupCalls):
             if self._group.is_member:
                 return
         await self._placement.place_allowed()
+
+
+def prepare_bounded_read(consumer: Consumer) -> HeldWatch:
+    """Prepare a consumer for a reader that stops at end offsets. This is not for applications.
+
+    A poll then also returns when a position has passed offsets without records, because the reader
+    may have reached its end. Only the reader knows which partitions it still waits for, so it reports
+    them to the returned watch.
+    """
+    consumer._returns_at_gaps = True  # noqa: SLF001 - a method would be part of the public API
+    return consumer._held  # noqa: SLF001

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Final
 
-from streamlog.client.consume.consumer import Consumer
+from streamlog.client.consume.consumer import Consumer, prepare_bounded_read
 from streamlog.client.records import ConsumerRecord, TopicPartition
 
 POLL_MS: Final = 500
@@ -31,7 +31,7 @@ class BoundedReading:
 
     def __init__(self, consumer: Consumer, ends: Mapping[TopicPartition, int]) -> None:
         self._consumer = consumer
-        consumer._returns_at_gaps = True  # noqa: SLF001 - this is a part of the client
+        self._held = prepare_bounded_read(consumer)
         self._ends = ends
         self._open = dict(ends)
         """The ends of the partitions that have not reached them yet."""
@@ -42,7 +42,7 @@ class BoundedReading:
             if await self._consumer.position(pair) >= end:
                 self._consumer.pause(pair)
                 del self._open[pair]
-        await self._consumer._held.waits_for(self._open)  # noqa: SLF001
+        await self._held.waits_for(self._open)
         return not self._open
 
     def within(self, pair: TopicPartition, records: list[ConsumerRecord]) -> list[ConsumerRecord]:

@@ -11,6 +11,7 @@ import asyncio
 from typing import Final
 
 from streamlog.client import ClientError, Consumer, TopicPartition
+from streamlog.client.consume.consumer import prepare_bounded_read
 from streamlog.tools.records.consuming import Consumption, Sink
 from streamlog.tools.reporting import Note
 
@@ -32,7 +33,9 @@ class GroupConsumption(Consumption):
 
     def __init__(self, consumer: Consumer, note: Note, *, exit_at_end: bool) -> None:
         super().__init__(consumer)
-        self._note, self._exit_at_end = note, exit_at_end
+        self._note = note
+        self._held = prepare_bounded_read(consumer) if exit_at_end else None
+        """The watch of a read that has an end, or None for an unbounded read."""
         self._ends: dict[TopicPartition, int] = {}
         """The end offset of each partition at the time when it was assigned to this member."""
         self._idle_since_s: float | None = None
@@ -56,7 +59,7 @@ class GroupConsumption(Consumption):
 
     async def _at_end(self) -> bool:
         """Return whether `exit_at_end` is set and each partition has reached its recorded end."""
-        if not self._exit_at_end:
+        if self._held is None:
             return False
         member = self._consumer.membership
         now_s = asyncio.get_running_loop().time()
@@ -72,7 +75,7 @@ class GroupConsumption(Consumption):
         if new:
             self._ends |= await self._consumer.end_offsets(new)
         behind = [p for p in member.assigned if await self._position(p) < self._ends[p]]
-        await self._consumer._held.waits_for(behind)  # noqa: SLF001
+        await self._held.waits_for(behind)
         return not behind
 
     async def _position(self, pair: TopicPartition) -> int:

@@ -88,7 +88,7 @@ class Builder:
         elif shape.kind == "record" and isinstance(value, dict):
             return self._record(shape, value)
         elif shape.kind == "union":
-            return self._union(shape, value)
+            return self.choose(shape, value)[1]
         elif shape.kind == "list" and isinstance(value, list):
             (item,) = shape.children
             items = [self._child(at, item, each) for at, each in enumerate(value)]
@@ -117,11 +117,12 @@ class Builder:
             error.path.insert(0, step)
             raise
 
-    def _union(self, shape: Shape, value: Any) -> Any:
+    def choose(self, shape: Shape, value: Any) -> tuple[Shape, Any]:
+        """Return the branch of a union that takes a value, and the object. Raises InvalidPayload."""
         errors = []
         for branch in sorted(shape.children, key=lambda each: not _fits_exactly(each, value)):
             try:
-                return self.build(branch, value)
+                return branch, self.build(branch, value)
             except InvalidPayload as error:
                 if branch.python is not NoneType:
                     errors.append(error)

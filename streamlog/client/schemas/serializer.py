@@ -20,9 +20,10 @@ from streamlog.client.operate.schemas import (
     SchemaReference,
     SubjectVersion,
 )
+from streamlog.client.schemas.ambiguity import can_be_ambiguous, check_unambiguous
 from streamlog.client.schemas.cache import SchemaCache
 from streamlog.client.schemas.derivation import derive
-from streamlog.client.schemas.objects import check_json_readable, plain
+from streamlog.client.schemas.objects import Builder, check_json_readable, plain
 from streamlog.client.schemas.shapes import Shape, shape_of
 from streamlog.schemas import InvalidPayload, Schema, join_header
 
@@ -45,11 +46,15 @@ class SchemaSerializer:
         found: SubjectVersion | RegisteredSchema,
         schema: Schema,
         message: str | None,
-        json_shape: Shape | None = None,
+        shape: Shape | None = None,
     ) -> None:
         self.subject, self.version, self.schema_id = found.subject, found.version, found.schema_id
         self.schema_type = str(schema.schema_type)
-        self._schema, self._message, self._json_shape = schema, message, json_shape
+        self._schema, self._message = schema, message
+        is_json = self.schema_type == "JSON"
+        self._json_shape = shape if is_json else None
+        self._ambiguous_shape = shape if shape is not None and can_be_ambiguous(shape) else None
+        self._reader = Builder(is_json=is_json, dry_run=True)
         self._header = join_header(found.schema_id, b"")
 
     def __call__(self, value: Any) -> bytes:
@@ -83,10 +88,13 @@ class SchemaSerializer:
 
     def _encode(self, value: Any, *, native: bool) -> bytes:
         try:
-            value = plain(value)
-            payload = self._schema.encode(value, self._message, native=native)
+            data = plain(value)
+            payload = self._schema.encode(data, self._message, native=native)
             if native and self._json_shape is not None:
-                check_json_readable(self._json_shape, value, payload)
+                check_json_readable(self._json_shape, data, payload)
+            if native and self._ambiguous_shape is not None:
+                decoded = self._schema.decode(payload, native=True)
+                check_unambiguous(self._reader, self._ambiguous_shape, value, decoded)
         except InvalidPayload as error:
             raise SchemaMismatch(
                 f"{error} The schema is version {self.version} of subject {self.subject!r}.",
@@ -126,7 +134,7 @@ async def make_serializer(
     if schema is not None and version is not None:
         raise ValueError("schema and version exclude each other; a version already has a schema")
     found: SubjectVersion | RegisteredSchema | None = None
-    json_shape = None
+    shape = None
     if schema is None:
         found = await admin.get_subject_version(subject, "latest" if version is None else version)
         definition = found.schema
@@ -145,13 +153,13 @@ async def make_serializer(
                 " Protobuf, give a generated class or a SchemaDefinition"
             )
         definition = SchemaDefinition(derive(schema, kind), kind)
-        json_shape = shape_of(schema) if kind == "JSON" else None
+        shape = shape_of(schema)
     _check_type(schema_type, definition.schema_type)
     parsed = await SchemaCache(admin).parsed(definition)
     if message is not None:
         _check_message(parsed, message)
     found = found or await _version_of(admin, subject, definition, register)
-    return SchemaSerializer(found, parsed, message, json_shape)
+    return SchemaSerializer(found, parsed, message, shape)
 
 
 def _check_type(given: str | None, actual: str) -> None:

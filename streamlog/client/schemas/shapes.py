@@ -56,6 +56,8 @@ class Field:
     """The name in the schema."""
     argument: str
     """The name under which the class takes the value."""
+    attribute: str
+    """The name under which an object has the value."""
     shape: Shape
     default: Any
     """The default if it is a constant, and otherwise MISSING."""
@@ -129,6 +131,7 @@ def _dataclass_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
         Field(
             each.name,
             each.name,
+            each.name,
             _shape(hints[each.name], records),
             _constant(each.default, each.default_factory),
             each.init and each.default is MISSING and each.default_factory is MISSING,
@@ -145,6 +148,7 @@ def _model_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
         Field(
             each.serialization_alias or name,
             each.validation_alias if by_alias and isinstance(each.validation_alias, str) else name,
+            name,
             _shape(each.annotation, records),
             _constant(
                 MISSING if each.is_required() or each.default_factory else each.default,

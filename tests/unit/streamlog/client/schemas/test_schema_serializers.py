@@ -4,7 +4,8 @@ import asyncio
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
-from typing import Literal
+from enum import Enum
+from typing import Any, Literal
 
 import pydantic
 import pytest
@@ -257,6 +258,23 @@ class Dog(pydantic.BaseModel):
     born: date
 
 
+@dataclass(frozen=True)
+class Pet:
+    name: str = "Tom"
+
+
+class Home(pydantic.BaseModel):
+    pet: Pet | dict[str, str] = pydantic.Field(alias="animal")
+
+
+class Colour(Enum):
+    RED = "red"
+
+
+class Wine(Enum):
+    RED = "red"
+
+
 NAIVE = datetime(2020, 1, 1, 5, tzinfo=UTC).replace(tzinfo=None)
 FIELD_VALUES = [
     # The annotation, the value, and the formats that refuse it.
@@ -278,15 +296,44 @@ FIELD_VALUES = [
     (date | str, "2020-01-01", ""),
     (frozenset[Order], frozenset([Order(1)]), ""),
     (Cat | Dog, Dog(born=NAIVE.date()), ""),
+    (Pet | dict[str, str], Pet(), ""),
+    (Pet | dict[str, str], {"other": "a"}, ""),
+    (Pet | dict[str, str], {"name": "a"}, "AVRO JSON"),
+    (Pet | dict[str, str], {}, "AVRO"),
+    (dict[str, str] | Pet, Pet(), "AVRO JSON"),
+    (dict[str, int] | Pet, Pet(), ""),
+    (dict[str, list[Pet | dict[str, str]]] | None, {"k": [Pet(), {"name": "a"}]}, "AVRO JSON"),
+    (Home, Home(animal=Pet()), ""),
+    (Home, Home(animal={"name": "a"}), "AVRO JSON"),
+    (Colour | str, "red", ""),
+    (Colour | str, Colour.RED, "AVRO JSON"),
+    (Colour | Wine, Wine.RED, "AVRO JSON"),
+    (frozenset[Colour | int], frozenset([Colour.RED, 1, 20, 3]), ""),
+    (Literal["a"] | int, "a", ""),
+    (list[int] | set[int], {1}, "AVRO JSON"),
+    (tuple[int, ...] | list[int], (1,), "AVRO JSON"),
+    (str | dict[str, int], {"string": "a"}, "AVRO JSON"),
+]
+JSON_FIELD_VALUES = [
+    # These annotations have no Avro schema.
+    (Pet | dict, {"name": "a"}, "JSON"),
+    (Pet | Any, {"name": "a"}, "JSON"),
+    (list[Pet] | list[dict[str, str]], [{"name": "a"}], "JSON"),
+    (list[Pet] | list[dict[str, str]], [Pet()], ""),
+    (list[Pet] | list[dict[str, str]], [], ""),
+    (Any, {"a": [1, None, {"b": 1.5}]}, ""),
+    (Any, Colour.RED, "JSON"),
+    (Any, (1,), "JSON"),
+    (dict, {"a": [Pet()]}, "JSON"),
 ]
 
 
 @simulated
 async def test_a_serializer_keeps_a_value_or_refuses_it(world):
     client, wrong = world.client(None, as_node=True), []
-    for number, (annotation, value, refused_by) in enumerate(FIELD_VALUES):
+    for number, (annotation, value, refused_by) in enumerate([*FIELD_VALUES, *JSON_FIELD_VALUES]):
         kind = make_dataclass("Thing", [("f", annotation)])
-        for name in ("AVRO", "JSON"):
+        for name in ("AVRO", "JSON") if number < len(FIELD_VALUES) else ("JSON",):
             serialize = await client.serializer(f"{name}{number}", kind, schema_type=name)
             try:
                 data = serialize(kind(value))
@@ -298,6 +345,18 @@ async def test_a_serializer_keeps_a_value_or_refuses_it(world):
             if not is_right:
                 wrong.append((name, annotation, value))
     assert wrong == []
+
+
+@simulated
+async def test_a_dict_stands_for_a_class_unless_the_union_has_a_dict(world):
+    client = world.client(None, as_node=True)
+    data = (await client.serializer("a", Pet | Order))({"name": "a"})
+    assert await client.deserializer(Pet | Order).decode(data) == Pet("a")
+    serialize = await client.serializer("b", Home)
+    value = {"animal": {"name": "a"}}
+    with pytest.raises(SchemaMismatch, match=r"'animal' is .* read as Pet and not as dict"):
+        serialize(value)
+    assert serialize.encode_json(value) == serialize(Home(animal=Pet("a")))
 
 
 @simulated

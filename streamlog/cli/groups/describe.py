@@ -13,6 +13,7 @@ from streamlog.cli.groups.rows import as_csv, as_text, row_of
 from streamlog.cli.groups.screens import GroupScreen, draw_list
 from streamlog.cli.names import NO_GROUPS
 from streamlog.cli.output import Output, OutputOption, echo, say, show
+from streamlog.cli.transactions.holds import find_holds, holds_field
 from streamlog.cli.watching import Interval, Number, Watch, watch
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
@@ -134,7 +135,9 @@ async def describe(
         await watch(lambda: admin.describe_group(group), screen.draw, interval, form, number=number)
     else:
         described = await admin.describe_group(group)
-        say(as_text(described), row_of(described), form)
+        behind = {(p.topic, p.partition) for p in described.partitions if p.lag_records != 0}
+        holds = await find_holds(admin, lambda *pair: pair in behind, group)
+        say(as_text(described, holds), row_of(described) | holds_field(holds), form)
 
 
 def _check_watch(watched: bool, number: int | None) -> None:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import csv
 import io
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli.escaping import printable
 from streamlog.cli.output import Cell, counted, duration_text, partitions_text, table, time_text
+from streamlog.cli.transactions.holds import Hold
 from streamlog.model.csv_escaping import csv_cell
 from streamlog.model.text import records_text
 from streamlog.tools.doctor.stalls import NOT_KNOWN, stall_of, transaction_remark
@@ -163,7 +164,7 @@ def _is_beyond(each: GroupPartitionLag) -> bool:
     )
 
 
-def finding_lines(group: GroupDescription) -> list[str]:
+def finding_lines(group: GroupDescription, holds: Sequence[Hold] = ()) -> list[str]:
     """Return one line for each problem of the consumer group."""
     lines = []
     for each in group.findings:
@@ -174,7 +175,8 @@ def finding_lines(group: GroupDescription) -> list[str]:
     lines += [f"! {'stuck' if each.is_cause else 'slow'}: {each.text}" for each in stall.holdings]
     if stall.is_stuck and stall.cause is None:
         lines.append(f"! stuck: {NOT_KNOWN}")
-    if remark := transaction_remark(group):
+    lines += [each.line for each in holds]
+    if remark := transaction_remark(group, {name for each in holds for name in each.partitions}):
         lines.append(f"! held: {remark}; see 'streamlog transaction list'")
     return lines + [
         f"! beyond_end: {each.topic}/{each.partition} is read from {each.committed.offset} on, and its"
@@ -184,10 +186,10 @@ def finding_lines(group: GroupDescription) -> list[str]:
     ]
 
 
-def as_text(group: GroupDescription) -> str:
+def as_text(group: GroupDescription, holds: Sequence[Hold] = ()) -> str:
     """Return the full description of a consumer group as text."""
     row = row_of(group)
-    parts = [headline(group), "\n".join(finding_lines(group))]
+    parts = [headline(group), "\n".join(finding_lines(group, holds))]
     if row["members"]:
         parts.append(table(row["members"], MEMBER_COLUMNS))
     if row["partitions"]:

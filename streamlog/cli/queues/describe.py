@@ -16,6 +16,7 @@ from streamlog.cli.names import NO_QUEUES
 from streamlog.cli.options import number_option
 from streamlog.cli.output import Cell, Output, OutputOption, say, show, table, time_text
 from streamlog.cli.queues.filters import filter_text
+from streamlog.cli.transactions.holds import find_holds, holds_field
 from streamlog.cli.watching import INTERVAL_S_MAX, watch
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import readable
@@ -61,11 +62,14 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
     """
     details = await admin.describe_queue(queue)
     waiting, in_sqs = await _dead_letters_waiting(admin, details)
+    topics = {each.topic for each in details.bindings}
+    holds = await find_holds(admin, lambda topic, _: topic in topics) if details.backlog else []
     content = {
         **asdict(details),
         **_row(details, output),
         **definition_of(details),
         "dead_letters_waiting": waiting,
+        **holds_field(holds),
     }
     del content["name"]
     findings = [*([f"paused {details.paused}"] if details.paused else []), *details.problems]
@@ -78,6 +82,7 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
     head = [
         f"{queue}: {content['state']} on node {details.coordinator}, created {created}{owner}",
         *(f"! {printable(each)}" for each in findings),
+        *(each.line for each in holds),
     ]
     counts = table([content], [*_COUNTS, "waiting_receivers"])
     if details.backlog_is_upper_bound:

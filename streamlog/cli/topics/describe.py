@@ -25,6 +25,7 @@ from streamlog.cli.output import (
 from streamlog.cli.places import bounds_of
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.topics.change import NO_RETENTION
+from streamlog.cli.transactions.holds import find_holds, holds_field
 from streamlog.model.places import TIMES
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS
@@ -114,7 +115,9 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
         count if name == "records_at_most" else name for name in rows[0] if name != "records"
     ]
     policy = next((each.value for each in described.config if each.key == POLICY), "delete")
-    parts = [table(rows, columns)]
+    may_be_held = not stored or any(r.transactions and r.transactions.open_count for r in stored)
+    holds = await find_holds(admin, lambda name, _: name == topic) if may_be_held else []
+    parts = ["\n".join([table(rows, columns), *(each.line for each in holds)])]
     if stored:
         parts.append(
             f"{table(replica_rows)}\n"
@@ -150,6 +153,7 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
                 if r.cleaning
             ],
             "settings": settings,
+            **holds_field(holds),
         },
         output,
     )

@@ -11,6 +11,7 @@ Invariant: skipping is offered only if it drops exactly one record, and the memb
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
@@ -133,13 +134,17 @@ def stall_of(group: GroupDescription, now_ms: int) -> Stall:
     )
 
 
-def transaction_remark(group: GroupDescription) -> str:
-    """Return a clause about the lag that open transactions have caused for a while, or ""."""
+def transaction_remark(group: GroupDescription, explained: Container[str] = ()) -> str:
+    """Return a clause about the lag that open transactions have caused for a while, or "".
+
+    It leaves out the `explained` partitions, which are named as in "orders/0".
+    """
     held = [
         f"{each.topic}/{each.partition}"
         for each in group.partitions
         if each.held_by_transaction and (each.lag_seconds or 0) * 1_000 >= REMARKABLE_MS
     ]
+    held = [each for each in held if each not in explained]
     return f"the unread records of {first_of(held)} wait for an open transaction" if held else ""
 
 

@@ -4,6 +4,7 @@ import asyncio
 import json
 import random
 import re
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -22,7 +23,7 @@ from streamlog.protocols.kafka.messages import write_txn_markers as markers
 from streamlog.tools.console.group_state import state_of
 from streamlog.tools.doctor import cleaning, stalls
 from streamlog.tools.doctor.checks import transactions as checks
-from streamlog.transactions import machine
+from streamlog.transactions import admin_service, machine
 from streamlog.transactions.inspection import Inspection
 from streamlog.transactions.markers import Markers
 from tests.support.doctor_commands import proves
@@ -333,7 +334,7 @@ def test_a_group_is_not_blamed_for_a_transaction(world, monkeypatch):
     near, *others = world.findings("group")
     assert (near.check, others) == ("group_near_retention", [])
     assert near.remedy.startswith("End the transaction of p")
-    assert "c/0 wait for an open transaction" in world.type("streamlog group describe g")
+    assert "! held: the transaction of p" in world.type("streamlog group describe g")
     group = world.group()
     assert state_of(group, stalls.stall_of(group, 0)).text == "held up"
 
@@ -358,6 +359,74 @@ def test_a_queue_is_not_blamed_for_a_transaction(world):
     (near,) = world.findings("queue")
     assert near.remedy.startswith("End the transaction of p")
     assert (world.status().unread, world.status().unread_is_upper_bound) == (1, True)
+
+
+DESCRIBES = ("topic describe c", "queue describe jobs", "group describe g")
+
+
+def add_readers(world):
+    world.type("streamlog queue create jobs --topic c")
+    world.complete(world.operator.reset_group_offsets("g", {("c", 0): 0}, create=True))
+
+
+def holders(world):
+    """Return the transactional ids that the topic's, the queue's and the group's descriptions name."""
+    found = (world.json(line)["held_by_transactions"] for line in DESCRIBES)
+    return [[each["transactional_id"] for each in some] for some in found]
+
+
+def test_descriptions_name_a_transaction_that_has_held_them_up_for_a_while(world):
+    add_readers(world)
+    producer = running(world)
+    assert world.producer("offsets", own_epochs=True).stage(2) == OK
+    world.producer("elsewhere").write(b"x", topic="t")
+    assert holders(world) == [[], [], []]
+    world.run(11)
+    assert holders(world) == [["p"], ["p"], ["p", "offsets"]]
+    for line in DESCRIBES:
+        text = world.type(f"streamlog {line}")
+        assert re.search(r"! held: .* of p .*c/0.*'streamlog transaction describe p'", text)
+    assert re.search(r"of offsets \(.*\) has staged offsets", text)
+    assert "transaction list" not in text
+
+    rights = ("DESCRIBE topic c", "READ topic c", "DESCRIBE group g", "DESCRIBE group jobs")
+    world.log_in(world.user("alice", *rights))
+    assert holders(world) == [[], [], []]
+    assert "c/0 wait for an open transaction" in world.type("streamlog group describe g")
+    world.log_in(world.admin)
+    assert producer.commit() == OK
+    assert holders(world) == [[], [], ["offsets"]]
+
+
+def test_descriptions_name_a_lost_transaction_at_once(world, monkeypatch):
+    add_readers(world)
+    producer = running(world)
+    lose_markers(monkeypatch)
+    assert producer.commit() == OK
+    world.run(2)
+    assert holders(world) == [["p"]] * 3
+    assert "of p (lost, " in world.type("streamlog topic describe c")
+
+
+@pytest.mark.parametrize("trouble", ["older cluster", "silent node"])
+def test_descriptions_do_not_wait_for_the_lookup_of_transactions(make_world, monkeypatch, trouble):
+    if trouble == "older cluster":
+        service = admin_service.TransactionAdminService.service
+        monkeypatch.setattr(
+            admin_service.TransactionAdminService,
+            "service",
+            lambda *arguments: replace(service(*arguments), unary={}),
+        )
+    else:
+        monkeypatch.setattr(Inspection, "page", lambda *_: asyncio.sleep(3_600))
+    world = make_world()
+    add_readers(world)
+    running(world)
+    world.run(11)
+    assert holders(world) == [[], [], []]
+    began_s = world.loop.time()
+    world.type("streamlog group describe g")
+    assert world.loop.time() - began_s < (0.5 if trouble == "older cluster" else 1.5)
 
 
 def test_an_erasure_and_the_cleaner_say_that_they_wait_for_a_transaction(world, monkeypatch):

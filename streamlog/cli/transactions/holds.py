@@ -1,0 +1,100 @@
+"""Finds the transactions that hold up a topic, a queue or a consumer group, for their descriptions.
+
+The lookup only adds to a description, so it never fails and takes little time. Without the
+permission, on an older cluster, or while a coordinator is down, it finds nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from streamlog.cli.escaping import printable
+from streamlog.model.text import duration_text, first_of
+from streamlog.tools.doctor.finding import command
+from streamlog.tools.doctor.stalls import REMARKABLE_MS
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin, TransactionListing, TransactionMember
+
+LOOKUP_TIMEOUT_S: Final = 1.0
+DESCRIBED_MAX: Final = 16
+"""The most transactions that are looked at. Each costs a search of the cluster."""
+
+
+@dataclass(frozen=True, slots=True)
+class Hold:
+    """A transaction, with what it holds up of the described topic, queue or consumer group."""
+
+    transactional_id: str
+    state: str
+    open_ms: int
+    partitions: list[str]
+    """The partitions whose records it holds back, as in "orders/0"."""
+    has_staged_offsets: bool
+
+    @property
+    def line(self) -> str:
+        """The line that reports it in a description."""
+        effects = []
+        if self.partitions:
+            effects.append(f"holds back records of {first_of(self.partitions)}")
+        if self.has_staged_offsets:
+            effects.append("has staged offsets, which count only once it commits")
+        return printable(
+            f"! held: the transaction of {self.transactional_id} ({self.state}, begun"
+            f" {duration_text(self.open_ms)} ago) {' and '.join(effects)};"
+            f" see '{command('transaction describe', self.transactional_id)}'"
+        )
+
+
+def holds_field(holds: Iterable[Hold]) -> dict[str, Any]:
+    """Return the field that reports the transactions in a JSON description."""
+    return {"held_by_transactions": list(map(asdict, holds))}
+
+
+async def find_holds(
+    admin: Admin, reads: Callable[[str, int], bool], group: str | None = None
+) -> list[Hold]:
+    """Return the lost and the long transactions that hold something up, oldest first.
+
+    Args:
+        admin: The cluster.
+        reads: Whether a partition, given by its topic and its number, is of interest.
+        group: The consumer group whose staged offsets are of interest.
+    """
+    from streamlog.client import ClientError
+
+    holds = []
+
+    async def look_at(listed: TransactionListing) -> None:
+        with suppress(ClientError):
+            members = await _members_of(admin, listed)
+            partitions = [
+                f"{each.topic}/{each.partition}"
+                for each in members
+                if each.first_offset is not None and reads(each.topic, each.partition)
+            ]
+            has_staged = any(each.group == group for each in members)
+            if partitions or has_staged:
+                name = listed.transactional_id
+                holds.append(Hold(name, listed.state, listed.open_ms, partitions, has_staged))
+
+    with suppress(ClientError, TimeoutError):
+        async with asyncio.timeout(LOOKUP_TIMEOUT_S):
+            found = sorted(await admin.list_transactions(), key=lambda each: -each.open_ms)
+            old = [each for each in found if each.state == "lost" or each.open_ms >= REMARKABLE_MS]
+            await asyncio.gather(*map(look_at, old[:DESCRIBED_MAX]))
+    return sorted(holds, key=lambda each: -each.open_ms)
+
+
+async def _members_of(admin: Admin, listed: TransactionListing) -> list[TransactionMember]:
+    """Return where a listed transaction is still open. Raises ClientError."""
+    now = await admin.describe_transaction(listed.transactional_id)
+    is_lost = listed.state == "lost"
+    if not is_lost and now.transaction.serial != listed.serial:
+        return []  # It has ended, and its producer has begun the next one.
+    return [each for each in now.members if each.lost == is_lost]

@@ -118,16 +118,20 @@ class ListTopicsRequest(_message.Message):
     def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
 
 class TopicSummary(_message.Message):
-    __slots__ = ("name", "topic_id", "partition_count", "replication_factor")
+    __slots__ = ("name", "topic_id", "partition_count", "replication_factor", "key_schema_validation", "value_schema_validation")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
+    KEY_SCHEMA_VALIDATION_FIELD_NUMBER: _ClassVar[int]
+    VALUE_SCHEMA_VALIDATION_FIELD_NUMBER: _ClassVar[int]
     name: str
     topic_id: int
     partition_count: int
     replication_factor: int
-    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ...) -> None: ...
+    key_schema_validation: str
+    value_schema_validation: str
+    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ..., key_schema_validation: _Optional[str] = ..., value_schema_validation: _Optional[str] = ...) -> None: ...
 
 class ListTopicsResponse(_message.Message):
     __slots__ = ("topics", "next_page_token")

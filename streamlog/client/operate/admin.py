@@ -208,12 +208,16 @@ class TopicListing:
         topic_id: Its id. A recreated topic has a new one.
         partition_count: The number of partitions.
         replication_factor: The number of replicas per partition.
+        key_schema_validation: Its setting `key.schema.validation`, or "" if an older node answered.
+        value_schema_validation: Its setting `value.schema.validation`, or "" likewise.
     """
 
     name: str
     topic_id: int
     partition_count: int
     replication_factor: int
+    key_schema_validation: str = ""
+    value_schema_validation: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -46,8 +46,6 @@ QUESTION_TIMEOUT_MS: Final = 5_000
 TOTAL_TIMEOUT_MS: Final = 20_000
 QUESTIONS_AT_ONCE: Final = 16
 """The most concurrent requests of one kind."""
-TOPIC_SETTINGS_MAX: Final = 500
-"""The most topics whose settings are checked. Each takes a request, and the newest come first."""
 _POLICY: Final = CallPolicy(request_timeout_ms=3_000, total_timeout_ms=3_000)
 """The client times out before `Survey.ask` does, so the gap gets the client's specific error."""
 
@@ -173,18 +171,35 @@ class Survey:
         return await self.ask("transactions", self.admin.list_transactions) or ()
 
     async def _missing_subjects(self, facts: Facts) -> list[tuple[str, str]]:
-        newest = sorted(facts.topics, key=lambda each: -each.topic_id)
-        names = [each.name for each in newest if not is_internal(each.name)][:TOPIC_SETTINGS_MAX]
-        topics = await self.ask_each("topic", names, self.admin.describe_topic)
-        validated = {
-            f"{name}-{part}": (name, part)
-            for name, topic in topics.items()
-            for setting in topic.config
-            for part in ("key", "value")
-            if setting.key == f"{part}.schema.validation" and setting.value != "none"
-        }
-        missing = await self.ask_each("subject", validated, self._has_no_versions)
+        validated = {f"{name}-{part}": (name, part) for name, part in await self._validated(facts)}
+        listed = await self.ask("subjects", self.admin.list_subjects) if validated else None
+        if listed is None:
+            return []
+        # The list also omits the subjects that the user may not describe, so ask about the rest.
+        unlisted = sorted(validated.keys() - {each.subject for each in listed})
+        missing = await self.ask_each("subject", unlisted, self._has_no_versions)
         return [validated[subject] for subject, is_missing in missing.items() if is_missing]
+
+    async def _validated(self, facts: Facts) -> list[tuple[str, str]]:
+        """Return the topic and the part, "key" or "value", of each schema validation."""
+        modes = {
+            each.name: {"key": each.key_schema_validation, "value": each.value_schema_validation}
+            for each in facts.topics
+            if not is_internal(each.name)
+        }
+        unknown = [name for name in modes if not modes[name]["key"]]  # An older node listed them.
+        described = await self.ask_each("topic", unknown, self.admin.describe_topic)
+        for name, topic in described.items():
+            config = {each.key: each.value for each in topic.config}
+            modes[name] = {
+                part: config.get(f"{part}.schema.validation", "") for part in modes[name]
+            }
+        return [
+            (name, part)
+            for name, parts in modes.items()
+            for part, mode in parts.items()
+            if mode not in ("", "none")
+        ]
 
     async def _has_no_versions(self, subject: str) -> bool:
         try:

@@ -81,6 +81,8 @@ class TopicService:
                     topic_id=topic.topic_id,
                     partition_count=len(topic.partitions),
                     replication_factor=len(topic.partitions[0].replicas),
+                    key_schema_validation=topic.config.key_schema_validation,
+                    value_schema_validation=topic.config.value_schema_validation,
                 )
                 for topic in page
             ],

@@ -1,11 +1,12 @@
 """The doctor and the commands say when a subject is missing, on a node in virtual time."""
 
 import json
+from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
-from streamlog.client import SchemaDefinition, TopicUnknown
-from streamlog.tools.doctor import survey
+from streamlog.client import Admin, SchemaDefinition, TopicListing, TopicUnknown
 
 TEXT = SchemaDefinition('"string"')
 BOTH = {"value.schema.validation": "id", "key.schema.validation": "payload"}
@@ -16,7 +17,7 @@ def world(cluster_of):
     return cluster_of(1)
 
 
-def test_the_doctor_reports_a_validated_topic_whose_subject_has_no_versions(world, monkeypatch):
+def test_the_doctor_reports_a_validated_topic_whose_subject_has_no_versions(world):
     world.complete(world.admin.create_topic("paid", config=BOTH))
     key, value = world.finds("subject_missing", "subject_missing")
     assert key.problem == "topic paid validates its keys, but the subject paid-key has no versions"
@@ -27,8 +28,25 @@ def test_the_doctor_reports_a_validated_topic_whose_subject_has_no_versions(worl
         world.complete(world.admin.register_schema(f"paid-{subject.partition('.')[0]}", TEXT))
     world.finds()
     world.complete(world.admin.delete_subject("paid-value"))
-    monkeypatch.setattr(survey, "TOPIC_SETTINGS_MAX", 1)
     assert world.finds("subject_missing") == [value]
+
+
+def test_the_oldest_of_many_topics_is_checked_without_a_request_for_each(world, monkeypatch):
+    world.complete(world.admin.create_topic("paid", config=BOTH))
+    world.complete(world.admin.register_schema("paid-key", TEXT))
+    listed = {each.name: each for each in world.complete(world.admin.list_topics())}
+    newer = [replace(listed["orders"], name=f"t{n}", topic_id=10**6 + n) for n in range(501)]
+    monkeypatch.setattr(Admin, "list_topics", AsyncMock(return_value=[*listed.values(), *newer]))
+    monkeypatch.setattr(Admin, "describe_topic", describe := AsyncMock(return_value=None))
+    (found,) = (each for each in world.findings() if each.check == "subject_missing")
+    assert ("paid-value" in found.problem, describe.call_count) == (True, 0)
+
+
+def test_topics_are_described_if_an_older_node_lists_them(world, monkeypatch):
+    paid = world.complete(world.admin.create_topic("paid", partitions=1, config=BOTH))
+    listed = [TopicListing("paid", paid.topic_id, 1, 1)]
+    monkeypatch.setattr(Admin, "list_topics", AsyncMock(return_value=listed))
+    world.finds("subject_missing", "subject_missing")
 
 
 def test_the_schema_commands_point_out_a_misspelt_subject_and_a_new_key_schema(world, tmp_path):

@@ -34,6 +34,8 @@ ABORTED_TO_CLEAN: Final = 10_000
 """With this many aborted transactions in its Raft log, a partition has their records removed."""
 ABORTED_MAX: Final = 50_000
 """With this many, no transaction begins until the cleaner has caught up."""
+MARKED_MAX: Final = 64
+"""A leader remembers the latest marker of this many producers. It only makes their questions faster."""
 
 
 class _Replica(Protocol):
@@ -52,11 +54,13 @@ class _Replica(Protocol):
 class Questions:
     """The questions to coordinators that one leader has open, about whether a transaction runs."""
 
-    __slots__ = ("_group", "_open")
+    __slots__ = ("_group", "_marked", "_open")
 
     def __init__(self, group: ReplicatedGroup) -> None:
         self._group = group
         self._open: dict[int, list[object]] = {}
+        self._marked: dict[int, tuple[int, int]] = {}
+        """For each producer, the term and the serial of its latest marker, if this leader wrote it."""
 
     async def ask(self, producer_id: int, question: Callable[[], Awaitable[int]]) -> int:
         """Return the answer, which the caller must act on without waiting.
@@ -80,6 +84,22 @@ class Questions:
     def void(self, producer_id: int) -> None:
         """Make the open questions about a producer fail, because one of its markers has come."""
         self._open.pop(producer_id, None)
+        self._marked.pop(producer_id, None)
+
+    def note_marker(self, producer_id: int, serial: int) -> None:
+        """Remember that this leader has ended a transaction that was open in its log."""
+        self._marked[producer_id] = self._group.term, serial
+        if len(self._marked) > MARKED_MAX:
+            del self._marked[next(iter(self._marked))]
+
+    def marked_serial(self, producer_id: int) -> int:
+        """Return a transaction's serial if no marker of a later one has come, or 0 if unsure.
+
+        A later transaction begins only after the noted marker is stored. So no earlier leader can
+        have had its marker, and this leader would have called `void`.
+        """
+        term, serial = self._marked.get(producer_id, (0, 0))
+        return serial if term == self._group.term else 0
 
     @contextmanager
     def _asking(self, producer_id: int) -> Iterator[Callable[[], bool]]:
@@ -192,6 +212,7 @@ class PartitionTransactions:
         found = self.table().open.get(producer_id)
         if found is not None and found.serial == serial:
             self._mark(found, commit=commit)
+            self.questions.note_marker(producer_id, serial)
         else:
             await partition.last_offset()  # A deposed leader would not know what is open.
             await self._abort_earlier(producer_id, serial)

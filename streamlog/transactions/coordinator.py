@@ -154,11 +154,23 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         producer: Producer,
         partitions: Sequence[tuple[int, int]],
         groups: Sequence[str],
+        marked_serial: int,
     ) -> int:
-        """Return the serial of the transaction if, at some time during the call, it ran with these."""
-        # Without the barrier, a deposed coordinator would let a transaction begin after its marker.
-        entry = await self.read(lambda state: state.get(name))
-        return machine.serial_of_member(machine.current(entry, name, producer), partitions, groups)
+        """Return the serial of the producer's transaction if these have yet to get its marker.
+
+        A deposed coordinator's state could let a transaction begin after its marker, so a majority
+        must confirm that state. This is unnecessary if the asker knows that its latest marker was
+        that of an earlier transaction. It then gives that one's `marked_serial`, and otherwise 0.
+        """
+
+        def serial_in(entry: Entry | None) -> int:
+            entry = machine.current(entry, name, producer)
+            return machine.serial_of_member(entry, partitions, groups)
+
+        with suppress(StreamlogError):  # A majority confirms every refusal.
+            if marked_serial and (serial := serial_in(self.state.get(name))) > marked_serial:
+                return serial
+        return serial_in(await self.read(lambda state: state.get(name)))
 
     def is_outdated(self, name: str, connected_ms: float) -> bool:
         """Return whether the producer may have abandoned a connection that it opened at this time."""

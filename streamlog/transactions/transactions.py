@@ -127,7 +127,9 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
         name, producer, _ = writer
         if not partition.transactions.is_open(name, producer.producer_id, producer.epoch):
             asker = pb.TopicPartition(topic_id=partition.topic_id, partition=partition.number)
-            question = partial(self._join, writer, pb.JoinRequest(partitions=[asker]))
+            marked = partition.transactions.questions.marked_serial(producer.producer_id)
+            request = pb.JoinRequest(partitions=[asker], marked_serial=marked)
+            question = partial(self._join, writer, request)
             await partition.transactions.begin(name, producer.producer_id, producer.epoch, question)
 
     async def stage_offsets(
@@ -180,7 +182,8 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
 
     async def _serve_join(self, partition: Partition, request: pb.JoinRequest) -> pb.JoinResponse:
         coordinator = self._coordinator(partition)
-        serial = await (coordinator.add if request.add else coordinator.confirm)(
+        confirm = partial(coordinator.confirm, marked_serial=request.marked_serial)
+        serial = await (coordinator.add if request.add else confirm)(
             request.transactional_id,
             Producer(request.producer.producer_id, request.producer.epoch),
             [(each.topic_id, each.partition) for each in request.partitions],

@@ -106,18 +106,20 @@ class TransactionSnapshot(_message.Message):
     def __init__(self, format_version: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
-    __slots__ = ("transactional_id", "producer", "partitions", "groups", "add")
+    __slots__ = ("transactional_id", "producer", "partitions", "groups", "add", "marked_serial")
     TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     ADD_FIELD_NUMBER: _ClassVar[int]
+    MARKED_SERIAL_FIELD_NUMBER: _ClassVar[int]
     transactional_id: str
     producer: Producer
     partitions: _containers.RepeatedCompositeFieldContainer[TopicPartition]
     groups: _containers.RepeatedScalarFieldContainer[str]
     add: bool
-    def __init__(self, transactional_id: _Optional[str] = ..., producer: _Optional[_Union[Producer, _Mapping]] = ..., partitions: _Optional[_Iterable[_Union[TopicPartition, _Mapping]]] = ..., groups: _Optional[_Iterable[str]] = ..., add: bool = ...) -> None: ...
+    marked_serial: int
+    def __init__(self, transactional_id: _Optional[str] = ..., producer: _Optional[_Union[Producer, _Mapping]] = ..., partitions: _Optional[_Iterable[_Union[TopicPartition, _Mapping]]] = ..., groups: _Optional[_Iterable[str]] = ..., add: bool = ..., marked_serial: _Optional[int] = ...) -> None: ...
 
 class JoinResponse(_message.Message):
     __slots__ = ("serial",)

@@ -1,6 +1,7 @@
 """A transaction waits for no more fsyncs than it needs. Time is virtual, so they can be counted."""
 
 from statistics import median
+from unittest.mock import patch
 
 from jepsen_like.sim.ports.disk import DiskLatency
 from streamlog.protocols.kafka.messages.describe_transactions import DescribeTransactionsRequest
@@ -38,6 +39,16 @@ def test_each_step_of_a_busy_producer_waits_for_the_fewest_fsyncs(make_world):
     steps = zip(*(transaction() for _ in range(11)), strict=True)
     assert list(map(median, steps)) == [1, 1, 2]
     assert world.values() == [b"v"] * 11
+
+
+def test_only_a_producers_first_transaction_in_a_partition_needs_a_read_barrier(world):
+    producer = world.producer()
+    (coordinator,) = world.parts(1).transactions.coordinators()
+    with patch.object(coordinator, "read", wraps=coordinator.read) as read:
+        for _ in range(3):
+            producer.write(b"v")
+            assert producer.commit() == 0
+    assert read.call_count == 1
 
 
 def test_a_transaction_is_described_as_complete_as_soon_as_its_commit_is_answered(world):

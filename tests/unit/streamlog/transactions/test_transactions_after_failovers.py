@@ -115,6 +115,29 @@ def test_a_coordinator_without_a_majority_answers_nothing(make_world, call):
         world.at(deposed, calls[call]())
 
 
+@pytest.mark.parametrize("marker", ["written", "without a batch", "at another leader"])
+def test_a_coordinators_stale_state_begins_nothing_after_the_marker(
+    make_world, monkeypatch, marker
+):
+    """Only a read barrier shows this coordinator that the transaction has ended."""
+    world = make_world(nodes=3)
+    producer, leader = world.producer(), world.leader()
+    producer.write(b"first")
+    assert (producer.commit(), producer.add("c")) == (OK, OK)
+    (coordinator,) = world.parts(world.leader_of("__transactions")).transactions.coordinators()
+    stale = coordinator.state
+    if marker == "written":
+        assert producer.produce(b"aborted") == OK
+    if marker == "at another leader":
+        hand_over(world, "c", leader % 3 + 1)
+    assert producer.abort() == OK
+    if marker == "at another leader":
+        hand_over(world, "c", leader)
+    monkeypatch.setattr(type(coordinator), "state", stale)
+    assert producer.produce(b"late") == ErrorCode.INVALID_TXN_STATE
+    assert world.replica(leader).held_at is None
+
+
 @pytest.mark.parametrize("is_open", [False, True])
 def test_a_leader_without_a_majority_confirms_no_marker(make_world, is_open):
     world = make_world(nodes=3)

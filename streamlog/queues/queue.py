@@ -201,13 +201,16 @@ class Queue:
         return self._status.description(self._now(), len(self.workers.receivers.waiting))
 
     async def _catch_up(self) -> None:
-        """Read to the topics' current ends, as far as there is room, for at most CATCH_UP_S."""
+        """Read what is readable now, as far as there is room, for at most CATCH_UP_S."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):
                 bounds = await bounds_of(self._topic_access, self.topics)
                 for partition, each in bounds.items():
                     self._intake.follow_bounds(partition, each)
-                ends = {partition: each.end for partition, each in bounds.items()}
+                ends = {
+                    partition: min(each.held_at, each.end) if each.HasField("held_at") else each.end
+                    for partition, each in bounds.items()
+                }
                 while not self._intake.has_reached(ends):
                     self._has_read.clear()
                     await self._has_read.wait()

@@ -378,6 +378,7 @@ def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadRes
         recoveries=recoveries,
         size_bytes=size_bytes,
         has_holes=has_holes(partition.group),
+        held_at=None if frames else partition.held_at,
     )
 
 

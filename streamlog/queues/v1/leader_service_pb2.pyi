@@ -95,20 +95,22 @@ class ReadRequest(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., recovery_epoch: _Optional[int] = ..., known_start: _Optional[int] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
-    __slots__ = ("start", "end", "frames", "recoveries", "size_bytes", "has_holes")
+    __slots__ = ("start", "end", "frames", "recoveries", "size_bytes", "has_holes", "held_at")
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     FRAMES_FIELD_NUMBER: _ClassVar[int]
     RECOVERIES_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     HAS_HOLES_FIELD_NUMBER: _ClassVar[int]
+    HELD_AT_FIELD_NUMBER: _ClassVar[int]
     start: int
     end: int
     frames: bytes
     recoveries: _containers.RepeatedScalarFieldContainer[int]
     size_bytes: int
     has_holes: bool
-    def __init__(self, start: _Optional[int] = ..., end: _Optional[int] = ..., frames: _Optional[bytes] = ..., recoveries: _Optional[_Iterable[int]] = ..., size_bytes: _Optional[int] = ..., has_holes: bool = ...) -> None: ...
+    held_at: int
+    def __init__(self, start: _Optional[int] = ..., end: _Optional[int] = ..., frames: _Optional[bytes] = ..., recoveries: _Optional[_Iterable[int]] = ..., size_bytes: _Optional[int] = ..., has_holes: bool = ..., held_at: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
     __slots__ = ("producer_id", "epoch", "records")

@@ -147,6 +147,14 @@ def test_a_producer_with_an_open_transaction_is_not_forgotten(world, monkeypatch
     assert (slow.commit(), world.values()) == (OK, [b"first", b"second"])
 
 
+def test_a_queue_answers_at_once_while_a_transaction_holds_it(world):
+    world.create()
+    world.producer().write(b"open", topic="t")
+    began_s = world.loop.time()
+    assert (list(world.receive()), world.status().unread) == ([], 1)
+    assert world.loop.time() - began_s < 1
+
+
 def test_a_queue_delivers_only_committed_records(world):
     world.create()
     producer = world.producer()

@@ -156,7 +156,7 @@ async def abort(
                 try:
                     await _abort(parts, topic.name, answer.partition_index, marker)
                 except (StreamlogError, ReplicationError, TimeoutError) as error:
-                    answer.error_code = code_of(to_streamlog_error(error))
+                    answer.error_code = _abort_code(to_streamlog_error(error))
     return response
 
 
@@ -176,7 +176,15 @@ async def _abort(parts: Parts, name: str, number: int, marker: markers.WritableT
 def abort_refused(
     request: Request[markers.WriteTxnMarkersRequest], error: StreamlogError
 ) -> markers.WriteTxnMarkersResponse:
-    return _answer(request.body, code_of(error))
+    return _answer(request.body, _abort_code(error))
+
+
+def _abort_code(error: StreamlogError) -> ErrorCode:
+    """Kafka's admin client repeats an abort only after the codes that mean a change of leader."""
+    code = code_of(error)
+    if error.reason.info.retriable and code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        return ErrorCode.NOT_LEADER_OR_FOLLOWER
+    return code
 
 
 def _answer(body: markers.WriteTxnMarkersRequest, code: int) -> markers.WriteTxnMarkersResponse:

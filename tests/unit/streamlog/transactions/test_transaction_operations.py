@@ -6,6 +6,7 @@ import random
 import re
 from dataclasses import replace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -16,6 +17,7 @@ from jepsen_like.sim.ports.scheduler import silence
 from streamlog.cli.topics.erase_text import report_text
 from streamlog.client import Admin, Client, ClientError, PartitionAssignment, Security
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.node.operations import Operations
 from streamlog.partitions import transactions as in_partitions
 from streamlog.protocols.kafka.errors import ErrorCode
@@ -266,6 +268,14 @@ def test_kafkas_abort_ends_a_lost_part_as_its_coordinator_has_decided(world, mon
     world.put((b"k", b"after"))
     assert abort_by_kafka(world, identity) == (ErrorCode.INVALID_TXN_STATE if commit else OK)
     assert world.values() == ([b"open", b"after"] if commit else [b"after"])
+
+
+def test_kafkas_abort_gets_a_code_that_is_retried_if_no_majority_answers(world, monkeypatch):
+    identity = running(world).identity
+    for failure in (TimeoutError(), StreamlogError(Reason.OFFSET_NOT_AVAILABLE, "a new leader")):
+        monkeypatch.setattr(type(world.replica(1)), "last_offset", AsyncMock(side_effect=failure))
+        lose_markers(monkeypatch)
+        assert abort_by_kafka(world, identity) == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 @proves("transaction_holds_readers", "transaction abort")

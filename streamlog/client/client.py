@@ -154,7 +154,7 @@ class Client(ScheduleOperations):
             function: A function that takes a `ConsumerRecord`. It returns None to write nothing, a
                 value to write under the record's key, or a tuple as in `Producer.send_many`. It can
                 also return a list of values and tuples, or yield them. With asyncio, it may be a
-                coroutine function.
+                coroutine function or an asynchronous generator.
             group: The consumer group. Pipelines with the same group share the source's partitions.
             instance_id: A name for this instance that stays the same across restarts. An instance
                 whose process has ended then resumes without waiting for timeouts. The transactional

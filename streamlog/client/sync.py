@@ -81,6 +81,7 @@ from streamlog.client.tables.contents import EVERY_KEY
 from streamlog.client.tables.watch import TableChange
 from streamlog.client.transactions import pipeline as aio_pipeline
 from streamlog.client.transactions import transaction as aio_transaction
+from streamlog.client.transactions.results import Results
 from streamlog.client.transactions.session import Outcome
 
 if TYPE_CHECKING:
@@ -705,15 +706,13 @@ class Pipeline:
         """End `run` when the current batch is finished. Any thread may call this."""
         self._worker.stop_soon(self._aio.stop)
 
-    def _apply(self, records: list[ConsumerRecord]) -> list[Any]:
-        results: list[Any] = []
-        for record in records:
-            try:
-                results += aio_pipeline.outputs_of(record, call_plain(self._function, record))
-            except Exception as error:
-                aio_pipeline.name_input(error, record)
-                raise
-        return results
+    def _apply(self, results: Results) -> Exception | None:
+        try:
+            for record in results.inputs:
+                results.finish(record, call_plain(self._function, record))
+        except Exception as error:
+            return error
+        return None
 
 
 class Queue(_Blocking, aio=aio_queue.Queue):
@@ -1236,7 +1235,7 @@ def _parts_of(name: str, client: object) -> tuple[LoopCalls, Any]:
     """Return the loop handle and the counterpart of a blocking object. Raises TypeError."""
     calls = getattr(client, "_worker", None)
     if not isinstance(calls, LoopCalls):
-        raise TypeError(f"{name} is {client!r}; give an object from streamlog.client.sync")
+        raise TypeError(f"{name} is {client!r}; give a {name.title()} from streamlog.client.sync")
     return calls, client._aio  # type: ignore[attr-defined]  # noqa: SLF001
 
 

@@ -3,14 +3,16 @@
 Each batch's results and offsets are one transaction. The pipeline keeps no other state. After any
 failure it joins its consumer group again, whose coordinator hands out a partition only when no open
 transaction can change its offset. So it never needs to know the outcome of a transaction.
+
+Invariant: before a pipeline advises skipping a record, it has committed all records before that one.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from inspect import isawaitable
+from inspect import isasyncgen, isawaitable
 from typing import Any, Final, Protocol
 
 from streamlog.client.arguments import (
@@ -25,7 +27,9 @@ from streamlog.client.connections.backoff import Backoff
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import (
     ClientError,
+    PermissionDenied,
     RecordUndecodable,
+    TransactionAborted,
     TransactionOutcomeUnknown,
     WrongUse,
 )
@@ -33,6 +37,8 @@ from streamlog.client.groups.options import GroupOptions, subscription
 from streamlog.client.log import LOG
 from streamlog.client.produce.producer import TRANSACTION_TIMEOUTS_MS, Producer
 from streamlog.client.records import ConsumerRecord
+from streamlog.client.transactions.results import Results
+from streamlog.model.errors import Reason
 
 POLL_MS: Final = 200
 """How long an idle pipeline takes to notice `stop`."""
@@ -47,13 +53,20 @@ SKIPPING: Final = (
     "A pipeline cannot seek. Skip the record with 'streamlog group reset', or deserialize in the"
     " pipeline's function, which can return None for such a record."
 )
-BAD_RESULT: Final = (
-    "The pipeline's function returned this record, and nothing of its batch counts. Serializers"
-    " belong in the pipeline's producer_options."
+_BAD_RECORD: Final = frozenset(
+    reason.name
+    for reason in (
+        Reason.BATCH_TOO_LARGE,
+        Reason.INVALID_BATCH,
+        Reason.INVALID_TIMESTAMP,
+        Reason.MESSAGE_TOO_LARGE,
+        Reason.SCHEMA_VIOLATION,
+    )
 )
+"""The refusals that a single result can cause."""
 
-Transform = Callable[[list[ConsumerRecord]], Awaitable[list[Any]]]
-"""Turns a batch of the source into the records for the target."""
+Transform = Callable[[Results], Awaitable[Exception | None]]
+"""Applies the function to a batch's inputs until one fails, and returns that one's exception."""
 
 
 class Maker(Protocol):
@@ -130,6 +143,10 @@ class Pipeline:
             transactional_id=self._name,
             transaction_timeout_ms=timeout_ms,
         )
+        self._keys = self._producer_options.pop("key_serializer", None)
+        self._values = self._producer_options.pop("value_serializer", None)
+        check_functions(key_serializer=self._keys, value_serializer=self._values)
+        self._group = group
         self._backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, environment.random)
         self._clock, self._batch_records = environment.clock, 1
         self._stopping = asyncio.Event()
@@ -142,7 +159,8 @@ class Pipeline:
         logs each of them, and continues from the committed offsets.
 
         Raises:
-            Exception: The function raised it. Nothing of that batch counts.
+            Exception: The function or a serializer raised it. Its notes name the source record, and
+                say how to skip that one.
             ProducerFenced: Another instance with the same `instance_id` has started. The pipeline
                 notices that when it next writes.
             TransactionAborted: The results cannot be written, for example because the target does
@@ -157,8 +175,13 @@ class Pipeline:
             raise WrongUse("a pipeline runs once; make another one")
         self._has_run = True
         async with self._client.producer(**self._producer_options) as producer:
-            async with producer.transaction():
-                pass  # This aborts what an earlier run of this instance has left open.
+            try:
+                async with producer.transaction():
+                    pass  # This aborts what an earlier run of this instance has left open.
+            except PermissionDenied as error:
+                prefix = f"{self._group}:"
+                error.add_note(f"A pipeline needs WRITE on the transactional id prefix {prefix!r}.")
+                raise
             while not self._stopping.is_set():
                 async with self._client.consumer(**self._consumer_options) as consumer:
                     failure = await self._process(consumer, producer, transform)
@@ -187,41 +210,88 @@ class Pipeline:
                 continue
             # The function runs before the transaction begins, so that it holds no reader up.
             records = [each for part in arrived.values() for each in part]
-            began_ms = self._clock.monotonic_ms()
-            results = await transform(records)
+            results, began_ms = (
+                Results(records, self._keys, self._values),
+                self._clock.monotonic_ms(),
+            )
+            failure = await transform(results)
             self._resize(len(records), self._clock.monotonic_ms() - began_ms)
+            passing = None
             try:
-                async with producer.transaction() as tx:
-                    await tx.send_many(self._target, results)
-                    await tx.commit_offsets(consumer)
+                await self._commit(consumer, producer, results, range(results.finished))
             except ClientError as error:
-                return _if_passing(error)
-            except (TypeError, ValueError) as error:
-                error.add_note(BAD_RESULT)
-                raise
+                passing = _if_passing(error)
+            if failure is not None:
+                if isinstance(failure, StopIteration):  # A coroutine cannot raise that.
+                    cause, failure = failure, RuntimeError("the function raised StopIteration")
+                    failure.__cause__ = cause
+                self._explain(failure, records[results.finished], may_skip=passing is None)
+                raise failure
+            if passing is not None:
+                return passing
             self._backoff.reset()
         return None
+
+    async def _commit(
+        self, consumer: Consumer, producer: Producer, results: Results, part: range
+    ) -> None:
+        """Commit a part of a batch. If a result is refused, commit the inputs before it, and raise."""
+        if not part:
+            return
+        try:
+            async with producer.transaction() as tx:
+                await tx.send_many(self._target, results.outputs(part))
+                await tx.commit_offsets(consumer, results.offsets(part))
+        except (TransactionAborted, TypeError, ValueError) as error:
+            if isinstance(error, ClientError) and error.reason not in _BAD_RECORD:
+                raise
+            if len(part) == 1:
+                self._explain(error, results.inputs[part.start], may_skip=True)
+                raise
+        else:
+            return
+        # A node refuses a whole batch, so halving is the way to find the input that is to blame.
+        for half in (part[: len(part) // 2], part[len(part) // 2 :]):
+            await self._commit(consumer, producer, results, half)
+
+    def _explain(self, error: Exception, record: ConsumerRecord, *, may_skip: bool) -> None:
+        """Add to an exception the source record that caused it, and the way to continue."""
+        topic, partition, offset = record.topic, record.partition, record.offset
+        error.add_note(
+            f"The pipeline was processing the record of {topic}/{partition} at offset {offset}."
+        )
+        if may_skip:
+            error.add_note(
+                "All records before it are committed. To skip it, run: streamlog group reset"
+                f" {self._group} --topic {topic}:{partition} --to {offset + 1}"
+            )
+        else:
+            error.add_note("Some records before it may not be committed, so do not skip it yet.")
 
     def _resize(self, count: int, took_ms: float) -> None:
         """Choose the size of the next batch from the time that the function took for the last."""
         most = min(self._max_records, max(self._batch_records, GROWTH * count))
         self._batch_records = max(1, min(most, int(count * BATCH_MS / max(took_ms, 0.001))))
 
-    async def _apply(self, records: list[ConsumerRecord]) -> list[Any]:
-        results: list[Any] = []
+    async def _apply(self, results: Results) -> Exception | None:
         now_ms = self._clock.monotonic_ms
         turn_ends_ms = now_ms() + TURN_MS
-        for record in records:
-            if now_ms() > turn_ends_ms:
-                await asyncio.sleep(0)
-                turn_ends_ms = now_ms() + TURN_MS
-            try:
+        try:
+            for record in results.inputs:
+                if now_ms() > turn_ends_ms:
+                    await asyncio.sleep(0)
+                    turn_ends_ms = now_ms() + TURN_MS
                 result = self._function(record)
-                results += outputs_of(record, await result if isawaitable(result) else result)
-            except Exception as error:
-                name_input(error, record)
-                raise
-        return results
+                if isawaitable(result):
+                    result = await result
+                if isasyncgen(result):
+                    async for output in result:
+                        results.add(record, output)
+                    result = None
+                results.finish(record, result)
+        except Exception as error:
+            return error
+        return None
 
     async def _pause_after(self, failure: ClientError) -> None:
         LOG.warning(
@@ -235,18 +305,6 @@ class Pipeline:
         with suppress(TimeoutError):
             async with asyncio.timeout(self._backoff.next_ms() / 1_000):
                 await self._stopping.wait()
-
-
-def outputs_of(record: ConsumerRecord, result: object) -> list[Any]:
-    """Return the records that a function's result stands for. A bare value keeps the input's key."""
-    results = result if isinstance(result, list | Iterator) else (result,)
-    return [r if isinstance(r, tuple) else (record.key, r) for r in results if r is not None]
-
-
-def name_input(error: Exception, record: ConsumerRecord) -> None:
-    """Add to an exception of the pipeline's function the record that caused it."""
-    where = f"{record.topic}/{record.partition} at offset {record.offset}"
-    error.add_note(f"The pipeline's function was processing the record of {where}.")
 
 
 def _if_passing(error: ClientError) -> ClientError:

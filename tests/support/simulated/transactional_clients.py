@@ -75,6 +75,16 @@ class TransactionalClients(ClientWorld):
             for number in numbers:
                 producer.send_nowait("in", b"%d" % number, partition=number % 2)
 
+    async def run_pipelines(self, pipelines, offsets):
+        """Run pipelines until the group "pay" has committed these offsets."""
+        async with asyncio.TaskGroup() as tasks:
+            for pipeline in pipelines:
+                tasks.create_task(pipeline.run())
+            while await self.offsets("pay") != offsets:
+                await asyncio.sleep(1)
+            for pipeline in pipelines:
+                pipeline.stop()
+
     async def values(self, topic="out"):
         """Return what a reader gets within a second, sorted."""
         found = []

@@ -92,10 +92,10 @@ def test_arguments(consumer: Any) -> None:
     with pytest.raises(TypeError, match="handler is None; give a function"):
         Worker(consumer, none)
     with pytest.raises(
-        TypeError, match=r"FakeGroupSource .*; give an object from streamlog\.client\.sync"
+        TypeError, match=r"FakeGroupSource .*; give a Consumer from streamlog\.client\.sync"
     ):
         Worker(consumer._aio, print)
-    with pytest.raises(TypeError, match="producer is 5; give an object from"):
+    with pytest.raises(TypeError, match="producer is 5; give a Producer from"):
         Worker(consumer, print, dead_letter_topic="dead", producer=five)
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from streamlog.client import Client, ConsumerRecord, RecordUndecodable, TransactionAborted
 from streamlog.client.log import LOG
+from streamlog.client.transactions.results import Results
 from tests.support.simulated.client_world import simulated
 from tests.support.simulated.transactional_clients import take
 from tests.support.tiers import tiered
@@ -93,16 +94,6 @@ async def test_an_expired_member_cannot_stage_offsets(world):
     assert await world.offsets() == [None, None]
 
 
-async def run_until(world, pipelines, offsets):
-    async with asyncio.TaskGroup() as tasks:
-        for pipeline in pipelines:
-            tasks.create_task(pipeline.run())
-        while await world.offsets("pay") != offsets:
-            await asyncio.sleep(1)
-        for pipeline in pipelines:
-            pipeline.stop()
-
-
 @simulated
 async def test_the_forms_of_a_functions_result(world):
     async with world.root.producer() as producer:
@@ -112,7 +103,7 @@ async def test_the_forms_of_a_functions_result(world):
     async def function(record):
         return [None, b"a", (b"k", b"b"), [b"c", (b"k", b"d")], iter([b"e"])][int(record.value)]
 
-    await run_until(world, [world.user().pipeline("in", "out", function, group="pay")], [3, 2])
+    await world.run_pipelines([world.user().pipeline("in", "out", function, group="pay")], [3, 2])
     found = sorted([(record.value, record.key) async for record in world.root.read("out")])
     assert found == [(b"a", b"key"), (b"b", b"k"), (b"c", b"key"), (b"d", b"k"), (b"e", b"key")]
 
@@ -128,7 +119,7 @@ async def test_a_pipeline_reads_an_aborted_batch_again(world):
         return record.value
 
     pipeline = client.pipeline("in", "out", function, group="pay", max_records=1)
-    await run_until(world, [pipeline], [2, 2])
+    await world.run_pipelines([pipeline], [2, 2])
     assert (len(calls), await world.values()) == (5, [b"0", b"1", b"2", b"3"])
 
 
@@ -145,7 +136,7 @@ async def test_an_instance_that_starts_again_aborts_what_it_left_open(world):
     await consumer.close(leave=False)
     pipeline = world.user().pipeline("in", "out", lambda r: r.value, group="pay", instance_id="a")
     async with asyncio.timeout(5):  # The transaction and the session would last far longer.
-        await run_until(world, [pipeline], [2, 2])
+        await world.run_pipelines([pipeline], [2, 2])
     assert await world.values() == values
 
 
@@ -156,7 +147,7 @@ async def test_pipelines_whose_names_would_join_to_the_same_text_do_not_fence_ea
         world.user().pipeline("in", "out", lambda r: [None, r.value], group=group, instance_id=name)
         for group, name in (("pay", "eu-1"), ("pay-eu", "1"))
     ]
-    await run_until(world, pipelines, [2, 2])
+    await world.run_pipelines(pipelines, [2, 2])
     while len(await world.values()) < 8:
         await asyncio.sleep(1)
     assert await world.values() == sorted([b"0", b"1", b"2", b"3"] * 2)
@@ -188,7 +179,9 @@ async def test_a_function_that_never_awaits_lets_other_tasks_run():
     async with Client("127.0.0.1:1") as client:
         pipeline = client.pipeline("in", "out", blocking, group="pay")
         asyncio.get_running_loop().call_soon(turns.append, "heartbeat")
-        await pipeline._apply([ConsumerRecord("in", 0, 0, 0, None, None, ())] * 2)
+        await pipeline._apply(
+            Results([ConsumerRecord("in", 0, 0, 0, None, None, ())] * 2, None, None)
+        )
     assert seen[-1] == 1
 
 
@@ -219,7 +212,7 @@ async def test_a_failure_that_would_repeat_ends_the_pipeline(world):
         ).run()
     with pytest.raises(TransactionAborted, match="UNKNOWN_TOPIC"):
         await client.pipeline("in", "missing", lambda record: record.value, group="pay").run()
-    with pytest.raises(TypeError, match=r"(?s)^record 0: .*function returned this record"):
+    with pytest.raises(TypeError, match=r"(?s)value of a result is of type str.* at offset 0"):
         await client.pipeline("in", "out", lambda record: "text", group="pay").run()
     unreadable = {"consumer_options": {"value_deserializer": lambda value: value.missing}}
     with pytest.raises(RecordUndecodable, match="A pipeline cannot seek"):
@@ -251,7 +244,7 @@ def test_pipelines_copy_each_record_once_under_faults(world, seed):
             for client in clients
         ]
         await world.feed(range(count))
-        return asyncio.create_task(run_until(world, pipelines, [count // 2] * 2))
+        return asyncio.create_task(world.run_pipelines(pipelines, [count // 2] * 2))
 
     running = world.complete(start())
     world.run(3)

@@ -1,0 +1,83 @@
+"""Collects what a pipeline's function returns for one batch of its source.
+
+Each result is serialized at once, because the function may return the same object again after
+changing it. The results stay assigned to their inputs, so any part of a batch can be committed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import Any
+
+from streamlog.client.produce.record_encoder import BYTES_LIKE, header_pairs
+from streamlog.client.produce.record_forms import Sendable, parts_of
+from streamlog.client.records import ConsumerRecord
+
+Serializer = Callable[[Any], bytes] | None
+
+
+class Results:
+    """The results of a batch, which are added in the order of its inputs."""
+
+    def __init__(self, inputs: list[ConsumerRecord], keys: Serializer, values: Serializer) -> None:
+        self.inputs, self._keys, self._values = inputs, keys, values
+        self._outputs: list[Sendable] = []
+        self._starts = [0]
+        """For each finished input and the next one, the index of its first output."""
+
+    @property
+    def finished(self) -> int:
+        """The number of inputs whose results are complete."""
+        return len(self._starts) - 1
+
+    def finish(self, record: ConsumerRecord, result: object) -> None:
+        """Add what the function returned for the next input. Raises as `add` does."""
+        for output in result if isinstance(result, list | Iterator) else (result,):
+            self.add(record, output)
+        self._starts.append(len(self._outputs))
+
+    def add(self, record: ConsumerRecord, output: object) -> None:
+        """Add one output of the next input. Raises TypeError, or what a serializer raises."""
+        if output is None:
+            return
+        if isinstance(output, ConsumerRecord):
+            raise TypeError("the function returned a ConsumerRecord; return its value instead")
+        if not isinstance(output, tuple):
+            if type(output) is not bytes and isinstance(output, AsyncIterator):
+                raise TypeError("only the asyncio client runs an asynchronous generator")
+            output = record.key, output
+        value, key, timestamp_ms, headers = parts_of(output, lists=False)
+        key, value = _serialized("key", key, self._keys), _serialized("value", value, self._values)
+        if timestamp_ms is None and headers is None:
+            self._outputs.append((key, value))
+        else:
+            copied = None if headers is None else header_pairs(headers)
+            self._outputs.append((key, value, timestamp_ms, copied))
+
+    def outputs(self, part: range) -> list[Sendable]:
+        """Return the records for the target that the inputs with these indexes have led to."""
+        return self._outputs[self._starts[part.start] : self._starts[part.stop]]
+
+    def offsets(self, part: range) -> dict[tuple[str, int], int] | None:
+        """Return the offsets after these inputs, or None if they are the consumer's positions."""
+        if part.stop == len(self.inputs):
+            return None
+        inputs = self.inputs[part.start : part.stop]
+        return {(each.topic, each.partition): each.offset + 1 for each in inputs}
+
+
+def _serialized(part: str, content: Any, serializer: Serializer) -> bytes | None:
+    if content is not None and serializer is not None:
+        content = serializer(content)
+    if content is None or type(content) is bytes:
+        return content
+    if isinstance(content, BYTES_LIKE):
+        return bytes(content)
+    kind = type(content).__name__
+    if serializer is not None:
+        raise TypeError(f"the {part}_serializer returned a {kind}; it must return bytes")
+    origin = ", which is the source record's unless the function returns one," * (part == "key")
+    raise TypeError(
+        f"the {part} of a result{origin} is of type {kind}; give bytes, or put a {part}_serializer"
+        " into the pipeline's producer_options"
+    )

@@ -41,6 +41,7 @@ EXEMPT = {
     "streamlog/adapters/http/operations_server.py:answer": ONE_CALL,
     "streamlog/adapters/http/asgi_server.py:serving": "It runs in no node, and it is awaited.",
     "streamlog/adapters/tcp/acceptor.py:_accept": ONE_CALL,
+    "streamlog/adapters/grpc/server.py:send": ONE_CALL,
     "streamlog/adapters/peers/client.py:__init__": ONE_CALL,
     "streamlog/adapters/peers/server.py:_take_preface": ONE_CALL,
     "streamlog/protocols/kafka/open_requests.py:__init__": ONE_CALL,

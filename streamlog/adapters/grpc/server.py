@@ -15,6 +15,7 @@ import logging
 import re
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, NoReturn
 from urllib.parse import quote, unquote
@@ -95,8 +96,25 @@ class _ServerStream:
     def __init__(self, call: Call, context: _Context) -> None:
         self.call = call
         self._context = context
+        self._headers: asyncio.Task[None] | None = None
+
+    async def _send_headers(self) -> None:
+        with suppress(grpc.aio.BaseError, asyncio.InvalidStateError):  # The write will fail too.
+            await self._context.send_initial_metadata(())
+
+    async def finish_headers(self) -> None:
+        """Wait for the response's headers if they are being sent.
+
+        gRPC would send them with the first message. If that write is cancelled, it sends them again
+        with the call's status, which fails. A task that nobody cancels therefore sends them.
+        """
+        if self._headers is not None and not self._headers.done():
+            await asyncio.shield(self._headers)
 
     async def send(self, message: bytes) -> None:
+        if self._headers is None:
+            self._headers = asyncio.create_task(self._send_headers())
+        await self.finish_headers()
         try:
             await self._context.write(message)
         except (grpc.aio.BaseError, asyncio.InvalidStateError) as error:
@@ -293,6 +311,8 @@ def _stream(
             answer = CallFailed(failure.code, failure.message, failure.details)
         except Exception as error:
             answer = _defect(stream.call, error)
+        finally:
+            await stream.finish_headers()
         return await _end(context, answer)
 
     return call

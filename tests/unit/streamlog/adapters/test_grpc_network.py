@@ -150,6 +150,15 @@ async def serving(recorder: Recorder, name: str) -> AsyncIterator[tuple[Listener
         await burst(stream)
         raise CallFailed(StatusCode.OUT_OF_RANGE, "no more", b"\x08\x0bwhy")
 
+    async def abandon_first_send(stream: ServerStream) -> None:
+        is_refused = await stream.receive()
+        sending = asyncio.ensure_future(stream.send(b"first"))
+        await asyncio.sleep(0)
+        sending.cancel()
+        await asyncio.wait([sending])
+        if is_refused:
+            raise CallFailed(StatusCode.OUT_OF_RANGE, "no more")
+
     async def stream_defect(stream: ServerStream) -> None:
         await stream.receive()
         await _defect(stream.call, b"")
@@ -163,6 +172,7 @@ async def serving(recorder: Recorder, name: str) -> AsyncIterator[tuple[Listener
             "Slow": slow,
             "Burst": burst,
             "BurstRefused": burst_refused,
+            "Abandon": abandon_first_send,
             "Fail": stream_defect,
         },
     )
@@ -299,6 +309,16 @@ async def test_a_failure_carries_code_message_and_details(channel: Channel, name
         assert await stream.receive() == b"%d" % number
     failure = await failure_of(stream.receive())
     assert (failure.code, failure.details) == (StatusCode.OUT_OF_RANGE, b"\x08\x0bwhy")
+
+
+@pytest.mark.parametrize("name", [CLIENTS])
+async def test_a_stream_gets_its_status_after_its_first_send_was_cancelled(channel, name):
+    """A reader that ends cancels the writer of its stream, wherever that is."""
+    ended, refused = (channel.stream(f"/{name}/Abandon") for _ in range(2))
+    await ended.send(b"")
+    assert await asyncio.wait_for(all_of(ended), PATIENCE_S) in ([], [b"first"])
+    await refused.send(b"refuse")
+    assert (await failure_of(all_of(refused))).code == StatusCode.OUT_OF_RANGE
 
 
 @pytest.mark.parametrize("streaming", [False, True])

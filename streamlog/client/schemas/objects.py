@@ -152,19 +152,43 @@ class Builder:
                 raise InvalidPayload(problem, [field.name])
             if self._dry_run:
                 arguments[field.name] = made
+            elif not field.is_argument:
+                attributes[field.attribute] = made
             else:
-                (arguments if field.is_argument else attributes)[field.argument] = made
+                _put(arguments, (field.attribute,) if shape.by_name else field.argument, made)
         if self._dry_run:
             return arguments
-        try:
-            result = kind.model_validate(arguments) if validates else kind(**arguments)
-        except (ValueError, TypeError) as error:
-            first = error.errors()[0] if validates and hasattr(error, "errors") else {}
-            problem = f"is refused by {kind.__name__} ({shortened(first.get('msg', str(error)))})"
-            raise InvalidPayload(problem, first.get("loc", ())) from error
+        result = _construct(shape, arguments, validates=validates)
         for name, each in attributes.items():
             object.__setattr__(result, name, each)
         return result
+
+
+def _put(arguments: dict[Any, Any], path: tuple[str | int, ...], value: Any) -> None:
+    """Store a value in nested dicts. Pydantic looks up an index in a dict as it does in a list."""
+    if len(path) == 1:
+        arguments[path[0]] = value
+    elif isinstance(inner := arguments.setdefault(path[0], {}), dict):
+        _put(inner, path[1:], value)
+
+
+def _construct(shape: Shape, arguments: dict[str, Any], *, validates: bool) -> Any:
+    """Call a record's class. Raises InvalidPayload, which names the field as the schema does."""
+    kind = shape.python
+    try:
+        if shape.by_name:
+            return kind.model_validate(arguments, by_alias=False, by_name=True)
+        return kind.model_validate(arguments) if validates else kind(**arguments)
+    except (ValueError, TypeError) as error:
+        first = error.errors()[0] if validates and hasattr(error, "errors") else {}
+        problem = f"is refused by {kind.__name__} ({shortened(first.get('msg', str(error)))})"
+        path = first.get("loc", ())
+        for field in shape.fields:
+            given = (field.attribute,) if shape.by_name else field.argument
+            if path[: len(given)] == given:
+                path = (field.name, *path[len(given) :])
+                break
+        raise InvalidPayload(problem, path) from error
 
 
 def check_json_readable(shape: Shape, value: Any, payload: bytes) -> None:

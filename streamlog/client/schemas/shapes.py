@@ -12,6 +12,8 @@ from dataclasses import MISSING, dataclass, field
 from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
+from inspect import signature
+from itertools import permutations
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
@@ -41,6 +43,8 @@ class Shape:
     choices: tuple[Any, ...] = ()
     """The members of an enum, or the values of a `Literal`."""
     fields: list[Field] = field(default_factory=list)
+    by_name: bool = False
+    """Whether a model must ignore its aliases, because they give two fields the same input."""
 
     @property
     def is_optional(self) -> bool:
@@ -54,8 +58,8 @@ class Field:
 
     name: str
     """The name in the schema."""
-    argument: str
-    """The name under which the class takes the value."""
+    argument: tuple[str | int, ...]
+    """The path at which the class takes the value. Only an `AliasPath` has several steps."""
     attribute: str
     """The name under which an object has the value."""
     shape: Shape
@@ -120,6 +124,7 @@ def _shape(annotation: Any, records: dict[type, Shape]) -> Shape:
                 f"an annotation of {origin.__name__} cannot be resolved ({error}); define that type"
                 " at the top level of the module"
             ) from None
+        records[origin].by_name = _needs_names(records[origin])
     return records[origin]
 
 
@@ -127,10 +132,12 @@ def _dataclass_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
     # An annotation may name a class that is not in the module: an enclosing or a nested one.
     classes = [each for each in (*records, *vars(kind).values()) if isinstance(each, type)]
     hints = get_type_hints(kind, localns={each.__name__: each for each in classes})
+    infos = getattr(kind, "__pydantic_fields__", {})
+    config = getattr(kind, "__pydantic_config__", {})
     return [
         Field(
             each.name,
-            each.name,
+            _argument(each.name, infos.get(each.name), config),
             each.name,
             _shape(hints[each.name], records),
             _constant(each.default, each.default_factory),
@@ -143,11 +150,10 @@ def _dataclass_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
 
 def _model_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
     kind.model_rebuild()  # This resolves references to classes that were defined later.
-    by_alias = kind.model_config.get("validate_by_alias", True)
     return [
         Field(
             each.serialization_alias or name,
-            each.validation_alias if by_alias and isinstance(each.validation_alias, str) else name,
+            _argument(name, each, kind.model_config),
             name,
             _shape(each.annotation, records),
             _constant(
@@ -159,6 +165,25 @@ def _model_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
         for name, each in kind.model_fields.items()
         if not each.exclude
     ]
+
+
+def _argument(name: str, info: Any, config: abc.Mapping[str, Any]) -> tuple[str | int, ...]:
+    """Return the first path at which Pydantic looks for the field that `info` describes."""
+    alias = getattr(info, "validation_alias", None)
+    if alias is None or not config.get("validate_by_alias", True):
+        return (name,)
+    first = getattr(alias, "choices", [alias])[0]
+    return tuple(getattr(first, "path", [first]))
+
+
+def _needs_names(record: Shape) -> bool:
+    """Return whether a model's aliases overlap, and it can ignore them, as from Pydantic 2.11."""
+    pairs = permutations((each.argument for each in record.fields), 2)
+    return (
+        is_model(record.python)
+        and any(one == other[: len(one)] for one, other in pairs)
+        and "by_name" in signature(record.python.model_validate).parameters
+    )
 
 
 def _constant(default: Any, factory: Any) -> Any:

@@ -16,6 +16,7 @@ import avro.schema
 import jsonschema
 import pydantic
 import pytest
+from pydantic import AliasChoices, AliasPath
 
 from streamlog.client.schemas.derivation import derive
 from streamlog.client.schemas.objects import Builder, plain
@@ -220,3 +221,36 @@ from streamlog.client import SchemaDeserializer, SchemaSerializer
 assert not {"fastavro", "pydantic"} & sys.modules.keys()
 """
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+@both
+@pytest.mark.parametrize("default", [0, ...])
+@pytest.mark.parametrize(
+    ("x", "y"),
+    [
+        (AliasChoices("a", "b"), None),
+        (AliasChoices(AliasPath("a", "b"), "c"), AliasPath("a", "c")),
+        (AliasPath("a", 1), AliasPath("a", -1, "b")),
+        (AliasChoices("a", "b"), AliasChoices("a", "c")),
+        (AliasPath("y", "real"), None),
+        ("y", None),
+    ],
+)
+def test_a_field_survives_any_validation_alias(kind, default, x, y):
+    model = pydantic.create_model(
+        "Model",
+        x=(int, pydantic.Field(default, validation_alias=x, ge=0)),
+        y=(int, pydantic.Field(default, validation_alias=y)),
+    )
+    assert dict(passed({"x": 3, "y": 4}, model, model, kind)) == {"x": 3, "y": 4}
+    with pytest.raises(InvalidPayload, match="'x' is refused"):
+        passed({"x": -1, "y": 4}, model, model, kind)
+
+
+@both
+def test_a_pydantic_dataclass_survives_its_validation_alias(kind):
+    @pydantic.dataclasses.dataclass
+    class Thing:
+        x: Annotated[int, pydantic.Field(validation_alias=AliasChoices("a", "b"))] = 0
+
+    assert passed({"x": 3}, Thing, Thing, kind).x == 3

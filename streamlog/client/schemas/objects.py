@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, Flag
 from types import NoneType
 from typing import Any, Final
 from uuid import UUID
@@ -100,12 +99,8 @@ class Builder:
                 for key, each in value.items()
             }
         elif shape.kind == "choice":
-            for each in shape.choices:
-                if plain(each) == value:
-                    return each
-            for each in shape.choices:  # Protobuf's enums arrive as names.
-                if isinstance(each, Enum) and each.name == value:
-                    return each
+            if (member := _choice(shape, value)) is not dataclasses.MISSING:
+                return member
         elif shape.kind == "other":
             return value
         raise InvalidPayload(f"must be {_expected(shape)}, but it is {shown(value)}")
@@ -191,32 +186,19 @@ def _construct(shape: Shape, arguments: dict[str, Any], *, validates: bool) -> A
         raise InvalidPayload(problem, path) from error
 
 
-def check_json_readable(shape: Shape, value: Any, payload: bytes) -> None:
-    """Raise InvalidPayload unless a reader of the shape would get a plain value back from its JSON.
-
-    JSON has only strings for bytes, times, decimals and UUIDs, so its schema cannot tell them apart.
-    """
-    _check_types(value, Builder(is_json=True, dry_run=True).build(shape, json.loads(payload)), ())
-
-
-def _check_types(written: Any, read: Any, path: tuple[str | int, ...]) -> None:
-    if isinstance(read, Enum):
-        return
-    if isinstance(written, dict) and isinstance(read, dict):
-        for key in written:
-            if not isinstance(key, str):
-                raise InvalidPayload(f"has the key {shown(key)}, which is not a string", path)
-        for key, each in read.items():
-            _check_types(written.get(plain(key)), each, (*path, str(key)))
-    elif isinstance(written, list) and isinstance(read, list):
-        for at, (one, other) in enumerate(zip(written, read, strict=True)):
-            _check_types(one, other, (*path, at))
-    elif (isinstance(written, str) and isinstance(read, bytes)) or (
-        isinstance(written, bytes | date | time | Decimal | UUID)
-        and not isinstance(written, type(read))
-    ):
-        problem = f"is {shown(written)}, which would be read from JSON as {type(read).__name__}"
-        raise InvalidPayload(f"{problem} and not as {type(written).__name__}", path)
+def _choice(shape: Shape, value: Any) -> Any:
+    """Return the member of an enum or a `Literal` that a value stands for, or MISSING."""
+    for each in shape.choices:
+        if plain(each) == value:
+            return each
+    for each in shape.choices:  # Protobuf's enums arrive as names.
+        if isinstance(each, Enum) and each.name == value:
+            return each
+    if type(value) is int and isinstance(shape.python, type) and issubclass(shape.python, Flag):
+        with suppress(ValueError):
+            if plain(combined := shape.python(value)) == value:
+                return combined
+    return dataclasses.MISSING
 
 
 def _fits_exactly(shape: Shape, value: Any) -> bool:

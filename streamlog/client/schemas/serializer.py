@@ -20,10 +20,10 @@ from streamlog.client.operate.schemas import (
     SchemaReference,
     SubjectVersion,
 )
-from streamlog.client.schemas.ambiguity import can_be_ambiguous, check_unambiguous
 from streamlog.client.schemas.cache import SchemaCache
 from streamlog.client.schemas.derivation import derive
-from streamlog.client.schemas.objects import Builder, check_json_readable, plain
+from streamlog.client.schemas.objects import plain
+from streamlog.client.schemas.round_trip import RoundTrip
 from streamlog.client.schemas.shapes import Shape, shape_of
 from streamlog.schemas import InvalidPayload, Schema, join_header
 
@@ -51,10 +51,7 @@ class SchemaSerializer:
         self.subject, self.version, self.schema_id = found.subject, found.version, found.schema_id
         self.schema_type = str(schema.schema_type)
         self._schema, self._message = schema, message
-        is_json = self.schema_type == "JSON"
-        self._json_shape = shape if is_json else None
-        self._ambiguous_shape = shape if shape is not None and can_be_ambiguous(shape) else None
-        self._reader = Builder(is_json=is_json, dry_run=True)
+        self._round_trip = None if shape is None else RoundTrip(shape, schema)
         self._header = join_header(found.schema_id, b"")
 
     def __call__(self, value: Any) -> bytes:
@@ -90,11 +87,8 @@ class SchemaSerializer:
         try:
             data = plain(value)
             payload = self._schema.encode(data, self._message, native=native)
-            if native and self._json_shape is not None:
-                check_json_readable(self._json_shape, data, payload)
-            if native and self._ambiguous_shape is not None:
-                decoded = self._schema.decode(payload, native=True)
-                check_unambiguous(self._reader, self._ambiguous_shape, value, decoded)
+            if self._round_trip is not None:
+                self._round_trip.check(value, data, payload, native=native)
         except InvalidPayload as error:
             raise SchemaMismatch(
                 f"{error} The schema is version {self.version} of subject {self.subject!r}.",

@@ -47,6 +47,14 @@ class Shape:
     """Whether a model must ignore its aliases, because they give two fields the same input."""
 
     @property
+    def name(self) -> str:
+        """The type's name for messages, such as `list[int]`."""
+        names = [each.name for each in self.children]
+        if self.kind == "union":
+            return " | ".join(names)
+        return f"{self.python.__name__}[{', '.join(names)}]" if names else self.python.__name__
+
+    @property
     def is_optional(self) -> bool:
         """Whether None is one of several allowed types."""
         return self.kind == "union" and any(each.python is NoneType for each in self.children)

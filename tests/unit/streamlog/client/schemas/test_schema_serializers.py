@@ -4,8 +4,9 @@ import asyncio
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
-from enum import Enum
-from typing import Any, Literal
+from enum import Enum, Flag
+from typing import Annotated, Any, Literal
+from uuid import UUID
 
 import pydantic
 import pytest
@@ -275,12 +276,54 @@ class Wine(Enum):
     RED = "red"
 
 
+class Access(Flag):
+    READ = 1
+    WRITE = 2
+
+
+class Ticket(pydantic.BaseModel):
+    id: UUID | None = None
+    at: datetime | None = None
+
+
+class Prefixed(pydantic.BaseModel):
+    id: Annotated[
+        UUID,
+        pydantic.PlainSerializer(lambda value: f"id/{value}"),
+        pydantic.BeforeValidator(lambda value: str(value).removeprefix("id/")),
+    ]
+
+
 NAIVE = datetime(2020, 1, 1, 5, tzinfo=UTC).replace(tzinfo=None)
 FIELD_VALUES = [
     # The annotation, the value, and the formats that refuse it.
     (date, NAIVE, "AVRO JSON"),
     (date, "tomorrow", "AVRO JSON"),
     (datetime, NAIVE.date(), "AVRO JSON"),
+    (UUID, "abc", "AVRO JSON"),
+    (list[UUID | None], [None, "abc"], "AVRO JSON"),
+    (UUID | int, "abc", "AVRO JSON"),
+    (Literal["in-stock", "sold-out"], "typo", "AVRO JSON"),
+    (Literal[1, 2], 3, "AVRO JSON"),
+    (Literal[1, 2], 2, ""),
+    (dict[Colour, int], {"blue": 1}, "AVRO JSON"),
+    (dict[Colour, int], {Colour.RED: 1}, ""),
+    (Access, Access.READ | Access.WRITE, "JSON"),
+    (Access, Access(0), "JSON"),
+    (Access, 4, "AVRO JSON"),
+    (Access, -1, "AVRO JSON"),
+    (Access | int, Access.READ | Access.WRITE, "AVRO JSON"),
+    (datetime, 1767225600, "AVRO JSON"),
+    (datetime, datetime.fromisoformat("9999-12-31T23:00-05:00"), "AVRO"),
+    (date | None, 5, "AVRO JSON"),
+    (time, 5, "AVRO JSON"),
+    (Decimal, b"a", "AVRO JSON"),
+    (Enum("Region", {"EU": "eu-west"}), "EU", "AVRO JSON"),
+    (Ticket | None, {"Ticket": {"id": "abc"}}, "AVRO JSON"),
+    (Ticket, {"id": "abc"}, "AVRO JSON"),
+    (Ticket, Ticket().model_copy(update={"id": "abc"}), "AVRO JSON"),
+    (Ticket, {"at": 1767225600}, "AVRO JSON"),
+    (Prefixed, Prefixed(id=UUID(int=1)), ""),
     (bytes, "abcd", "AVRO JSON"),
     (list[bytes], ["abcd"], "AVRO JSON"),
     (str, b"abcd", "AVRO JSON"),
@@ -375,3 +418,25 @@ async def test_only_json_input_has_bytes_in_base64(world):
     assert serialize.encode_json("YQ==") == serialize(b"a")
     with pytest.raises(SchemaMismatch, match=r"with a time zone.*but it is 2020-01-01T05:00:00"):
         (await client.serializer("c", datetime))(NAIVE)
+
+
+@simulated
+async def test_text_stands_for_a_value_only_if_the_class_can_read_it(world):
+    client = world.client(None, as_node=True)
+    ticket = Ticket(id=UUID(int=1), at=NAIVE.replace(tzinfo=UTC))
+    for name in ("AVRO", "JSON"):
+        serialize = await client.serializer(name, Ticket, schema_type=name)
+        for encode in (serialize, serialize.encode_json):
+            data = encode(ticket.model_dump(mode="json"))
+            assert await client.deserializer(Ticket).decode(data) == ticket
+            with pytest.raises(SchemaMismatch, match="field 'id'"):
+                encode({"id": "abc"})
+
+
+@simulated
+async def test_values_of_the_annotated_types_are_not_decoded(world, monkeypatch):
+    client = world.client(None, as_node=True)
+    for number, value in enumerate((Pet(), Ticket(id=UUID(int=1)), Dog(born=NAIVE.date()))):
+        serialize = await client.serializer(f"s{number}", type(value))
+        monkeypatch.setattr(serialize._schema, "decode", None)
+        assert serialize(value)

@@ -93,8 +93,7 @@ class _Avro(_Derivation):
     def of(self, shape: Shape, where: str) -> Any:
         self._check(shape, where)
         if shape.kind == "union":
-            branches = [self.of(each, where) for each in shape.children]
-            return [each for at, each in enumerate(branches) if each not in branches[:at]]
+            return self._union(shape, where)
         if shape.kind == "list":
             return {"type": "array", "items": self.of(shape.children[0], where)}
         if shape.kind == "map":
@@ -110,6 +109,19 @@ class _Avro(_Derivation):
             return {"type": "enum", "name": name, "symbols": plain(shape.choices)}
         fields = [self._field(each, f"the field {name}.{each.name}") for each in shape.fields]
         return {"type": "record", "name": name, "fields": fields}
+
+    def _union(self, shape: Shape, where: str) -> list[Any]:
+        branches: dict[str, tuple[Shape, Any]] = {}
+        for child in shape.children:
+            branch = self.of(child, where)
+            label = str(branch.get("name", branch["type"]) if isinstance(branch, dict) else branch)
+            first, known = branches.setdefault(label, (child, branch))
+            if known != branch:
+                raise TypeError(
+                    f"Avro cannot have both {first.name} and {child.name} in {where}, because it"
+                    f" stores both as {label}. Keep one of them, or give each its own field"
+                )
+        return [branch for _, branch in branches.values()]
 
     def _field(self, field: Field, where: str) -> dict[str, Any]:
         shape, default = field.shape, _default_of(field)

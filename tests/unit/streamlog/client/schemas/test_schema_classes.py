@@ -190,6 +190,10 @@ def test_a_value_that_does_not_fit_names_its_field(read_as, value, words):
     ("annotation", "words"),
     [
         (cls(("x", complex)), "complex in the field Thing.x"),
+        (cls(("x", str | UUID)), "both str and UUID in the field Thing.x"),
+        (cls(("x", list[int | datetime | None])), "both int and datetime in the field Thing.x"),
+        (cls(("x", bytes | Decimal)), "both bytes and Decimal"),
+        (cls(("x", list[int] | list[str])), r"both list\[int\] and list\[str\]"),
         (cls(("x", Any)), "Any in the field Thing.x"),
         (cls(("x", tuple[int, str])), "in the field Thing.x"),
         (cls(("x", dict[int, str])), "keys of the field Thing.x must be strings"),

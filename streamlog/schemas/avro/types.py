@@ -25,6 +25,8 @@ _KEYS: Final = {
     "array": ("items",),
     "map": ("values",),
 }
+_JSON_SCHEMA_TYPES: Final = ("object", "integer", "number")
+_JSON_SCHEMA_KEYS: Final = ("$schema", "$ref", "properties", "allOf", "anyOf", "oneOf")
 _FIELD_KEYS: Final = ("name", "type", "doc", "default", "order", "aliases")
 
 
@@ -83,7 +85,25 @@ class Field:
 def link(source: Any, known: Mapping[str, Type]) -> tuple[Type, dict[str, Type]]:
     """Return a schema's type, and all named types including the `known` ones of its references."""
     linker = _Linker(dict(known))
-    return linker.link(source, "", "the top level"), linker.named
+    try:
+        return linker.link(source, "", "the top level"), linker.named
+    except InvalidSchema as error:
+        if not _resembles_json_schema(source):
+            raise
+        raise InvalidSchema(
+            f"{error} If this is a JSON Schema, set schemaType to JSON (schema_type in Python)."
+        ) from None
+
+
+def _resembles_json_schema(source: Any) -> bool:
+    if not isinstance(source, dict):
+        return False
+    kind = source.get("type")
+    return (
+        any(each in _JSON_SCHEMA_TYPES for each in (kind if isinstance(kind, list) else [kind]))
+        or any(key in source for key in _JSON_SCHEMA_KEYS)
+        or _resembles_json_schema(source.get("items"))
+    )
 
 
 def invalid(where: str, problem: str) -> InvalidSchema:

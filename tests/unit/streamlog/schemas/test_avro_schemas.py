@@ -75,6 +75,10 @@ ENUM = {"type": "enum", "name": "E", "symbols": ["A", "B"]}
     ("source", "expected"),
     [
         (7, "top level: 7 is not a type"),
+        ({"type": "object"}, "set schemaType to JSON"),
+        ({"type": "array", "items": {"type": "number"}}, "set schemaType to JSON"),
+        ({"type": ["object", "null"]}, "set schemaType to JSON"),
+        ({"properties": {}}, "'type' is missing. If this is a JSON Schema"),
         ({}, "'type' is missing"),
         ({"type": {"type": "int"}}, "'type' must be a string"),
         (record(a="integer"), "field 'R.a': the type 'integer' is unknown"),

@@ -443,8 +443,10 @@ class Reason(Enum):
     )
     GROUP_NOT_EMPTY = ReasonInfo(
         FAILED_PRECONDITION,
-        "The operation needs a consumer group without members, and this one has members.",
-        "Stop the members first. To commit offsets while they run, commit from a member.",
+        "The operation needs a consumer group without members, and this one has members."
+        " The same error is returned if an open transaction has staged the affected offsets.",
+        "Stop the members first, or end the transaction. To commit offsets while members run,"
+        " commit from a member.",
         retriable=True,
         metadata=("value", "maximum"),
     )

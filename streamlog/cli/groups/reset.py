@@ -148,8 +148,7 @@ async def reset(
     }
     epoch = None
     if changes and execute:
-        with advised(GROUP_NOT_EMPTY=STOP_MEMBERS):
-            epoch = await admin.reset_group_offsets(group, changes, create=create)
+        epoch = await _apply(admin, group, changes, create=create)
     summary = f"{'set' if execute else 'would set'} {counted(len(changes), 'committed offset')} of {group}"
     if not changes:
         summary = f"{group} is there already"
@@ -212,3 +211,19 @@ def refuse_outside(wanted: Offsets, bounds: Bounds) -> None:
 
     if refused := outside(wanted, bounds):
         raise CommandFailed(f"out of range: offset {first_of(refused)}; nothing was changed")
+
+
+async def _apply(
+    admin: Admin, group: str, changes: dict[tuple[str, int], int], *, create: bool
+) -> int:
+    """Set the offsets, and return the group's epoch. Raises CommandFailed or ClientError."""
+    from streamlog.client import ClientError
+
+    with advised():
+        try:
+            return await admin.reset_group_offsets(group, changes, create=create)
+        except ClientError as error:
+            # Staged offsets have the same reason, with their own advice and no count of members.
+            if error.reason == "GROUP_NOT_EMPTY" and "value" in error.metadata:
+                raise CommandFailed(f"{error}; {STOP_MEMBERS}") from error
+            raise

@@ -493,3 +493,10 @@ def test_the_files_of_a_log_with_transactions_are_dumped_and_verified(make_world
     begins = [("begin", f", number {number} of p") for number in (1, 2, 3)]
     assert events == [begins[0], ("commit", ""), begins[1], ("abort", ""), begins[2]]
     assert text.count("transactional True") == 9
+
+
+def test_a_reset_blames_staged_offsets_and_not_members(world):
+    running(world)
+    refusal = world.refusal("streamlog group reset g --topic t:0 --to 0 --yes")
+    assert "stop its producer" in refusal
+    assert "members" not in refusal

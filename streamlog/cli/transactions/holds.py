@@ -47,7 +47,7 @@ class Hold:
         return printable(
             f"! held: the transaction of {self.transactional_id} ({self.state}, begun"
             f" {duration_text(self.open_ms)} ago) {' and '.join(effects)};"
-            f" see '{command('transaction describe', self.transactional_id)}'"
+            f" run: {command('transaction describe', self.transactional_id)}"
         )
 
 

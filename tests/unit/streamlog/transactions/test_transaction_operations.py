@@ -395,7 +395,7 @@ def test_descriptions_name_a_transaction_that_has_held_them_up_for_a_while(world
     assert holders(world) == [["p"], ["p"], ["p", "offsets"]]
     for line in DESCRIBES:
         text = world.type(f"streamlog {line}")
-        assert re.search(r"! held: .* of p .*c/0.*'streamlog transaction describe p'", text)
+        assert re.search(r"! held: .* of p .*c/0.*run: streamlog transaction describe p", text)
     assert re.search(r"of offsets \(.*\) has staged offsets", text)
     assert "transaction list" not in text
 
@@ -500,3 +500,11 @@ def test_a_reset_blames_staged_offsets_and_not_members(world):
     refusal = world.refusal("streamlog group reset g --topic t:0 --to 0 --yes")
     assert "stop its producer" in refusal
     assert "members" not in refusal
+
+
+def test_a_description_does_not_nest_the_quotes_of_an_id(world):
+    running(world, "my tx")
+    world.run(11)
+    assert "; run: streamlog transaction describe 'my tx'\n" in world.type(
+        "streamlog topic describe c"
+    )

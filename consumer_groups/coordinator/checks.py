@@ -168,8 +168,8 @@ def check_in_catalog(partitions: Iterable[TopicPartition], catalog: TopicCatalog
         if view is None:
             raise GroupError(
                 Reason.UNKNOWN_TOPIC,
-                f"topic {partition.topic_id} does not exist: it was deleted, or is newer than"
-                f" version {catalog.version} of the metadata",
+                f"topic {partition.topic_id} does not exist: it was deleted, or was created only"
+                " a moment ago",
                 {"topic_id": str(partition.topic_id)},
                 (partition,),
             )

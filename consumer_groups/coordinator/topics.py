@@ -55,8 +55,8 @@ def check_topics_exist(
         if name not in catalog.by_name and name not in before.topics:
             raise GroupError(
                 Reason.UNKNOWN_TOPIC,
-                f"topic {name[:249]!a} does not exist: it was never created, was deleted, or"
-                f" is newer than version {catalog.version} of the metadata",
+                f"topic {name[:249]!a} does not exist: check its name. It may also have been"
+                " deleted, or created only a moment ago",
                 {"topic": ascii(name[:249])},
             )
 

@@ -141,12 +141,12 @@ BAD = [
     ),
     Bad("assignor", Reason.UNKNOWN_ASSIGNOR, "not one of sticky, range", lambda b: b.join(C, assignor="x")),
     Bad("pattern", Reason.INVALID_PATTERN, "at character 2", lambda b: b.join(C, pattern="a(")),
-    Bad("topic", Reason.UNKNOWN_TOPIC, "'nowhere' does not exist", lambda b: b.join(C, "nowhere")),
+    Bad("topic", Reason.UNKNOWN_TOPIC, "'nowhere' does not exist: check its name", lambda b: b.join(C, "nowhere")),
     Bad("topic of a commit", Reason.UNKNOWN_TOPIC, "does not read", committing(clicks(0))),
     Bad(
         "topic of a reset",
         Reason.UNKNOWN_TOPIC,
-        "topic 77 does not exist",
+        "topic 77 does not exist: it was deleted, or was created only",
         lambda b: b.reset(positions((TopicPartition(77, 0),))),  # type: ignore[arg-type]
     ),
     Bad(

@@ -429,7 +429,7 @@ def test_a_refused_batch_between_good_ones(node: RawNode) -> None:
         (
             plain.PublishRecord(value=random.Random(1).randbytes(70_000), partition=1),
             "BATCH_TOO_LARGE",
-            ("a batch of 1 records", "65536"),
+            ("a batch of 1 record has", "65536"),
         ),
     ],
 )

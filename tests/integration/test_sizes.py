@@ -145,8 +145,8 @@ async def test_what_can_not_be_stored_names_the_limit(bootstrap: str) -> None:
     topic = await created(bootstrap, "refused")
     async with asyncio.timeout(PATIENCE_S), Producer(bootstrap) as producer:
         for value, words in (
-            (noise(2 * MIB), r"allowed are 1048576 \(max\.batch\.bytes of the topic\)"),
-            (bytes(64 * MIB), r"allowed are 67108864 \(uncompressed_bytes\)"),
+            (noise(2 * MIB), r"the limit is 1048576 \(max\.batch\.bytes of the topic\)"),
+            (bytes(64 * MIB), r"the limit is 67108864 \(uncompressed_bytes\)"),
         ):
             with pytest.raises(RecordRejected, match=words):
                 await producer.send(topic, value)
@@ -202,7 +202,7 @@ async def test_a_record_that_no_message_holds(
     """It is refused at once, by the name of the limit; others of any number are stored."""
     small = [noise(20_000 + n) for n in range(50)]
     async with asyncio.timeout(PATIENCE_S), Producer(cluster.bootstrap) as producer:
-        with pytest.raises(RecordRejected, match=r"allowed are 65536 \(message\.bytes of 127"):
+        with pytest.raises(RecordRejected, match=r"the limit is 65536 \(message\.bytes of 127"):
             await producer.send("large", noise(70_000))
         await producer.send_many("large", small)
         await producer.flush()

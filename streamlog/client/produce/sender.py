@@ -41,6 +41,7 @@ from streamlog.client.produce.partition_queue import (
 from streamlog.client.tasks import Tasks
 from streamlog.model.batch import PREFIX_BYTES, TRANSACTIONAL
 from streamlog.model.errors import DEADLINE_EXCEEDED, NOT_FOUND, UNAVAILABLE, Reason
+from streamlog.model.text import counted
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse, ProduceResult
 
 CORRUPT_ATTEMPTS_MAX: Final = 3
@@ -246,8 +247,8 @@ class Sender:
                 if limit_bytes == limits.message_bytes_max:
                     name = f"message.bytes of {stream.address}"
                 message = (
-                    f"{queue.topic}/{queue.partition}: a batch of {batch.count} records has "
-                    f"{size_bytes} bytes; allowed are {limit_bytes} ({name})"
+                    f"{queue.topic}/{queue.partition}: a batch of {counted(batch.count, 'record')}"
+                    f" has {size_bytes} bytes, but the limit is {limit_bytes} ({name})"
                 )
                 metadata = {"batch_bytes": str(size_bytes), "max_batch_bytes": str(limit_bytes)}
                 self._resolve(batch, error=rejected(Reason.BATCH_TOO_LARGE, message, metadata))

@@ -41,6 +41,7 @@ from streamlog.client.produce.record_forms import Sendable
 from streamlog.model.batch import PREFIX_BYTES
 from streamlog.model.errors import Reason
 from streamlog.model.partitioning import default_partitioner
+from streamlog.model.text import counted
 
 _VARINTS_END: Final = RECORDS_MAX - 64
 """For a record smaller than this, every length has its varint in the table."""
@@ -309,8 +310,8 @@ def too_large(count: int, size_bytes: int) -> ClientError:
     """Return the error for records that exceed the size of any batch."""
     return rejected(
         Reason.BATCH_TOO_LARGE,
-        f"a batch of {count} records has {size_bytes} bytes before compression; allowed are"
-        f" {BATCH_CONTENT_BYTES_MAX} (uncompressed_bytes)",
+        f"a batch of {counted(count, 'record')} has {size_bytes} bytes before compression, but"
+        f" the limit is {BATCH_CONTENT_BYTES_MAX} (uncompressed_bytes)",
     )
 
 

@@ -186,7 +186,7 @@ async def test_a_record_that_its_topic_does_not_take_is_refused_alone() -> None:
     refused = outcomes.pop(1)
     assert isinstance(refused, RecordRejected)
     assert refused.reason == "BATCH_TOO_LARGE"
-    assert "a batch of 1 records" in str(refused)
+    assert "a batch of 1 record has" in str(refused)
     assert refused.metadata["max_batch_bytes"] == "65536"
     assert all(isinstance(outcome, RecordMetadata) for outcome in outcomes)
     assert len(cluster.stored) == 3

@@ -96,7 +96,8 @@ CHECKS: Final = (
     Check(_WARNING, security.certificate_expiring,
           "Once the certificate has expired, new connections to the node fail."),
     Check(_WARNING, schemas.subject_missing,
-          "The topic refuses every record in which that part is not null."),
+          "The topic refuses every record whose value is not null or, if the subject is for keys,"
+          " whose key is not null."),
     Check(_WARNING, groups.group_missed_records,
           "The consumer group will never receive these records."),
     Check(_WARNING, groups.group_near_retention,

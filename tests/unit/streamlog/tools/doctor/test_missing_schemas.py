@@ -21,6 +21,8 @@ def test_the_doctor_reports_a_validated_topic_whose_subject_has_no_versions(worl
     world.complete(world.admin.create_topic("paid", config=BOTH))
     key, value = world.finds("subject_missing", "subject_missing")
     assert key.problem == "topic paid validates its keys, but the subject paid-key has no versions"
+    assert "whose value is not null" in value.impact
+    assert "whose key is not null" in key.impact
     assert "paid-value" in value.problem
     with pytest.raises(TopicUnknown):  # The doctor has changed nothing.
         world.complete(world.admin.describe_topic("__schemas"))

@@ -19,6 +19,7 @@ from streamlog.cli.access.rows import names_cell, row_of
 from streamlog.cli.command import Command, Group
 from streamlog.cli.output import Cell, Output, OutputOption, note, say, show, table
 from streamlog.model.access.entries import USER
+from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -51,6 +52,22 @@ async def check(
 
     The resource does not have to exist. Roles that come from a JWT are not taken into account.
     """
+    from streamlog.client import ClientError
+
+    resources = resources_of(topics, groups, subjects, transactional_ids, cluster)
+    try:
+        decisions = [
+            (kind, name, each)
+            for kind, name in resources
+            for each in await admin.check_access(kind, name, user=user.removeprefix(USER))
+        ]
+    except ClientError as error:
+        if error.reason not in ("AUTHENTICATION_FAILED", "AUTHENTICATION_REQUIRED"):
+            raise
+        raise CommandFailed(
+            f"{error}; in this command, --user only names the user to check, so give --login NAME"
+            " to log in with a password"
+        ) from error
     rows = [
         {
             "resource": kind.name.lower(),
@@ -60,8 +77,7 @@ async def check(
             "allowed": each.allowed,
             "acl": Cell(each.acl and row_of(each.acl), str(each.acl or "none allows it")),
         }
-        for kind, name in resources_of(topics, groups, subjects, transactional_ids, cluster)
-        for each in await admin.check_access(kind, name, user=user.removeprefix(USER))
+        for kind, name, each in decisions
     ]
     show(rows, output, none="no ACL allows anybody anything there")
     mode = (await admin.who_am_i()).authentication

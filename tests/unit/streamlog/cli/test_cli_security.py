@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from streamlog.cli import profiles
+from streamlog.cli.access.check import check
 from streamlog.cli.security import merged
 from streamlog.cli.target import resolve_target
+from streamlog.client import ClientError
 from streamlog.client.security import PUBLIC
 from streamlog.model.access.client_options import MEANINGS
 from streamlog.model.command_failure import CommandFailed
@@ -71,3 +75,11 @@ def test_a_node_takes_no_variable_of_clients_for_a_setting() -> None:
     variables = {variable_of(key): "x" for key in (*PUBLIC, "node_certs_dir")}
     assert unknown_variables(variables) == []
     assert variables.keys().isdisjoint(map(variable_of, NODE_SETTINGS))
+
+
+@pytest.mark.parametrize("reason", ["AUTHENTICATION_FAILED", "AUTHENTICATION_REQUIRED"])
+def test_access_check_names_its_own_login_option(reason: str) -> None:
+    admin = AsyncMock()
+    admin.check_access.side_effect = ClientError("refused", reason=reason)
+    with pytest.raises(CommandFailed, match="--login NAME"):
+        asyncio.run(check(admin, "alice", ["orders"]))

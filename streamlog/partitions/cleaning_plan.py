@@ -114,7 +114,7 @@ def without_aborted(markers: Iterable[Position], last: Order) -> Order | None:
     Replicas can then forget those. No order is due until this one has forgotten what the last covered.
     """
     ordered = sorted(markers)
-    if ordered[0] <= last.rewrite_below:
+    if ordered[0] < last.rewrite_below:
         return None
     return replace(last, rewrite_below=ordered[len(ordered) // 2])
 

@@ -80,11 +80,14 @@ class Transactions:
         return Transactions(still_open, aborted, self.aborted_count + 1, position)
 
     def without_aborted_below(self, start: int) -> Transactions:
-        """Forget the aborted transactions that have no batch at or above a log's new start."""
+        """Forget the aborted transactions whose markers are below a log's new start.
+
+        One whose marker is at the start stays, because replaying that marker would bring it back.
+        """
         aborted = {
             producer_id: kept
             for producer_id, ranges in self.aborted.items()
-            if (kept := tuple(each for each in ranges if each.end > start))
+            if (kept := tuple(each for each in ranges if each.end >= start))
         }
         return _of(self.open, aborted)
 

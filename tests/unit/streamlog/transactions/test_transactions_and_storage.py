@@ -136,6 +136,26 @@ def test_many_aborted_transactions_are_removed_from_a_topic_that_is_not_compacte
     assert world.values() == [b"%d" % number for number in range(0, 24, 2)]
 
 
+@pytest.mark.long
+def test_aborted_transactions_are_still_removed_after_a_marker_at_the_start_was_replayed(
+    world, monkeypatch
+):
+    """The checkpoint and the cleaned range both end at the marker, so the journal brings it back."""
+    monkeypatch.setattr(in_partitions, "ABORTED_TO_CLEAN", 2)
+    producer = world.producer()
+    for _ in range(2):
+        producer.write(b"aborted")
+        world.run(6)
+        assert producer.abort() == OK
+    world.wait(lambda: world.replica(1).log.start.end > 0)
+    world.restart()
+    for _ in range(3):
+        producer.write(b"aborted")
+        assert producer.abort() == OK
+    world.run(10)
+    assert (aborted_count(world, 1) < 2, world.values()) == (True, [])
+
+
 def test_a_producer_with_an_open_transaction_is_not_forgotten(world, monkeypatch):
     monkeypatch.setattr(log_state, "PRODUCERS_MAX", 2)
     slow = world.producer("slow")

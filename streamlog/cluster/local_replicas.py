@@ -143,7 +143,10 @@ class LocalReplicas:
                 return
 
     def on_changed(self, listener: Callable[[], None]) -> None:
-        """Call `listener` whenever replicas were created or removed on this node."""
+        """Call `listener` whenever replicas were created or removed on this node, or topics changed.
+
+        If the metadata log was damaged, a replica can be here before its topic is known.
+        """
         self._listeners.append(listener)
 
     def records_applied(
@@ -197,6 +200,7 @@ class LocalReplicas:
                 del self._lost[group_id]
         waiting = await self._schedule_replacements(replacements, creations, removals)
         if not creations and not removals:
+            self._notify_changed()
             if self._local.state.creations_forgotten:
                 await self._save(end, ())
             return not waiting

@@ -248,3 +248,26 @@ def test_what_leading_began_ends_with_it(world: CounterWorld) -> None:
     assert not coordinator.leads
     assert world.call("apples", lambda at: at.add("apples", 1)) == 2
     assert coordinator.failures == []
+
+
+@pytest.mark.long
+def test_coordinators_start_when_the_metadata_catches_up_with_their_replicas(world):
+    """A node whose metadata log was damaged can start with replicas of a topic that it does not know."""
+    cluster = world.parts(3).cluster
+    outdated = cluster.view.state, cluster.view.metadata_offset
+    world.call("apples", lambda at: at.add("apples", 1))
+    world.run(1)
+    current = cluster.view.state, cluster.view.metadata_offset
+
+    async def install(state, end):
+        for listener in (cluster.view, cluster._replicas):
+            listener.state_replaced(state, end)
+        await asyncio.sleep(0.1)
+
+    world.on(3, world.counters[3].stop())
+    world.on(3, install(*outdated))
+    world.begin(3)
+    world.run(0.1)
+    assert not world.counters[3].coordinators()
+    world.on(3, install(*current))
+    assert len(world.counters[3].coordinators()) == 2

@@ -43,7 +43,7 @@ NEEDED: dict[str, Any] = {
     "function": print,
     "group": "g",
     "source": TOPIC,
-    "target": TOPIC,
+    "target": "results",
     "handler": print,
     "name": "a",
     "node_id": 1,

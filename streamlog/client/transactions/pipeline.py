@@ -210,10 +210,8 @@ class Pipeline:
                 continue
             # The function runs before the transaction begins, so that it holds no reader up.
             records = [each for part in arrived.values() for each in part]
-            results, began_ms = (
-                Results(records, self._keys, self._values),
-                self._clock.monotonic_ms(),
-            )
+            results = Results(records, self._keys, self._values)
+            began_ms = self._clock.monotonic_ms()
             failure = await transform(results)
             self._resize(len(records), self._clock.monotonic_ms() - began_ms)
             passing = None

@@ -1,5 +1,8 @@
 """Java's transactional producer, which follows KIP-890, and `kafka-transactions`."""
 
+import subprocess
+from pathlib import Path
+
 from confluent_kafka import Producer
 
 from streamlog.client.sync import Client
@@ -21,6 +24,14 @@ def test_javas_producer_has_an_epoch_for_each_transaction(cluster, kafka_tool):
     described = kafka_tool("TransactionsCommand", server, "describe", "--transactional-id=payer")
     _, _, _, epoch, state, *_ = described.splitlines()[-1].split()
     assert (int(epoch) > 1, state) == (True, "CompleteCommit")
+
+
+def test_a_commit_that_java_sends_ahead_of_its_batch_succeeds(cluster, java):
+    with Client(cluster.bootstrap, policy=PATIENT) as client:
+        client.admin().create_topic("early", partitions=1)
+        source = Path(__file__).with_name("EarlyCommit.java")
+        subprocess.run([*java, source, cluster.kafka_bootstrap, "early"], check=True, timeout=300)
+        assert [record.value for record in client.read("early")] == [b"first", b"second"]
 
 
 def test_an_operator_finds_and_aborts_a_transaction(cluster, kafka_tool):

@@ -10,6 +10,9 @@ DIFFERENCES = {
     ],
     "a producer's epoch must begin with sequence 0": ["not from 0/.* -> UNKNOWN_PRODUCER_ID"],
     "a repeated batch is answered as the first time": ["repeated/.*/log_append_time_ms: some -> -"],
+    "a commit that may have overtaken its batches can be retried once": [
+        "EndTxn v5: nothing to commit/.* -> CONCURRENT_TRANSACTIONS"
+    ],
     "timestamps have no limit by default": [r"timestamp.after.max.ms/value: 3600000 -> \d{19}"],
     "moves of replicas are not cancelled": ["cancel/.* -> INVALID_REPLICA_ASSIGNMENT"],
     "only users have quotas": ["DescribeClientQuotas .*unknown kind/.*UNSUPPORTED_VERSION -> -"],

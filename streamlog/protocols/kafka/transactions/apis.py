@@ -35,7 +35,11 @@ def apis(parts: Parts) -> list[AnyApi]:
             partial(producers.commit_offsets, parts),
             producers.commit_offsets_refused,
         ),
-        Api(EndTxnRequest, partial(producers.end, parts), producers.end_refused),
+        Api(
+            EndTxnRequest,
+            partial(producers.end, parts, producers.EarlyCommits()),
+            producers.end_refused,
+        ),
         Api(
             ListTransactionsRequest,
             partial(inspection.list_transactions, parts),

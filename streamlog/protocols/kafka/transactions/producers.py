@@ -32,6 +32,7 @@ from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerRespon
 
 OWN_EPOCHS_SINCE: Final = 5
 """The version of EndTxn and of TxnOffsetCommit with which the flow of KIP-890 begins."""
+EARLY_COMMITS_MAX: Final = 1_000
 
 _Init = Request[init_producer_id.InitProducerIdRequest]
 _Initialized = init_producer_id.InitProducerIdResponse
@@ -160,16 +161,40 @@ def _offsets_committed(request: _Commit, code: int, refused: _Refused) -> _Commi
     return _Committed(topics=topics)
 
 
-async def end(parts: Parts, request: _End) -> end_txn.EndTxnResponse:
+class EarlyCommits:
+    """Gives a commit that may have overtaken its transaction's batches a second chance.
+
+    If the network thread of Java's producer is paused at the wrong moment, it sends EndTxn ahead of
+    the batches. With KIP-890 no transaction is running yet, and the code for that is fatal for the
+    producer. After a retriable code, it sends the batches first and then commits again.
+    """
+
+    def __init__(self) -> None:
+        self._refused: dict[Producer, None] = {}
+
+    def refusal(self, producer: Producer, error: StreamlogError) -> StreamlogError:
+        """Return the error with which to refuse a commit that failed with `error`."""
+        if error.reason is not Reason.INVALID_TRANSACTION_STATE or producer in self._refused:
+            return error
+        self._refused[producer] = None
+        if len(self._refused) > EARLY_COMMITS_MAX:
+            del self._refused[next(iter(self._refused))]
+        return StreamlogError(Reason.CONCURRENT_TRANSACTIONS, error.message)
+
+
+async def end(parts: Parts, early: EarlyCommits, request: _End) -> end_txn.EndTxnResponse:
     """Commit or abort the transaction."""
     body, name, routing = request.body, request.body.transactional_id, parts.transactions.routing
     producer = producer_of(body.producer_id, body.producer_epoch)
     new_epoch = request.version >= OWN_EPOCHS_SINCE
     if not new_epoch:
         await _check_connection(parts, request, name)
-    producer = await routing.call(
-        name, lambda at: at.end(name, producer, commit=body.committed, new_epoch=new_epoch)
-    )
+    try:
+        producer = await routing.call(
+            name, lambda at: at.end(name, producer, commit=body.committed, new_epoch=new_epoch)
+        )
+    except StreamlogError as error:
+        raise early.refusal(producer, error) if new_epoch else error from None
     return end_txn.EndTxnResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
 
 

@@ -206,6 +206,18 @@ def test_a_transaction_is_aborted_at_its_timeout(world, own_epochs):
     assert (producer.commit(), world.values()) == (OK, [b"waiting", b"again"])
 
 
+def test_a_commit_ahead_of_its_batches_is_retried_once(world):
+    producer = world.producer(own_epochs=True)
+
+    def commit_once():
+        return world.connect("__transactions").ask(*producer.ending(True)).error_code
+
+    assert commit_once() == ErrorCode.CONCURRENT_TRANSACTIONS
+    producer.write(b"a")
+    assert (producer.commit(), world.values()) == (OK, [b"a"])
+    assert [commit_once(), commit_once()] == [ErrorCode.CONCURRENT_TRANSACTIONS, NOT_OPEN]
+
+
 def test_nothing_is_written_outside_a_transaction_in_the_older_flow(world):
     producer = world.producer()
     assert [producer.produce(b"early"), producer.stage(1), producer.commit()] == [NOT_OPEN] * 3

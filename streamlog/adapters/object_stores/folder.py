@@ -1,0 +1,100 @@
+"""An object store in a folder, which may be on a network file system.
+
+obstore can write to a folder too, but it does not fsync, and it makes files that all users can read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import tempfile
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from streamlog.model.object_store import ObjectExists, ObjectMissing, StoredObject, StoreFailed
+
+_ResultT = TypeVar("_ResultT")
+
+
+class FolderStore:
+    """Implements `ObjectStore` with one file for each object.
+
+    A crash during a write leaves a file whose name is the object's name, a dot and a random ending.
+    Listings include it, so that whoever removes unused objects removes it too.
+    """
+
+    def __init__(self, root: Path) -> None:
+        self._root, self.location = root, str(root)
+
+    async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
+        await self._run("write", name, partial(_write, content=content, exclusive=exclusive))
+
+    async def get(self, name: str, start: int = 0, length: int | None = None) -> bytes:
+        return await self._run("read", name, partial(_read, start=start, length=length))
+
+    async def delete(self, name: str) -> None:
+        await self._run("delete", name, partial(Path.unlink, missing_ok=True))
+
+    async def objects(self, folder: str) -> list[StoredObject]:
+        return sorted(await self._run("list", folder, self._list))
+
+    def _list(self, folder: Path) -> list[StoredObject]:
+        found: list[StoredObject] = []
+        with suppress(FileNotFoundError):
+            for path in folder.iterdir():
+                if path.is_dir():
+                    found += self._list(path)
+                    continue
+                with suppress(FileNotFoundError):
+                    stat, name = path.stat(), str(path.relative_to(self._root))
+                    found.append(StoredObject(name, stat.st_size, stat.st_mtime_ns // 1_000_000))
+        return found
+
+    async def _run(self, verb: str, name: str, work: Callable[[Path], _ResultT]) -> _ResultT:
+        try:
+            return await asyncio.to_thread(work, self._root / name)
+        except OSError as error:
+            kinds = {
+                ("read", FileNotFoundError): ObjectMissing,
+                ("write", FileExistsError): ObjectExists,
+            }
+            kind = kinds.get((verb, type(error)), StoreFailed)
+            raise kind(f"cannot {verb} {name} in {self.location}: {error.strerror}") from error
+
+
+def _read(path: Path, start: int, length: int | None) -> bytes:
+    with path.open("rb") as file:
+        file.seek(start)
+        return file.read(length)
+
+
+def _write(path: Path, content: bytes, *, exclusive: bool) -> None:
+    _make_folder(path.parent)
+    descriptor, temporary = tempfile.mkstemp(prefix=f"{path.name}.", dir=path.parent)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(descriptor)
+        (os.link if exclusive else os.replace)(temporary, path)
+    finally:
+        Path(temporary).unlink(missing_ok=True)
+    _sync_folder(path.parent)
+
+
+def _make_folder(path: Path) -> None:
+    if not path.exists():
+        _make_folder(path.parent)
+        path.mkdir(mode=0o700, exist_ok=True)
+        _sync_folder(path.parent)
+
+
+def _sync_folder(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,55 @@
+"""Defines the interface of an object store, which is a folder or a bucket of named, whole objects.
+
+`streamlog.adapters.object_stores` implements it. A name is a relative path such as "data/17", whose
+parts consist of letters, digits, "-" and "_".
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple, Protocol
+
+
+class StoreFailed(Exception):
+    """A request to an object store has failed. A write may have taken effect all the same.
+
+    The message names the store and the cause, and contains no secret.
+    """
+
+
+class ObjectMissing(StoreFailed):
+    """The store has no object of this name."""
+
+
+class ObjectExists(StoreFailed):
+    """An exclusive write has found that the name is taken."""
+
+
+class StoredObject(NamedTuple):
+    """One entry of a listing."""
+
+    name: str
+    size_bytes: int
+    modified_at_ms: int
+    """The time of the last write by the store's own clock, in Unix milliseconds."""
+
+
+class ObjectStore(Protocol):
+    """A store in which a completed write is durable and visible. Every method raises StoreFailed."""
+
+    location: str
+    """The store's URL or path, for messages."""
+
+    async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
+        """Write a whole object atomically. With `exclusive`, raise ObjectExists if there is one."""
+
+    async def get(self, name: str, start: int = 0, length: int | None = None) -> bytes:
+        """Return an object, or `length` bytes from `start`, or fewer if it ends before.
+
+        Raises ObjectMissing.
+        """
+
+    async def delete(self, name: str) -> None:
+        """Remove an object if it exists."""
+
+    async def objects(self, folder: str) -> list[StoredObject]:
+        """Return all objects whose names begin with `folder` and a slash, sorted by name."""

@@ -32,4 +32,5 @@ breaking:
     - streamlog/cluster
     - streamlog/queues
     - streamlog/registry
+    - streamlog/backup
     - streamlog/storage

@@ -50,6 +50,7 @@ COMMANDS: Final = {
     "partition": "operators.commands:PARTITION",
     "node": "operators.commands:NODE",
     "cluster": "operators.commands:CLUSTER",
+    "backup": "backup.commands:BACKUP",
     "doctor": "doctor.commands:DOCTOR",
     "debug": "doctor.commands:DEBUG",
     "user": "access.users:COMMANDS",

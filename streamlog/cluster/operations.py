@@ -39,7 +39,7 @@ from streamlog.cluster.metadata.records import (
     SetReplicationFactor,
 )
 from streamlog.cluster.metadata.relocation import Relocation
-from streamlog.cluster.metadata.state import NodeCondition, Topic
+from streamlog.cluster.metadata.state import MetadataState, NodeCondition, Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model.cluster_version import KAFKA
 from streamlog.model.errors import Reason, StreamlogError
@@ -327,6 +327,17 @@ class Operations:
         )
         await self.wait_until_applied(executed.metadata_offset)
         return executed
+
+    async def current_metadata(self) -> MetadataState:
+        """Return metadata that has every change that was committed before the call.
+
+        Raises StreamlogError: METADATA_*.
+        """
+        # Any command would do that the controllers confirm and that changes nothing.
+        executed = await self._change(RaiseClusterVersion(0, True, self._request_id()))
+        if self._view.state is None or self._view.metadata_offset < executed.metadata_offset:
+            raise StreamlogError(Reason.METADATA_UNAVAILABLE, "this node's metadata is behind")
+        return self._view.state
 
     async def wait_until_applied(self, offset: Position) -> None:
         """Wait for this node's view to reach `offset`, so that callers see their own changes.

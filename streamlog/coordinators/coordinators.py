@@ -18,6 +18,8 @@ from replication.types import GroupId
 from streamlog.cluster.cluster import Cluster
 from streamlog.coordinators.coordinator import Coordinator
 from streamlog.coordinators.internal_topic import InternalTopic
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.partition import Partition
 
 CoordinatorT = TypeVar("CoordinatorT", bound=Coordinator[Any, Any, Any, Any])
 
@@ -67,6 +69,13 @@ class Coordinators(ABC, Generic[CoordinatorT]):
     def coordinator(self, group_id: GroupId) -> CoordinatorT | None:
         """Return the coordinator of a partition, or None if this node has none."""
         return self._coordinators.get(group_id)
+
+    def on(self, partition: Partition) -> CoordinatorT:
+        """Return the coordinator that runs on a local replica. Raises LEADER_NOT_AVAILABLE."""
+        found = self.coordinator(partition.creation.group_id)
+        if found is None or found.group is not partition.group:
+            raise unavailable("the coordinator is being started")
+        return found
 
     def coordinators(self) -> list[CoordinatorT]:
         """Return all coordinators on this node, sorted by Raft group id."""

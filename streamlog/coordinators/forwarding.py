@@ -14,7 +14,7 @@ from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.cluster_version import QUEUES, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.partitions.leader_calls import LeaderCalls, ResponseT, unavailable
+from streamlog.partitions.leader_calls import LeaderCalls, ResponseT
 from streamlog.partitions.partition import Partition
 from streamlog.queues.v1.owner_pb2 import Owner
 
@@ -73,7 +73,4 @@ class Forwarding(Generic[CoordinatorT]):
         return await self._calls.call(to, method, request, answer, owner)
 
     def _coordinator(self, partition: Partition) -> CoordinatorT:
-        found = self._coordinators.coordinator(partition.group.creation.group_id)
-        if found is None or found.group is not partition.group:
-            raise unavailable("the coordinator is being started")
-        return found
+        return self._coordinators.on(partition)

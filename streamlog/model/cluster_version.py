@@ -19,7 +19,7 @@ previous release.
 | 10 | the schema registry, and ACLs on subjects (ADR 59) |
 | 11 | transactions, and ACLs on transactional ids (ADR 58) |
 | 12 | topics that validate records against the schema registry (ADR 60) |
-| 13 | restoring backups (ADR 61) |
+| 13 | backups (ADR 61) |
 
 A new cluster starts with the newest version that its first node supports.
 """

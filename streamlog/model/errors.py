@@ -174,6 +174,12 @@ class Reason(Enum):
         " this error as success.",
         metadata=("topic", "topic_id"),
     )
+    RESTORE_IN_PROGRESS = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The topic is being restored from a backup, and takes no records until that has finished.",
+        "Wait for `streamlog backup restore`. If it was interrupted, run it again.",
+        metadata=("topic",),
+    )
     INTERNAL_TOPIC = ReasonInfo(
         INVALID_ARGUMENT,
         "Names that begin with `__` are reserved for internal topics. Users cannot create,"

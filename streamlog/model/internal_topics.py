@@ -13,6 +13,8 @@ from streamlog.model.errors import Reason, StreamlogError
 INTERNAL_PREFIX: Final = "__"
 CONSUMER_OFFSETS: Final = "__consumer_offsets"
 """The topic that holds the logs of the consumer groups' coordinators."""
+ERASURES: Final = "__erasures"
+"""The topic that holds the list of erasures, for backups."""
 QUEUES: Final = "__queues"
 """The topic that holds the logs of the queues' coordinators."""
 SCHEDULES: Final = "__schedules"

@@ -312,6 +312,8 @@ class Node:
         await parts.registry.start()
         undo.push_async_callback(parts.transactions.stop)
         await parts.transactions.start()
+        undo.push_async_callback(parts.erasures.stop)
+        await parts.erasures.start()
         undo.push_async_callback(parts.access.stop)
         await parts.access.start()
         if kafka := [each for each in self.settings.now.listeners if each.is_kafka]:

@@ -19,6 +19,7 @@ from replication.transport.identity import NodeIdentity as TransportIdentity
 from replication.types import GroupCreation
 from streamlog.access.access import Access
 from streamlog.access.ports import AccessPorts
+from streamlog.backup.erasures import ErasureList
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.discovery import Claims
 from streamlog.cluster.metadata_replica import KIND as METADATA_KIND
@@ -60,6 +61,7 @@ class NodeParts:
     queues: Queues
     registry: Registry
     transactions: Transactions
+    erasures: ErasureList
     native: NativeApi
 
     def services(self) -> Sequence[Service]:
@@ -188,6 +190,7 @@ class NodeParts:
         queues = Queues(settings, ports, clock, cluster, raft, codec, data)
         transactions = Transactions(settings, cluster, raft, codec, clock, data, consumer_groups)
         registry = Registry(settings, cluster, raft, codec, clock, ports.worker)
+        erasures = ErasureList(settings, cluster, raft, codec, clock)
         native = NativeApi(
             settings,
             ports,
@@ -200,6 +203,7 @@ class NodeParts:
             queues=queues,
             registry=registry,
             transactions=transactions,
+            erasures=erasures,
             login=access.logins.serve,
             problems=problems,
         )
@@ -214,5 +218,6 @@ class NodeParts:
             queues,
             registry,
             transactions,
+            erasures,
             native,
         )

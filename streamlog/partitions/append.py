@@ -70,8 +70,14 @@ _Unsettled = tuple[PendingAppend, BatchDraft, float]
 
 
 def writable_config(topic: Topic) -> TopicConfig:
-    """Return the settings of a topic that takes records. Raises StreamlogError if it is internal."""
+    """Return the settings of a topic that takes records. Raises StreamlogError for any other."""
     check_not_internal(topic.name)
+    if topic.config.restore_in_progress:
+        raise StreamlogError(
+            Reason.RESTORE_IN_PROGRESS,
+            f"topic {topic.name!r} cannot be changed until `streamlog backup restore` has finished it",
+            {"topic": topic.name},
+        )
     return topic.config
 
 

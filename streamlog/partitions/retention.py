@@ -131,7 +131,7 @@ class Retention:
             age_ms = max(age_ms, config.deduplication_window_ms)
         policy = RetentionPolicy(age_ms, config.effective_retention_bytes)
         extents = await log.records.extents(policy, now_ms)
-        if not extents or not group.established:
+        if not extents or not group.established or config.restore_in_progress:
             return
         start = min(Position(retained_from(extents, 0, policy, now_ms)), group.commit_end)
         if start > max(group.start, log.start.end) or (

@@ -23,7 +23,7 @@ from streamlog.model.subjects import (
 )
 from streamlog.registry import lookups
 from streamlog.registry.state import Content, Entry, State, Version
-from streamlog.registry.v1.registry_pb2 import RegistryChange, StoredConfig
+from streamlog.registry.v1.registry_pb2 import RegistryChange, RegistrySnapshot, StoredConfig
 from streamlog.v1 import schema_service_pb2 as pb
 
 _READ_ONLY: Final = (pb.SUBJECT_MODE_READONLY, pb.SUBJECT_MODE_READONLY_OVERRIDE)
@@ -148,6 +148,55 @@ def configure(
     if not previous.ByteSize() and subject != ALL_SUBJECTS:
         _check_room(state, user, ENTRY_BYTES)
     return Decision((RegistryChange(config_stored=stored),), response)
+
+
+def restore(piece: RegistrySnapshot, state: State) -> Decision[RegistryChange]:
+    """Add what the registry lacks of a piece of a backup, whatever the modes of its subjects are.
+
+    A piece has at most one schema, with its versions. Raises StreamlogError if it contradicts the state.
+    """
+    entries, versions = list(map(Entry.of, piece.schemas)), list(map(Version.of, piece.versions))
+    used = list(dict.fromkeys(each.schema_id for each in versions))
+    if len(entries) > 1 or used != [each.schema_id for each in entries]:
+        raise StreamlogError(
+            Reason.INVALID_REQUEST, "a piece must have one schema and its versions"
+        )
+    if conflict := conflict_of(piece, state):
+        raise StreamlogError(Reason.INVALID_REQUEST, conflict)
+    records = []
+    for entry in entries:
+        if state.schemas.get(entry.schema_id) is None:
+            for each in entry.content.references:
+                lookups.version_of(state, each.subject, each.version, include_deleted=True)
+            _check_room(state, entry.user, entry.content.size_bytes() + ENTRY_BYTES * len(versions))
+            records.append(RegistryChange(schema_added=entry.stored()))
+    new = (each for each in versions if state.versions.get(each[:2]) is None)
+    records += (RegistryChange(version_stored=each.stored()) for each in new)
+    records += (
+        RegistryChange(config_stored=each)
+        for each in piece.configs
+        if state.configs.get(each.subject) is None
+    )
+    if (last := piece.last_schema_id) > max([state.last_schema_id, *used]):
+        # Records may still name a deleted schema, so its id must not be given to another.
+        records += (
+            RegistryChange(schema_added={"schema_id": last}),
+            RegistryChange(schema_removed=last),
+        )
+    return Decision(tuple(records), None)
+
+
+def conflict_of(saved: RegistrySnapshot, state: State) -> str:
+    """Return why the registry cannot take these schemas and versions of a backup, or ""."""
+    for entry in map(Entry.of, saved.schemas):
+        if (present := state.schemas.get(entry.schema_id)) and present.content != entry.content:
+            return f"the registry has another schema with the id {entry.schema_id}"
+    for version in map(Version.of, saved.versions):
+        if (known := state.versions.get(version[:2])) and known.schema_id != version.schema_id:
+            return (
+                f"the registry has another version {version.number} of subject {version.subject!r}"
+            )
+    return ""
 
 
 def check_mode(state: State, subject: str, action: str, *allowed: pb.SubjectMode) -> None:

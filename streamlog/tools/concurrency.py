@@ -13,12 +13,12 @@ ResultT = TypeVar("ResultT")
 
 
 async def for_each(
-    items: Iterable[ItemT], work: Callable[[ItemT], Awaitable[ResultT]]
+    items: Iterable[ItemT], work: Callable[[ItemT], Awaitable[ResultT]], at_once: int = AT_ONCE
 ) -> dict[ItemT, ResultT]:
     """Return the result of `work` for each item. The first error cancels the rest and is raised
     unwrapped.
     """
-    room = asyncio.Semaphore(AT_ONCE)
+    room = asyncio.Semaphore(at_once)
 
     async def one(item: ItemT) -> ResultT:
         async with room:

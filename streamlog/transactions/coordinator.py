@@ -22,6 +22,7 @@ from replication.log import EntryCodec
 from streamlog.coordinators.coordinator import Coordinator
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.transactions import machine
 from streamlog.transactions.machine import (
     Add,
@@ -34,6 +35,7 @@ from streamlog.transactions.machine import (
     ProducerIdNeeded,
     TransactionMachine,
 )
+from streamlog.transactions.pause import CommitPause
 from streamlog.transactions.state import Entry, Phase, Producer, Record, State
 
 MARKER_WAIT_S: Final = 2.0
@@ -78,6 +80,7 @@ class _Leading:
         self.active: dict[str, _Active] = {}
         self.connected_ms: dict[str, float] = {}
         """For each id, when its newest connection that added to a transaction was opened."""
+        self.pause = CommitPause()
         self._expire = expire
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
@@ -85,6 +88,7 @@ class _Leading:
 
     def end(self, reason: Exception) -> None:
         del reason
+        self.pause.end()
         for each in self.active.values():
             each.finish()
 
@@ -226,6 +230,33 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         names = self._lead.active if self._lead is not None else ()
         return [entry for name in names if (entry := self.state.get(name)) is not None]
 
+    # Requests of backups.
+
+    def pause_commits(self, cut_id: int) -> None:
+        """Make further commits wait until `resume_commits`, or for a few seconds at most."""
+        self.leading().pause.begin(cut_id)
+
+    async def finish_commits(self) -> None:
+        """Return once all commits that were accepted before the call have their markers stored."""
+        leading = self.leading()
+        # This command changes nothing, but it is decided after those that are queued.
+        await self._run(Complete("", self._now_ms(), 0))
+        for entry in self.active():
+            if entry.phase is Phase.COMMITTING:
+                await self._require_marked(entry.transactional_id)
+        if self.leading() is not leading:
+            raise self.not_leader()
+
+    async def resume_commits(self, cut_id: int) -> None:
+        """End a pause, and raise if any leader may have accepted a commit during it."""
+        leading = self.leading()
+        if leading.pause.cut_id != cut_id:
+            raise unavailable("a transaction coordinator could not stay paused for the whole cut")
+        leading.pause.end()
+        await self.read(lambda _: None)
+        if self.leading() is not leading:
+            raise self.not_leader()
+
     # Hooks of Coordinator.
 
     def begin(self) -> _Leading:
@@ -314,6 +345,8 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
 
     async def _run(self, command: Command) -> object:
         """Execute a command. A majority confirms every answer, including a refusal."""
+        if isinstance(command, End) and command.commit:
+            await self.leading().pause.wait()
         try:
             return await self.execute(command)
         except ProducerIdNeeded:

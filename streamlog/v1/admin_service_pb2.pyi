@@ -118,20 +118,22 @@ class ListTopicsRequest(_message.Message):
     def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
 
 class TopicSummary(_message.Message):
-    __slots__ = ("name", "topic_id", "partition_count", "replication_factor", "key_schema_validation", "value_schema_validation")
+    __slots__ = ("name", "topic_id", "partition_count", "replication_factor", "key_schema_validation", "value_schema_validation", "restore_in_progress")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
     KEY_SCHEMA_VALIDATION_FIELD_NUMBER: _ClassVar[int]
     VALUE_SCHEMA_VALIDATION_FIELD_NUMBER: _ClassVar[int]
+    RESTORE_IN_PROGRESS_FIELD_NUMBER: _ClassVar[int]
     name: str
     topic_id: int
     partition_count: int
     replication_factor: int
     key_schema_validation: str
     value_schema_validation: str
-    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ..., key_schema_validation: _Optional[str] = ..., value_schema_validation: _Optional[str] = ...) -> None: ...
+    restore_in_progress: bool
+    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ..., key_schema_validation: _Optional[str] = ..., value_schema_validation: _Optional[str] = ..., restore_in_progress: bool = ...) -> None: ...
 
 class ListTopicsResponse(_message.Message):
     __slots__ = ("topics", "next_page_token")

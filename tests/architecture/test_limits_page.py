@@ -10,6 +10,7 @@ from streamlog.access import control, login
 from streamlog.adapters.grpc import connection_limits
 from streamlog.adapters.grpc import options as grpc_options
 from streamlog.adapters.http import operations_server
+from streamlog.backup import cuts, erasures
 from streamlog.cli.node import dev
 from streamlog.client.produce import record_encoder
 from streamlog.cluster import drain, group_members
@@ -46,7 +47,7 @@ from streamlog.storage.segments import log_state
 from streamlog.tools.outbox import table
 from streamlog.tools.record_formats import input_lines
 from streamlog.transactions import machine as transaction_machine
-from streamlog.transactions import transactions
+from streamlog.transactions import pause, transactions
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "limits.md"
 SETTINGS = {**node.NODE_SETTINGS, **topic.TOPIC_SETTINGS, **queue.QUEUE_SETTINGS}
@@ -184,6 +185,10 @@ CONSTANTS = {
     "Problems that a compatibility check reports": formats.PROBLEMS_MAX,
     "Steps of reading or writing one payload": formats.PAYLOAD_STEPS_MAX,
     "Steps of reading for each byte of a payload": formats.PAYLOAD_STEPS_PER_BYTE,
+    "The pause of transactions' commits": pause.PAUSE_S_MAX * SECOND,
+    "Patterns of excluded topics": cuts.PATTERNS_MAX,
+    "Entries in the list of erasures": erasures.ENTRIES_MAX,
+    "Size of that list": erasures.BYTES_MAX,
     "Size of a line": input_lines.LINE_BYTES_MAX,
     "Size of a row": table.ROW_BYTES_MAX,
     "Nodes of `streamlog dev`": dev.NODES_MAX,

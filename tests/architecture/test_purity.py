@@ -46,6 +46,8 @@ NODE_PACKAGES = (
     "streamlog/protocols",
     "streamlog/queues",
     "streamlog/registry",
+    "streamlog/transactions",
+    "streamlog/backup",
     "streamlog/node",
 )
 """What the simulator runs: asyncio is allowed, the world is not."""

@@ -68,6 +68,9 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "TrimPartitions": ("DELETE topic orders", {"trims": [ORDERS]}),
     "EraseKeys": ("DELETE topic orders", {**ERASURE, "partitions": [0], "keys": [b"key"]}),
     "DescribeErasure": (SEE, {**ERASURE, "orders": [{}]}),
+    **dict.fromkeys(("TakeCut", "ReadCut", "RestoreState"), (ALTER, {})),
+    "ReadFrames": (f"{ALTER}, {READ}", ORDERS),
+    "RestoreFrames": (f"{ALTER}, {WRITE}", ORDERS),
     "FindCoordinator": (SEE_GROUP, GROUP),
     "Membership": (
         f"READ group joined, {READ}",
@@ -152,6 +155,8 @@ OF_THE_HANDLER = {
     "ResolveDeadLetters": "INVALID_REQUEST",
     "StageOffsets": "PRODUCER_FENCED",
     "EndTransaction": "PRODUCER_FENCED",
+    "ReadCut": "LEADER_NOT_AVAILABLE",
+    "RestoreFrames": "INVALID_REQUEST",
     "RemoveNode": "NODE_IN_USE",
     "ForceRecoverPartition": "RECOVERY_REFUSED",
     "ForceRecoverMetadata": "RECOVERY_REFUSED",

@@ -210,6 +210,7 @@ class TopicListing:
         replication_factor: The number of replicas per partition.
         key_schema_validation: Its setting `key.schema.validation`, or "" if an older node answered.
         value_schema_validation: Its setting `value.schema.validation`, or "" likewise.
+        restore_in_progress: Whether a restore from a backup has yet to finish the topic.
     """
 
     name: str
@@ -218,6 +219,7 @@ class TopicListing:
     replication_factor: int
     key_schema_validation: str = ""
     value_schema_validation: str = ""
+    restore_in_progress: bool = False
 
 
 @dataclass(frozen=True, slots=True)

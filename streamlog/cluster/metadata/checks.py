@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from streamlog.model.cluster_version import COMPACTION, SCHEMA_VALIDATION, version_needed
+from streamlog.model.cluster_version import COMPACTION, RESTORE, SCHEMA_VALIDATION, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.kafka_topic import (
     CLEANER_SETTINGS,
@@ -20,6 +20,8 @@ from streamlog.model.settings.topic import (
     MAX_LAG,
     MIN_LAG,
     POLICY,
+    RESTORE_ID,
+    RESTORE_IN_PROGRESS,
     TOPIC_SETTINGS,
     VALUE_VALIDATION,
     TopicConfig,
@@ -42,6 +44,8 @@ _VERSIONS_NEEDED = {
     "merge.batches": COMPACTION,
     KEY_VALIDATION: SCHEMA_VALIDATION,
     VALUE_VALIDATION: SCHEMA_VALIDATION,
+    RESTORE_ID: RESTORE,
+    RESTORE_IN_PROGRESS: RESTORE,
 }
 """The cluster version that a topic needs to give each of these settings another value than its default."""
 

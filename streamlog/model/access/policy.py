@@ -31,7 +31,7 @@ from streamlog.model.access.entries import (
     RoleMember,
     User,
 )
-from streamlog.model.internal_topics import SCHEDULES, SCHEMAS
+from streamlog.model.internal_topics import ERASURES, SCHEDULES, SCHEMAS
 
 _IMPLY_DESCRIBE: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)
 _READ_TOPIC: Final = (Operation.READ, ResourceType.TOPIC)
@@ -126,7 +126,9 @@ class Policy:
         """
         allowing = None
         # These hold records of all topics and all subjects, so a wildcard would bypass their ACLs.
-        by_name_only = name in (SCHEDULES, SCHEMAS) and (operation, resource_type) == _READ_TOPIC
+        by_name_only = (
+            name in (ERASURES, SCHEDULES, SCHEMAS) and (operation, resource_type) == _READ_TOPIC
+        )
         for principal in principals:
             acls = self._acls.get((principal, resource_type))
             for acl in acls.about(name, prefixed) if acls else ():

@@ -212,6 +212,14 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "CheckAccess": _DESCRIBE_CLUSTER,
         "AlterAccess": _ALTER_CLUSTER,
     },
+    # A backup has the keys of all users. Whoever may alter the cluster can replace those anyway.
+    "streamlog.backup.v1.BackupService": {
+        "TakeCut": _ALTER_CLUSTER,
+        "ReadCut": Rule(_ALTER_CLUSTER.needs),
+        "ReadFrames": Rule(_ALTER_CLUSTER.needs, _topic(_READ), Usage.FETCH),
+        "RestoreFrames": Rule(_ALTER_CLUSTER.needs, _topic(Operation.WRITE), Usage.PRODUCE),
+        "RestoreState": _ALTER_CLUSTER,
+    },
     "grpc.health.v1.Health": {"Check": _ANYBODY, "Watch": _ANY_USER},
     "grpc.reflection.v1.ServerReflection": {"ServerReflectionInfo": _ANY_USER},
     "grpc.reflection.v1alpha.ServerReflection": {"ServerReflectionInfo": _ANY_USER},

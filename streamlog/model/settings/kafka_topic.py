@@ -36,6 +36,7 @@ from streamlog.model.settings.topic import (
     MAX_LAG,
     MIN_LAG,
     POLICY,
+    RESTORE_SETTINGS,
     TOPIC_SETTINGS,
     UNLIMITED,
     VALUE_VALIDATION,
@@ -71,7 +72,13 @@ _RENAMED: Final = {
     "max.batch.bytes": "max.message.bytes",
     "compression.level": "compression.zstd.level",
 }
-_NATIVE_ONLY: Final = ("deduplication.window.ms", "merge.batches", KEY_VALIDATION, VALUE_VALIDATION)
+_NATIVE_ONLY: Final = (
+    "deduplication.window.ms",
+    "merge.batches",
+    KEY_VALIDATION,
+    VALUE_VALIDATION,
+    *RESTORE_SETTINGS,
+)
 """The settings that are hidden from Kafka's clients. Kafka has nothing like them, so tools that
 copy settings to Kafka would fail on these keys.
 """

@@ -32,6 +32,10 @@ MIN_LAG: Final = "min.compaction.lag.ms"
 MAX_LAG: Final = "max.compaction.lag.ms"
 KEY_VALIDATION: Final = "key.schema.validation"
 VALUE_VALIDATION: Final = "value.schema.validation"
+RESTORE_ID: Final = "restore.id"
+RESTORE_IN_PROGRESS: Final = "restore.in.progress"
+RESTORE_SETTINGS: Final = (RESTORE_ID, RESTORE_IN_PROGRESS)
+"""These hold the state of a restore, so tools that copy or declare settings leave them out."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +163,16 @@ class TopicConfig:
         ChoiceSetting("none", ("none", "id", "payload")),
         "Which keys the topic refuses. It works like value.schema.validation, with the subject"
         " TOPIC-key.",
+    )
+    restore_id: int = setting(
+        IntegerSetting(0, 0, 2**53),
+        "Identifies the backup that the topic was restored from, so that an interrupted restore can"
+        " continue. The command `streamlog backup restore` sets it.",
+    )
+    restore_in_progress: bool = setting(
+        BooleanSetting(False),
+        "Whether `streamlog backup restore` has yet to finish the topic. Until then, the topic refuses"
+        " producers, and neither retention nor compaction removes any of its records.",
     )
 
     def __post_init__(self) -> None:

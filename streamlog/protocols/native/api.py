@@ -9,6 +9,10 @@ from replication.group import GroupHost
 from replication.intervals import run_rounds
 from replication.ports import Ports, StreamHandler
 from replication.tasks import TaskOwner
+from streamlog.backup.cuts import Cuts
+from streamlog.backup.erasures import ErasureList, ErasureRecorder
+from streamlog.backup.restoring import StateRestorer
+from streamlog.backup.service import BackupService
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.problems import NodeProblems
 from streamlog.groups.groups import Groups
@@ -58,6 +62,7 @@ class NativeApi:
         queues: Queues,
         registry: Registry,
         transactions: Transactions,
+        erasures: ErasureList,
         login: StreamHandler,
         problems: NodeProblems,
     ) -> None:
@@ -75,7 +80,10 @@ class NativeApi:
         )
         produce = ProduceService(settings, data, clock, transactions.writes)
         fetch = FetchService(data, lambda: store.appended_bytes)
-        erasure = ErasureService(settings, ports, view, metadata, data, store, queues.evict_topic)
+        recorder = ErasureRecorder(view, data.leader_calls, erasures, clock)
+        erasure = ErasureService(
+            settings, ports, view, metadata, data, store, queues.evict_topic, recorder
+        )
         log = log_service(
             handlers, settings, cluster, data.partitions, metadata, produce, fetch, erasure
         )
@@ -103,6 +111,9 @@ class NativeApi:
         self.records = RecordService(
             settings, replace(ports, clock=clock), [log, admin], view, validator
         )
+        sources = consumer_groups, queues.coordinators, queues.schedules, registry, erasures
+        cuts = Cuts(cluster, data.leader_calls, clock, ports.random, transactions, sources)
+        restorer = StateRestorer(cluster, data.leader_calls, consumer_groups, queues, registry)
         self.services = [
             log,
             admin,
@@ -117,6 +128,7 @@ class NativeApi:
             TransactionAdminService(view, data, transactions, consumer_groups, clock).service(
                 handlers
             ),
+            BackupService(view, data.partitions, ports.worker, cuts, restorer).service(handlers),
             *data.services(handlers),
         ]
 

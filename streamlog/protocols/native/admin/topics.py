@@ -83,6 +83,7 @@ class TopicService:
                     replication_factor=len(topic.partitions[0].replicas),
                     key_schema_validation=topic.config.key_schema_validation,
                     value_schema_validation=topic.config.value_schema_validation,
+                    restore_in_progress=topic.config.restore_in_progress,
                 )
                 for topic in page
             ],

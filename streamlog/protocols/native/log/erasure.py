@@ -19,12 +19,14 @@ from typing import Final
 from replication.ports import Call, Ports
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import Position
+from streamlog.backup.erasures import ErasureRecorder
 from streamlog.cluster.view import ClusterView
 from streamlog.model.cluster_version import COMPACTION, version_needed
 from streamlog.model.erasure import keys_problem
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.append import writable_config
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.per_partition import QUESTIONS_MAX, answered_by_leader, each_in_order
@@ -52,11 +54,12 @@ class ErasureService:
         data: DataPlane,
         store: NodeStore,
         evict_from_queues: Callable[[int], None],
+        recorder: ErasureRecorder,
     ) -> None:
         """`evict_from_queues` drops the records of a topic id that queues hold in memory."""
         self._settings, self._random, self._view = settings, ports.random, view
         self._metadata, self._data, self._store = metadata, data, store
-        self._evict_from_queues = evict_from_queues
+        self._evict_from_queues, self._recorder = evict_from_queues, recorder
 
     async def erase(self, call: Call, request: pb.EraseKeysRequest) -> pb.EraseKeysResponse:
         """Order the erasure in each partition independently.
@@ -69,7 +72,10 @@ class ErasureService:
         if (version := self._view.state.cluster_version) < COMPACTION:
             refusal = version_needed("erasures", COMPACTION, version)
             raise StreamlogError(Reason.UNSUPPORTED_VERSION, refusal)
-        keys = list(request.keys)
+        writable_config(
+            self._metadata.find_topic(request.topic)
+        )  # A restore would add the keys again.
+        keys, before_offsets = list(request.keys), dict[int, int]()
         if (problem := keys_problem(keys)) is not None:
             raise StreamlogError(Reason.INVALID_REQUEST, problem, {"field": "keys"})
         if len(set(request.partitions)) < len(request.partitions):
@@ -83,13 +89,14 @@ class ErasureService:
                 result.recovery_epoch = recovery_epoch_of(partition.group.term)
                 position = await partition.orders.erase(keys, self._salt())
             result.position = position
+            before_offsets[partition.number] = partition.creation.offset_at(position)
             _LOG.info(
                 "erasure_ordered",
                 extra={
                     "topic": request.topic,
                     "partition": partition.number,
                     "keys": len(keys),
-                    "before": partition.creation.offset_at(position),
+                    "before": before_offsets[partition.number],
                 },
             )
 
@@ -98,6 +105,7 @@ class ErasureService:
             return await answered_by_leader(self._data.partitions.for_call(call), blank, fill)
 
         results = await each_in_order("partitions", request.partitions, one)
+        await self._recorder.record(request.topic, request.topic_id, keys, before_offsets)
         return pb.EraseKeysResponse(results=results, partition_count=partition_count)
 
     async def describe(self, request: pb.DescribeErasureRequest) -> pb.DescribeErasureResponse:

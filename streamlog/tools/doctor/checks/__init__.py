@@ -19,6 +19,7 @@ from streamlog.tools.doctor.checks import (
     nodes,
     partitions,
     queues,
+    restores,
     schemas,
     security,
     transactions,
@@ -95,6 +96,8 @@ CHECKS: Final = (
           "At the limit, no transaction can begin in the partition."),
     Check(_WARNING, security.certificate_expiring,
           "Once the certificate has expired, new connections to the node fail."),
+    Check(_WARNING, restores.restore_unfinished,
+          "The topic may lack records, refuses producers, and is left out of backups."),
     Check(_WARNING, schemas.subject_missing,
           "The topic refuses every record whose value is not null or, if the subject is for keys,"
           " whose key is not null."),

@@ -1,0 +1,185 @@
+"""Reads the stored batches of a partition for a backup, and appends them again in a restore.
+
+A restored batch keeps its offsets, timestamps, format and payload. It loses its producer, because the
+cluster will give the same producer ids to others, whose batches would then pass for retries.
+
+The functions run at the partition's leader. They raise StreamlogError, a ReplicationError or
+TimeoutError.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from replication.errors import OffsetOutOfRange
+from replication.ports import Worker
+from replication.raft.recovery_epochs import recovery_epoch_of
+from replication.types import Offset, Position
+from streamlog.backup.v1 import backup_service_pb2 as pb
+from streamlog.backup.v1.leaders_pb2 import BoundsRequest
+from streamlog.backup.v1.state_pb2 import Bounds
+from streamlog.model import batch as format_
+from streamlog.model.batch import BatchDraft, BatchHeader, CorruptFrame
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.record_set import MalformedPayload
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.partition import Partition
+from streamlog.storage.history.rewriter import SPAN_MAX
+from streamlog.storage.history.sieve import Rules
+from streamlog.storage.segments.transactions import Aborted, Transactions
+
+READ_BYTES: Final = 1 << 20
+FRAMES_MAX: Final = 500
+"""The frames in one RestoreFrames call. They are proposed together, on the event loop."""
+OFFSET_MAX: Final = 1 << 50
+_KEPT_FLAGS: Final = (
+    format_.VERSION_MASK | format_.CODEC_MASK | format_.APPEND_TIME | format_.HAS_EXPIRY
+)
+_EMPTY_FLAGS: Final = format_.FORMAT_VERSION | format_.CODEC_NONE << format_.CODEC_SHIFT
+
+
+async def bounds_of(partition: Partition, request: BoundsRequest) -> Bounds:
+    """Return the partition's committed range, and the transactions that are open in it."""
+    if not request.is_probe:
+        await partition.last_offset()
+    bounds = Bounds(
+        start=partition.first_offset(),
+        end=partition.readable_end,
+        end_position=partition.group.commit_end,
+        recovery_epoch=recovery_epoch_of(partition.group.term),
+        has_transactions=partition.log.records.transactions is not None,
+        size_bytes=partition.log.size_bytes,
+    )
+    for each in partition.transactions.table().open.values():
+        if (first := partition.creation.offset_at(each.position)) < bounds.end:
+            bounds.unfinished.add(
+                producer_id=each.producer_id, position=each.position, first_offset=first
+            )
+    return bounds
+
+
+async def read(
+    request: pb.ReadFramesRequest, partition: Partition, answer: pb.ReadFramesResponse
+) -> None:
+    """Fill in the frames from an offset on, with only the records that were committed at the cut."""
+    bounds, offset, records = request.bounds, Offset(request.offset), partition.log.records
+    if recovery_epoch_of(partition.group.term) > bounds.recovery_epoch:
+        return
+    is_current = recovery_epoch_of(partition.group.term) == bounds.recovery_epoch
+    if not is_current or partition.group.commit_end < bounds.end_position:
+        raise unavailable(f"this leader of partition {partition.number} is behind the cut")
+    if offset < partition.first_offset() or offset >= partition.readable_end:
+        return
+    table = partition.transactions.table()
+    # An abort marker that the cut saw may have been truncated, so what is open now is hidden too.
+    begins = {each.producer_id: int(each.position) for each in table.open.values()}
+    begins |= {each.producer_id: each.position for each in bounds.unfinished}
+    end = Position(bounds.end_position)
+    unfinished = {key: (Aborted(end, Position(begin)),) for key, begin in begins.items()}
+    answer.compacted_below = partition.required_below
+    try:
+        frames = await partition.read(offset, READ_BYTES, uncommitted=True)
+    except OffsetOutOfRange:
+        return
+    if records is not partition.log.records:
+        raise unavailable(f"the replica of partition {partition.number} was replaced")
+    if offset < records.history.end_offset:
+        # The cleaner may have carried out the whole order, but it never passes an open transaction.
+        oldest, order = partition.transactions.table().oldest, records.last_order
+        cleaned = min(order.rewrite_below, oldest.position) if oldest else order.rewrite_below
+        answer.cleaned_below = max(
+            partition.creation.offset_at(cleaned), records.history.end_offset
+        )
+        answer.tombstones_below = order.tombstones_below
+    # A frame of the history has no position, and is never aborted.
+    if format_.read_header(frames).slot_bits == partition.creation.slot_bits:
+        frames = table.hide_aborted(frames)
+        if unfinished:
+            frames = Transactions(aborted=unfinished, aborted_end=end).hide_aborted(frames)
+    answer.frames = frames
+
+
+async def restore(
+    request: pb.RestoreFramesRequest,
+    worker: Worker,
+    partition: Partition,
+    answer: pb.RestoreFramesResponse,
+) -> None:
+    """Append the frames if they continue the log, and fill in its committed end."""
+    if frames := request.frames:
+        drafts = await worker.run(partial(_drafts_of, frames, partition.topic_id, partition.number))
+        if format_.read_header(frames).base_offset == partition.creation.offset_at(
+            partition.log.end.end
+        ):
+            await asyncio.shield(partition.group.propose(*drafts).committed)
+            answer.end = partition.readable_end
+            return
+    await partition.last_offset()
+    if (committed := partition.when_reached(partition.log.end.end)) is not None:
+        await committed
+    if request.finish:
+        await partition.trim(Offset(request.start), is_exact=True)
+        if request.has_holes:  # Lag and queues expect holes only where the cleaner has been.
+            await partition.orders.give(lambda last: replace(last, rewrite_below=last.position))
+    answer.end = partition.readable_end
+
+
+def empty_draft(span: int, topic_id: int = 0, partition: int = 0) -> BatchDraft:
+    """Return a batch that takes 1 to SPAN_MAX offsets, and has no records."""
+    draft = BatchDraft(topic_id, partition, _EMPTY_FLAGS, span - 1, 0, 0, 0, 0, b"", 0)
+    draft.payload_checksum = format_.payload_crc32c(draft, b"")
+    return draft
+
+
+def _drafts_of(frames: bytes, topic_id: int, partition: int) -> list[BatchDraft]:
+    """Check the frames as thoroughly as the cleaner would, and return the batches to append."""
+    drafts: list[BatchDraft] = []
+    checked, end, keep_all = 0, None, Rules(Offset(0))
+    try:
+        for at, header in format_.iterate_frames(frames):
+            format_.check_frame(frames, at, header)
+            _check_header(header, at, end, len(drafts))
+            if header.base_offset >= checked:
+                checked = keep_all.survives_to(frames[at:]) or 0
+            drafts.append(_draft_of(header, header.payload(frames, at), topic_id, partition))
+            end = header.end_offset
+    except (CorruptFrame, MalformedPayload) as error:
+        raise StreamlogError(Reason.INVALID_BATCH, str(error)) from None
+    return drafts
+
+
+def _check_header(header: BatchHeader, at: int, expected: int | None, count: int) -> None:
+    if expected not in (None, header.base_offset):
+        why = f"it begins at offset {header.base_offset}, and the one before it ends at {expected}"
+    elif not 1 <= header.version <= format_.NEWEST_FORMAT_VERSION or header.encrypted:
+        why = f"its format is {header.format_and_flags:#x}, which this release cannot read"
+    elif header.span > SPAN_MAX or header.end_offset > OFFSET_MAX:
+        why = f"it takes {header.span} offsets up to {header.end_offset}, and may take 2^30 up to 2^50"
+    elif count == FRAMES_MAX:
+        why = f"one call takes at most {FRAMES_MAX} frames"
+    else:
+        return
+    raise CorruptFrame(at, why)
+
+
+def _draft_of(header: BatchHeader, payload: bytes, topic_id: int, partition: int) -> BatchDraft:
+    if header.control or not header.record_count:
+        return empty_draft(header.span, topic_id, partition)
+    draft = BatchDraft(
+        topic_id=topic_id,
+        partition=partition,
+        format_and_flags=header.format_and_flags & _KEPT_FLAGS,
+        last_offset_delta=header.last_offset_delta,
+        record_count=header.record_count,
+        first_timestamp_ms=header.first_timestamp_ms,
+        max_timestamp_ms=header.max_timestamp_ms,
+        uncompressed_bytes=header.uncompressed_bytes,
+        payload=payload,
+        payload_checksum=0,
+        schema_id=header.schema_id,
+    )
+    draft.payload_checksum = format_.payload_crc32c(draft, payload)
+    return draft

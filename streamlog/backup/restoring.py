@@ -1,0 +1,119 @@
+"""Stores the offsets, queues, scheduled messages and schemas of a backup at their coordinators.
+
+Everything goes through the coordinators' ordinary records and limits. Storing a piece twice has the
+same effect as storing it once, so an interrupted restore can be repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable
+from functools import partial
+from typing import Any, Final
+
+from consumer_groups.commands import OffsetToCommit
+from consumer_groups.types import (
+    CommittedOffset,
+    GroupName,
+    PartitionNumber,
+    TopicId,
+    TopicPartition,
+)
+from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreStateResponse
+from streamlog.backup.v1.leaders_pb2 import Done
+from streamlog.backup.v1.state_pb2 import GroupOffset, State
+from streamlog.cluster.cluster import Cluster
+from streamlog.coordinators.coordinators import Coordinators
+from streamlog.coordinators.internal_topic import partition_of
+from streamlog.groups.groups import Groups
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import check_not_internal
+from streamlog.model.partitioning import PartitionId
+from streamlog.partitions.leader_calls import LeaderCalls
+from streamlog.partitions.partition import Partition
+from streamlog.queues.core.restored import restored_queue
+from streamlog.queues.queues import Queues
+from streamlog.queues.schedule import decisions
+from streamlog.queues.schedule.state import PENDING
+from streamlog.registry.coordinator import Registry
+from streamlog.registry.decisions import restore as restore_schemas
+from streamlog.serving.error_mapping import parse
+
+PIECES_MAX: Final = 1_000
+_METHOD: Final = "RestoreState"
+
+
+class StateRestorer:
+    """Forwards the pieces of a State to their coordinators, and stores those that arrive here."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        calls: LeaderCalls,
+        groups: Groups,
+        queues: Queues,
+        registry: Registry,
+    ) -> None:
+        self._cluster, self._calls = cluster, calls
+        self._groups, self._registry = groups, registry
+        self._queues, self._schedules = queues.coordinators, queues.schedules
+        calls.register(_METHOD, State, self._store)
+
+    async def restore(self, request: RestoreStateRequest) -> RestoreStateResponse:
+        """Return once all pieces are committed. Raises StreamlogError."""
+        state = parse(State, request.state)
+        if (count := sum(len(pieces) for _, pieces in state.ListFields())) > PIECES_MAX:
+            why = f"{count} pieces of state in one call, at most {PIECES_MAX} are allowed"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        topics = (await self._cluster.operations.current_metadata()).topics
+        shares: defaultdict[PartitionId, State] = defaultdict(State)
+
+        async def share_of(coordinators: Coordinators[Any], key: str) -> State:
+            topic = await coordinators.topic.ensured()
+            return shares[topic.topic_id, partition_of(key, len(topic.partitions))]
+
+        for group in state.groups:
+            (await share_of(self._groups, group.name)).groups.append(group)
+        for queue in state.queues:
+            (await share_of(self._queues, queue.head.name)).queues.append(queue)
+        for change in state.scheduled:
+            if change.topic_id not in topics:
+                raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {change.topic_id}")
+            check_not_internal(name := topics[change.topic_id].name)
+            (await share_of(self._schedules, name)).scheduled.append(change)
+        for piece in state.schemas:
+            (await share_of(self._registry, "")).schemas.append(piece)
+        for to, share in shares.items():
+            await self._calls.call(to, _METHOD, share, Done)
+        return RestoreStateResponse()
+
+    async def _store(self, partition: Partition, state: State) -> Done:
+        # A coordinator would drop what refers to a topic that it has not heard of yet.
+        await self._cluster.operations.current_metadata()
+        for queue in state.queues:
+            await self._queues.on(partition).execute(restored_queue(queue))
+        commands: list[Awaitable[object]] = []
+        for group in state.groups:
+            offsets, name = list(map(_to_commit, group.offsets)), GroupName(group.name)
+            commands.append(self._groups.on(partition).store(name, offsets, group.creator))
+        for change in state.scheduled:
+            change.added.sequence, change.added.state = 0, PENDING
+            add = partial(decisions.add, change.topic_id, change.added)
+            commands.append(self._schedules.on(partition).execute(add))
+        commands += (
+            self._registry.on(partition).execute(partial(restore_schemas, piece))
+            for piece in state.schemas
+        )
+        # The commands are decided in this order, and share their fsyncs.
+        for result in await asyncio.gather(*commands, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+        return Done()
+
+
+def _to_commit(saved: GroupOffset) -> OffsetToCommit:
+    partition = TopicPartition(TopicId(saved.topic_id), PartitionNumber(saved.partition))
+    return OffsetToCommit(
+        partition, CommittedOffset(saved.offset), saved.leader_term, saved.metadata
+    )

@@ -1,0 +1,84 @@
+"""Serves BackupService."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from google.protobuf.message import Message
+
+from replication.ports import Call, Service, UnaryHandler, Worker
+from streamlog.backup import frames
+from streamlog.backup.cuts import Cuts
+from streamlog.backup.restoring import StateRestorer
+from streamlog.backup.v1 import backup_service_pb2 as pb
+from streamlog.cluster.view import ClusterView
+from streamlog.model.cluster_version import RESTORE, version_needed
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.per_partition import answered_by_leader
+from streamlog.serving.handlers import Handlers, RequestT
+
+
+class BackupService:
+    """Answers the calls of `streamlog backup`."""
+
+    def __init__(
+        self,
+        view: ClusterView,
+        partitions: Partitions,
+        worker: Worker,
+        cuts: Cuts,
+        restorer: StateRestorer,
+    ) -> None:
+        self._view, self._partitions, self._worker = view, partitions, worker
+        self._cuts, self._restorer = cuts, restorer
+
+    def service(self, handlers: Handlers) -> Service:
+        """Return BackupService for the listeners."""
+
+        def handler(
+            kind: type[RequestT], method: Callable[[Call, RequestT], Awaitable[Message]]
+        ) -> UnaryHandler:
+            def checked(call: Call, request: RequestT) -> Awaitable[Message]:
+                assert self._view.state is not None
+                if (version := self._view.state.cluster_version) < RESTORE:
+                    why = version_needed("backups", RESTORE, version)
+                    raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
+                return method(call, request)
+
+            return handlers.with_call(kind, checked)
+
+        unary = {
+            "TakeCut": handler(pb.TakeCutRequest, lambda _, request: self._cuts.take(request)),
+            "ReadCut": handler(pb.ReadCutRequest, lambda _, request: self._cuts.read(request)),
+            "ReadFrames": handler(pb.ReadFramesRequest, self._read_frames),
+            "RestoreFrames": handler(pb.RestoreFramesRequest, self._restore_frames),
+            "RestoreState": handler(
+                pb.RestoreStateRequest, lambda _, request: self._restorer.restore(request)
+            ),
+        }
+        return Service("streamlog.backup.v1.BackupService", unary, {})
+
+    async def _read_frames(
+        self, call: Call, request: pb.ReadFramesRequest
+    ) -> pb.ReadFramesResponse:
+        blank = pb.ReadFramesResponse(topic_id=request.topic_id, partition=request.partition)
+        return await answered_by_leader(
+            self._partitions.for_call(call), blank, partial(frames.read, request)
+        )
+
+    async def _restore_frames(
+        self, call: Call, request: pb.RestoreFramesRequest
+    ) -> pb.RestoreFramesResponse:
+        async def fill(partition: Partition, answer: pb.RestoreFramesResponse) -> None:
+            topic = self._view.topic_by_id(request.topic_id)
+            # Without dense offsets, an election would take the offset of a record.
+            if topic is None or not (topic.config.restore_in_progress and topic.slot_bits):
+                why = f"the topic with the id {request.topic_id} is not being restored"
+                raise StreamlogError(Reason.INVALID_REQUEST, why)
+            await frames.restore(request, self._worker, partition, answer)
+
+        blank = pb.RestoreFramesResponse(topic_id=request.topic_id, partition=request.partition)
+        return await answered_by_leader(self._partitions.for_call(call), blank, fill)

@@ -1,0 +1,1 @@
+"""The `streamlog backup` commands. `streamlog.tools.backup` does their work."""

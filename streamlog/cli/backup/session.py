@@ -1,0 +1,117 @@
+"""Opens the backup location and the cluster for a command, and shows its progress."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from streamlog.cli.options import number_option
+from streamlog.cli.output import note, size_text
+from streamlog.cli.progress import PAUSE_S, StatusLine
+from streamlog.cli.remote import client_of
+from streamlog.cli.target import Target
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.object_store import StoreFailed
+from streamlog.tools.backup.tally import Tally
+
+if TYPE_CHECKING:
+    from streamlog.tools.backup.calls import Calls
+    from streamlog.tools.backup.repository import Repository
+
+PATIENCE_MS: Final = 60_000
+"""How long one call is retried. A backup should outlast an election or the restart of a node."""
+REPORT_S: Final = 10.0
+"""How often progress is printed when there is no terminal."""
+
+Location = Annotated[
+    str, typer.Argument(metavar="LOCATION", help="A folder, or s3://BUCKET/PREFIX.")
+]
+Number = Annotated[
+    int | None, number_option("--backup", meaning="The number of the backup. Default: the newest.")
+]
+Excluded = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--exclude",
+        metavar="PATTERN",
+        help="Leave out the topics with this name or shell pattern. You can repeat it.",
+    ),
+]
+
+
+@contextmanager
+def repository_at(location: str) -> Iterator[Repository]:
+    """Open a backup location, and turn the failures of its store into CommandFailed."""
+    from streamlog.adapters.object_stores.location import open_store
+    from streamlog.tools.backup.repository import Repository
+
+    try:
+        store = open_store(location, os.environ)
+    except ValueError as error:
+        raise CommandFailed(str(error), EXIT_USAGE) from None
+    try:
+        yield Repository(store)
+    except StoreFailed as error:
+        raise CommandFailed(str(error)) from None
+
+
+@asynccontextmanager
+async def calls_to(target: Target) -> AsyncIterator[Calls]:
+    """Connect to the cluster."""
+    from streamlog.client import ClientError
+    from streamlog.client.connections.cluster_metadata import ClusterMetadata
+    from streamlog.model.errors import UNIMPLEMENTED
+    from streamlog.tools.backup.calls import Calls
+
+    async with client_of(
+        target, request_timeout_ms=PATIENCE_MS // 2, total_timeout_ms=PATIENCE_MS
+    ) as client:
+        metadata = ClusterMetadata(**client.settings)
+        try:
+            yield Calls(metadata)
+        except ClientError as error:
+            if error.code == UNIMPLEMENTED:
+                raise CommandFailed(
+                    "the cluster's release has no backups yet; upgrade its nodes"
+                ) from error
+            if error.retriable:
+                advice = "'streamlog doctor' shows what is wrong with the cluster"
+                raise CommandFailed(f"gave up on the cluster: {error}; {advice}") from error
+            raise
+        finally:
+            await metadata.connections.close()
+
+
+@asynccontextmanager
+async def shown(tally: Tally, trouble: Callable[[], object] = lambda: None) -> AsyncIterator[None]:
+    """Show the tally during the block. `trouble` returns why the work is stalled, or None."""
+
+    async def tick(status: StatusLine) -> None:
+        reported_s = time.monotonic()
+        while True:
+            await asyncio.sleep(PAUSE_S)
+            line = tally.phase
+            if tally.total:
+                records = f"{tally.records:,} records, " if tally.records else ""
+                line += f": {tally.done / tally.total:.0%}, {records}{size_text(tally.size_bytes)}"
+            if (why := trouble()) is not None:
+                line += f"; waiting, because of {why}"
+            status.show(line)
+            if not sys.stderr.isatty() and time.monotonic() - reported_s >= REPORT_S:
+                note(line)
+                reported_s = time.monotonic()
+
+    with StatusLine() as status:
+        ticking = asyncio.create_task(tick(status))
+        try:
+            yield
+        finally:
+            ticking.cancel()
+            await asyncio.wait([ticking])

@@ -1,0 +1,54 @@
+"""Turns the state that a backup has of a queue into the change that creates the queue again."""
+
+from __future__ import annotations
+
+from copy import deepcopy
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings.queue import PRIORITIES
+from streamlog.queues.core.definition import check_queue_name, checked
+from streamlog.queues.core.state import DEAD, LEASED, READY, SENDING, Delivery, Message
+from streamlog.queues.v1.queues_pb2 import QueueChange
+
+
+def restored_queue(saved: QueueChange) -> QueueChange:
+    """Return the first change of a queue that has the saved messages, and no workers.
+
+    A message that was leased is ready again, and that delivery does not count as an attempt. Raises
+    StreamlogError if the state is not valid.
+    """
+    check_queue_name(saved.head.name)
+    checked(saved.definition)
+    _check_columns(saved)
+    change = deepcopy(saved)
+    change.head.revision = 1
+    for name in ("outbox", "reservation", "recovery_epochs"):
+        change.head.ClearField(name)
+    for resolved in change.resolved:
+        resolved.recovery_epoch = 0
+    rows = change.deliveries
+    for row, phase in enumerate(rows.phase):
+        rows.lease[row] = 0
+        if phase == LEASED:
+            rows.phase[row], rows.attempts[row] = READY, max(0, rows.attempts[row] - 1)
+            rows.until_ms[row] = rows.duration_ms[row] = 0
+        elif phase == SENDING:
+            rows.phase[row] = DEAD
+    return change
+
+
+def _check_columns(saved: QueueChange) -> None:
+    """Refuse what the replicas could not replay, because that would stop all their queues."""
+    opened, deliveries = saved.opened, saved.deliveries
+    names = Message._fields if opened.run else Message._fields[:-1]
+    if not (
+        all(len(getattr(opened, name)) == len(opened.id) for name in names)
+        and all(len(getattr(deliveries, name)) == len(deliveries.id) for name in Delivery._fields)
+        and all(len(cursor.offsets) == PRIORITIES for cursor in saved.cursors)
+        and max(opened.priority, default=0) < PRIORITIES
+        and max(deliveries.phase, default=0) <= SENDING
+        and frozenset(opened.id).issuperset(deliveries.id)
+        and not saved.deleted
+    ):
+        why = f"the saved state of queue {saved.head.name} is not consistent"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)

@@ -1,0 +1,9 @@
+"""Saves a running cluster to an object store, and restores it (ADR 61). It is a client of the cluster.
+
+- `repository` reads and writes the objects at a backup location, and `housekeeping` locks and prunes it.
+- `calls` talks to the cluster, whose side is `streamlog.backup`.
+- `saving` makes a backup, and `partition_copy` brings the copy of one partition up to a cut.
+- `verifying` checks a backup.
+- `plan` decides what a restore does, and `restoring` does it. `renumbering` gives saved state the new
+  topic ids, and `sieving` removes erased records.
+"""

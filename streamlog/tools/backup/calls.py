@@ -1,0 +1,114 @@
+"""Makes the calls that a backup or a restore sends to the cluster, and retries them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+from google.protobuf.message import Message
+
+from streamlog.backup.v1 import backup_service_pb2 as pb
+from streamlog.backup.v1.state_pb2 import State
+from streamlog.client import ClientError
+from streamlog.client.connections.backoff import RetryBudget
+from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.connections.connection import Connection
+from streamlog.client.connections.leader_calls import LeaderCalls
+from streamlog.client.errors import rejected
+from streamlog.model.errors import Reason
+
+CUT_TIMEOUT_MS: Final = 300_000
+"""A cut asks every partition, which takes a while in a large cluster."""
+CUT_RETRY_MS: Final = 250
+
+_FramesT = TypeVar("_FramesT", pb.ReadFramesResponse, pb.RestoreFramesResponse)
+_ResponseT = TypeVar("_ResponseT", bound=Message)
+
+
+@dataclass(frozen=True, slots=True)
+class Cut:
+    """A consistent moment of a cluster. `streamlog.backup.cuts` says what that means."""
+
+    cluster_id: str
+    cut_id: int
+    taken_at_ms: int
+    versions: Mapping[str, str]
+    pages: Mapping[str, list[bytes]]
+    """The serialized State of each source whose version the caller did not know."""
+
+    def state(self, *sources: str) -> State:
+        """Return the joined state of some sources."""
+        return State.FromString(
+            b"".join(page for each in sources for page in self.pages.get(each, ()))
+        )
+
+
+class Calls:
+    """A connection to one cluster. The methods raise ClientError."""
+
+    def __init__(self, metadata: ClusterMetadata) -> None:
+        self._metadata, self._leaders = metadata, LeaderCalls(metadata)
+        self.environment = metadata.environment
+        self.trouble: ClientError | None = None
+        """The reason why a cut is being retried."""
+
+    async def cut(self, excluded: Sequence[str], known: Mapping[str, str]) -> Cut:
+        """Take a cut, and read the sources that have another version than in `known`."""
+        request = pb.TakeCutRequest(excluded=excluded, known=known)
+        await self._metadata.refresh()
+        retries = RetryBudget(self.environment, self._metadata.policy.total_timeout_ms)
+        while True:
+            for connection in self._metadata.candidates():
+                began_ms = retries.remaining_ms
+                try:
+                    cut = await connection.watch.wait(self._cut_at(connection, request))
+                except ClientError as error:
+                    self.trouble = error
+                    # An attempt may have paused commits, so they get as much time again.
+                    pause_ms = max(CUT_RETRY_MS, min(began_ms - retries.remaining_ms, 5_000))
+                    if not (error.retriable and await retries.pause(pause_ms)):
+                        raise
+                else:
+                    self.trouble = None
+                    return cut
+
+    async def _cut_at(self, connection: Connection, request: pb.TakeCutRequest) -> Cut:
+        taken = await connection.unary(request, pb.TakeCutResponse, CUT_TIMEOUT_MS)
+        versions, pages = dict(sorted(taken.versions.items())), dict[str, list[bytes]]()
+        for source, version in versions.items():
+            is_complete = request.known.get(source) == version
+            while not is_complete:
+                read = pages.setdefault(source, [])
+                asked = pb.ReadCutRequest(cut_id=taken.cut_id, source=source, page=len(read))
+                answer = await connection.unary(asked, pb.ReadCutResponse, CUT_TIMEOUT_MS)
+                read.append(answer.state)
+                is_complete = answer.is_last
+        cluster_id = self._metadata.connections.cluster_id
+        return Cut(cluster_id, taken.cut_id, taken.taken_at_ms, versions, pages)
+
+    async def at_leader(
+        self,
+        topic: str,
+        request: pb.ReadFramesRequest | pb.RestoreFramesRequest,
+        response: type[_FramesT],
+    ) -> _FramesT:
+        """Send a request to the leader of its partition."""
+
+        async def ask(connection: Connection, _: object, timeout_ms: float) -> list[_FramesT]:
+            return [await connection.unary(request, response, timeout_ms)]
+
+        known = await self._metadata.topic(topic, partitions=request.partition + 1)
+        if known.topic_id > request.topic_id:
+            raise rejected(Reason.UNKNOWN_TOPIC, f"topic {topic!r} was deleted and created again")
+        partition = request.topic_id, request.partition
+        return (await self._leaders.each({partition: request}, ask))[partition]
+
+    async def at_any(
+        self, request: Message, response: type[_ResponseT], *, idempotent: bool = True
+    ) -> _ResponseT:
+        """Send a request that any node answers."""
+        wait_ms = self._metadata.policy.request_timeout_ms
+        return await self._metadata.call_any(
+            request, response, idempotent=idempotent, wait_ms=wait_ms
+        )

@@ -1,0 +1,48 @@
+"""Keeps a backup a few seconds behind the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from typing import Final, NoReturn
+
+from streamlog.client import ClientError
+from streamlog.model.object_store import StoreFailed
+from streamlog.tools.backup.housekeeping import Catalog
+from streamlog.tools.backup.saving import Saved, Saver
+
+REGULAR_S: Final = 3_600.0
+"""One backup in this time is kept like any other. The rest are interim ones."""
+PRUNE_S: Final = 300.0
+
+
+async def follow(
+    saver: Saver,
+    catalog: Catalog,
+    interval_s: float,
+    keep_ms: int | None,
+    report: Callable[[Saved | Exception], None],
+) -> NoReturn:
+    """Make backups after a regular one until the task is cancelled, and report each attempt.
+
+    An outage of the cluster or the store is waited out. Any other failure is raised.
+    """
+    now_s = asyncio.get_running_loop().time
+    began_s = regular_s = now_s()
+    pruned_s = -math.inf
+    while True:
+        await asyncio.sleep(max(began_s + interval_s - now_s(), interval_s / 5))
+        began_s = now_s()
+        try:
+            saved = await saver.save(interim=began_s - regular_s < REGULAR_S)
+            report(saved)
+            if not saved.manifest.is_interim:
+                regular_s = began_s
+            if began_s - pruned_s >= PRUNE_S:
+                pruned_s = began_s
+                await catalog.prune(keep_ms)
+        except (StoreFailed, ClientError) as error:
+            if isinstance(error, ClientError) and not error.retriable:
+                raise
+            report(error)

@@ -1,0 +1,233 @@
+"""Decides what a restore does, and refuses one that conflicts with the cluster. It does no I/O.
+
+A restore only adds. It never changes a topic, a queue, a user or a schema that the cluster has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
+from typing import Final
+
+from streamlog.backup.v1.manifest_pb2 import Manifest, SavedTopic
+from streamlog.backup.v1.state_pb2 import State
+from streamlog.cluster.metadata.stored_access import entries_from_proto
+from streamlog.model import internal_topics
+from streamlog.model.command_failure import CommandFailed
+from streamlog.model.settings.topic import RESTORE_ID, RESTORE_IN_PROGRESS, UNLIMITED, TopicConfig
+from streamlog.model.text import duration_text
+from streamlog.queues.core.definition import bound_topics, named_topics
+from streamlog.registry.decisions import conflict_of
+from streamlog.registry.state import RegistryMachine
+from streamlog.tools.backup.calls import Cut
+
+SOURCES: Final = {
+    "groups": internal_topics.CONSUMER_OFFSETS,
+    "queues": internal_topics.QUEUES,
+    "scheduled": internal_topics.SCHEDULES,
+    "schemas": internal_topics.SCHEMAS,
+    "access": "access",
+}
+"""The kinds of state that a restore can include, each with the name of its sources in a cut."""
+RETENTION_SHARE: Final = 0.1
+"""Retention by age is switched off if the backup is older than this share of a topic's retention.ms."""
+NAMED_MAX: Final = 5
+
+
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """What a user wants of a backup."""
+
+    topics: Sequence[str] = ()
+    """Names or shell patterns. If there are none, all topics are restored."""
+    excluded: Sequence[str] = ()
+    new_name: str = ""
+    kinds: Collection[str] = tuple(SOURCES)
+    replication_factor: int | None = None
+    keep_retention: bool = False
+
+
+@dataclass(slots=True)
+class PlannedTopic:
+    """A topic to create and fill."""
+
+    saved: SavedTopic
+    name: str
+    settings: dict[str, str]
+    replication_factor: int
+    topic_id: int
+    """Its id in the cluster, or 0 until it has been created."""
+
+
+@dataclass(slots=True)
+class Plan:
+    """Everything that a restore adds to a cluster."""
+
+    manifest: Manifest
+    topics: list[PlannedTopic] = field(default_factory=list)
+    state: State = field(default_factory=State)
+    """It still has the topic ids of the backup."""
+    present_ids: dict[int, int] = field(default_factory=dict)
+    """The ids in the cluster of the backup's topics that need no restoring, by their saved ids."""
+    notes: list[str] = field(default_factory=list)
+
+    @property
+    def is_resumed(self) -> bool:
+        """Whether an interrupted restore has begun this work. Ask before the plan is carried out."""
+        return any(each.topic_id for each in self.topics)
+
+
+def plan_restore(manifest: Manifest, saved: State, target: Cut, choice: Choice) -> Plan:
+    """Plan a restore. `saved` has the chosen kinds of the backup's state. Raises CommandFailed."""
+    plan, present = Plan(manifest), target.state(*target.versions)
+    _plan_topics(plan, present, target, choice)
+    _plan_groups(plan, saved, present)
+    _plan_queues(plan, saved, present)
+    ids = {each.saved.topic.topic_id for each in plan.topics}
+    plan.state.scheduled.extend(each for each in saved.scheduled if each.topic_id in ids)
+    registry = RegistryMachine().restore(
+        b"".join(each.SerializeToString() for each in present.schemas)
+    )
+    for piece in saved.schemas:
+        if conflict := conflict_of(piece, registry):
+            raise _refusal(conflict, "restore into a new cluster, or add --without schemas")
+    plan.state.schemas.extend(saved.schemas)
+    _plan_access(plan, saved, present)
+    return plan
+
+
+def _plan_topics(plan: Plan, present: State, target: Cut, choice: Choice) -> None:
+    manifest, existing = plan.manifest, {each.name: each for each in present.topics}
+    restore_id = str(manifest.cut_id % 2**53 + 1)
+    for each in (saved.topic for saved in manifest.topics):
+        if (found := existing.get(each.name)) is not None and (
+            (target.cluster_id, found.topic_id) == (manifest.cluster_id, each.topic_id)
+            or found.settings.get(RESTORE_ID) == restore_id
+        ):
+            plan.present_ids[each.topic_id] = found.topic_id
+    in_the_way, finished = [], []
+    for saved in _chosen(manifest, choice):
+        found = existing.get(name := choice.new_name or saved.topic.name)
+        # A copy under another name must not be continued with the records of another topic.
+        own_id = (
+            str((manifest.cut_id + saved.topic.topic_id) % 2**53 + 1)
+            if choice.new_name
+            else restore_id
+        )
+        if found is not None and found.settings.get(RESTORE_ID) != own_id:
+            in_the_way.append(name)
+        elif found is not None and RESTORE_IN_PROGRESS not in found.settings:
+            finished.append(name)
+        else:
+            settings = {**saved.topic.settings, RESTORE_ID: own_id, RESTORE_IN_PROGRESS: "true"}
+            factor = choice.replication_factor or saved.topic.replication_factor
+            plan.topics.append(
+                PlannedTopic(saved, name, settings, factor, found.topic_id if found else 0)
+            )
+    if taken := in_the_way + ([] if plan.is_resumed else finished):
+        advice = "delete it, leave it out with --exclude, or restore one topic under another name with --as"
+        if any(RESTORE_IN_PROGRESS in existing[name].settings for name in taken):
+            advice = "an interrupted restore of another backup has left it, so name that one with --backup, or delete it"
+        raise _refusal(f"the cluster already has the topic {_listed(taken)}", advice)
+    if not choice.keep_retention:
+        _suspend_retention(plan, target.taken_at_ms - manifest.taken_at_ms)
+
+
+def _chosen(manifest: Manifest, choice: Choice) -> list[SavedTopic]:
+    names = [each.topic.name for each in manifest.topics]
+    for pattern in (*choice.topics, *choice.excluded):
+        if not any(fnmatchcase(name, pattern) for name in names):
+            advice = (
+                f"it has {_listed(names) or 'no topics'}, and --backup chooses an earlier backup"
+            )
+            raise _refusal(f"backup {manifest.number} has no topic {pattern!r}", advice)
+    chosen = [
+        each
+        for each, name in zip(manifest.topics, names, strict=True)
+        if any(fnmatchcase(name, pattern) for pattern in choice.topics or "*")
+        and not any(fnmatchcase(name, pattern) for pattern in choice.excluded)
+    ]
+    if choice.new_name and len(chosen) != 1:
+        raise _refusal(f"--as renames one topic, and {len(chosen)} were chosen", "give one --topic")
+    return chosen
+
+
+def _suspend_retention(plan: Plan, age_ms: int) -> None:
+    for topic in plan.topics:
+        retention_ms = TopicConfig.from_stored(topic.settings).effective_retention_ms
+        if retention_ms != UNLIMITED and age_ms > RETENTION_SHARE * retention_ms:
+            topic.settings["retention.ms"] = str(UNLIMITED)
+            plan.notes.append(
+                f"topic {topic.name} gets unlimited retention, because the backup is {duration_text(age_ms)}"
+                " old and restored records would expire at once; to undo that, run 'streamlog topic"
+                f" alter {topic.name} --set retention.ms={retention_ms}'"
+            )
+
+
+def _plan_groups(plan: Plan, saved: State, present: State) -> None:
+    ids = {each.saved.topic.topic_id for each in plan.topics}
+    for group in saved.groups:
+        if offsets := [each for each in group.offsets if each.topic_id in ids]:
+            plan.state.groups.add(name=group.name, creator=group.creator, offsets=offsets)
+    active = {each.name for each in present.groups if each.has_members}
+    if busy := sorted(active.intersection(each.name for each in plan.state.groups)):
+        why = f"the consumer group {_listed(busy)} has members, which would overwrite the restored offsets"
+        raise _refusal(why, "stop its consumers, or add --without groups")
+
+
+def _plan_queues(plan: Plan, saved: State, present: State) -> None:
+    restored = {each.name for each in plan.topics}
+    absent = {
+        each.topic.name
+        for each in plan.manifest.topics
+        if each.topic.topic_id not in plan.present_ids
+    } - restored
+    in_backup = {each.topic.name for each in plan.manifest.topics}
+    existing = {each.head.name: each.head.queue_id for each in present.queues}
+    for queue in saved.queues:
+        name, reads = queue.head.name, bound_topics(queue.definition)
+        queue_id = queue.head.queue_id ^ plan.manifest.cut_id  # Old receipts must not be accepted.
+        is_stored = plan.is_resumed and existing.get(name) == queue_id
+        # A queue whose topics were excluded or deleted comes back only with the whole cluster.
+        is_wanted = not restored.isdisjoint(reads) or (
+            restored == in_backup and name not in existing
+        )
+        if is_stored or not is_wanted:
+            continue
+        if name in existing:
+            advice = "delete it to get its saved state back, or add --without queues, and it delivers all restored records"
+            raise _refusal(f"the cluster already has the queue {name}", advice)
+        if lacking := sorted(absent.intersection(named_topics(queue.definition))):
+            why = f"the queue {name} also needs the topic {_listed(lacking)}"
+            raise _refusal(why, "restore that too, or add --without queues")
+        plan.state.queues.append(queue)
+        plan.state.queues[-1].head.queue_id = queue_id
+
+
+def _plan_access(plan: Plan, saved: State, present: State) -> None:
+    """Add the missing entries. Denials come before the ACLs that allow, in case of an interruption."""
+    existing = {each.key: each for each in entries_from_proto(present.access)}
+    missing, differing = [], []
+    for message, entry in zip(saved.access, entries_from_proto(saved.access), strict=True):
+        if entry.key not in existing:
+            missing.append(message)
+        elif message.HasField("user") and existing[entry.key] != entry:
+            differing.append(message.user.name)
+    missing.sort(
+        key=lambda each: (not each.HasField("user"), not each.acl.deny, each.HasField("acl"))
+    )
+    plan.state.access.extend(missing)
+    if differing:
+        plan.notes.append(
+            f"the user {_listed(differing)} exists already, and keeps its present password"
+        )
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
+    return ", ".join(names[:NAMED_MAX]) + more
+
+
+def _refusal(why: str, advice: str) -> CommandFailed:
+    return CommandFailed(f"nothing was restored, because {why}; {advice}")

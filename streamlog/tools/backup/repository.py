@@ -1,0 +1,201 @@
+"""Reads and writes the manifests and the data at a backup location.
+
+docs/internals/formats-backup.md describes the objects.
+
+Invariants:
+- A manifest is written after all data that it lists, and never changes.
+- A manifest lists only objects that its predecessor lists, or that were written for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import Final
+
+import google_crc32c
+import zstandard
+
+from streamlog.backup.v1.manifest_pb2 import Manifest, Part
+from streamlog.backup.v1.state_pb2 import State
+from streamlog.client.transport import Environment
+from streamlog.model.command_failure import CommandFailed
+from streamlog.model.object_store import ObjectExists, ObjectMissing, ObjectStore
+
+FORMAT_VERSION: Final = 1
+MANIFESTS, DATA, UNFINISHED = "backups", "data", "unfinished"
+PACKED_BYTES_MAX: Final = 1 << 20
+"""Smaller parts share an object, because a store charges for each request."""
+PACK_BYTES: Final = 4 << 20
+_MAGIC: Final = b"streamlog backup\n"
+
+
+class Damaged(CommandFailed):
+    """An object of a backup is missing, or does not have the content that was written."""
+
+
+def manifest_name(number: int) -> str:
+    """Return the name of a backup's manifest."""
+    return f"{MANIFESTS}/{number:012}"
+
+
+def object_name(part: Part) -> str:
+    """Return the name of the data object that has the part."""
+    return f"{DATA}/{part.backup:012}-{part.object_id:016x}"
+
+
+def parts_of(manifest: Manifest) -> Iterator[tuple[Part, str]]:
+    """Yield every part of a backup, with a description of what it holds."""
+    for saved in manifest.topics:
+        for number, partition in enumerate(saved.partitions):
+            what = f"records of partition {number} of topic {saved.topic.name}"
+            yield from ((chunk.part, what) for chunk in partition.chunks)
+    for source in sorted(manifest.states):
+        yield from ((part, f"the state of {source}") for part in manifest.states[source].pages)
+    yield from ((part, "a list of erasures") for part in manifest.erasures)
+
+
+class Repository:
+    """The backups at one location. The methods raise StoreFailed or CommandFailed."""
+
+    def __init__(self, store: ObjectStore) -> None:
+        self.store, self.location = store, store.location
+
+    async def numbers(self) -> list[int]:
+        """Return the numbers of all backups, in ascending order."""
+        names = (
+            each.name.removeprefix(f"{MANIFESTS}/") for each in await self.store.objects(MANIFESTS)
+        )
+        return [int(name) for name in names if re.fullmatch("[0-9]{12}", name)]
+
+    async def choose(self, number: int | None) -> Manifest:
+        """Return the backup that a user has asked for, which is the newest by default."""
+        if not (numbers := await self.numbers()):
+            raise CommandFailed(f"there is no backup in {self.location}")
+        if number is not None and number not in numbers:
+            raise CommandFailed(
+                f"there is no backup {number} in {self.location}; the newest is {numbers[-1]}, and"
+                " 'streamlog backup list' shows them all"
+            )
+        return await self.manifest(number or numbers[-1])
+
+    async def manifest(self, number: int) -> Manifest:
+        """Return a backup's manifest. Raises Damaged, or ObjectMissing if it has been removed."""
+        return await self._load(manifest_name(number))
+
+    async def newest_intact(self, numbers: list[int]) -> Manifest | None:
+        """Return the last of these backups whose manifest can be read."""
+        for number in reversed(numbers):
+            with suppress(Damaged):
+                return await self.manifest(number)
+        return None
+
+    async def unfinished(self, number: int) -> Manifest | None:
+        """Return what an interrupted run has saved of the backup with this number."""
+        with suppress(ObjectMissing, Damaged):
+            if (found := await self._load(UNFINISHED)).number == number:
+                return found
+        return None
+
+    async def note_progress(self, manifest: Manifest) -> None:
+        """Store the result of `unfinished`."""
+        await self.store.put(UNFINISHED, _encoded(manifest))
+
+    async def commit(self, manifest: Manifest) -> None:
+        """Make a backup exist, unless another process has made one since its predecessor."""
+        name, content = manifest_name(manifest.number), _encoded(manifest)
+        if max(await self.numbers(), default=0) == manifest.number - 1:
+            with suppress(ObjectExists):  # The store's own retry may have met its first attempt.
+                await self.store.put(name, content, exclusive=True)
+            if await self.store.get(name) == content:
+                return
+        raise CommandFailed(
+            f"another process has changed the backups in {self.location} meanwhile, so this one was"
+            " not stored; run only one backup at a time for each location"
+        )
+
+    async def read(self, part: Part, what: str) -> bytes:
+        """Return the checked bytes of a part. Raises Damaged."""
+        try:
+            content = await self.store.get(object_name(part), part.start, part.length)
+        except ObjectMissing:
+            raise self.damage(part, what, "is missing") from None
+        if len(content) != part.length or google_crc32c.value(content) != part.crc32c:
+            raise self.damage(part, what, "fails its checksum")
+        return content
+
+    async def state(self, parts: Iterable[Part], what: str) -> State:
+        """Return the joined pages of some state. Raises Damaged."""
+        state = State()
+        for part in parts:
+            state.MergeFromString(zstandard.decompress(await self.read(part, what)))
+        return state
+
+    def damage(self, part: Part, what: str, fault: str) -> Damaged:
+        """Return the error for a part that cannot be used."""
+        return Damaged(
+            f"the object {object_name(part)} in {self.location} {fault}; it holds {what}"
+        )
+
+    async def _load(self, name: str) -> Manifest:
+        content = await self.store.get(name)
+        if content != _sealed(body := content[len(_MAGIC) + 4 :]):
+            raise Damaged(f"the manifest {name} in {self.location} fails its checksum")
+        manifest = Manifest.FromString(zstandard.decompress(body))
+        if manifest.format_version != FORMAT_VERSION:
+            raise CommandFailed(
+                f"the manifest {name} in {self.location} has format version {manifest.format_version},"
+                f" and this release reads {FORMAT_VERSION}; use the release that made it"
+            )
+        return manifest
+
+
+def _encoded(manifest: Manifest) -> bytes:
+    return _sealed(zstandard.compress(manifest.SerializeToString(deterministic=True), 1))
+
+
+def _sealed(body: bytes) -> bytes:
+    return _MAGIC + int(google_crc32c.value(body)).to_bytes(4, "little") + body
+
+
+class PartWriter:
+    """Writes the data of one backup. A part is durable after the next `flush`."""
+
+    def __init__(self, store: ObjectStore, number: int, environment: Environment) -> None:
+        self._store, self._number, self._environment = store, number, environment
+        self._pack, self._pack_id = bytearray(), self._new_id()
+        self._lock = asyncio.Lock()
+        self.size_bytes = 0
+        """The size of all parts so far."""
+
+    async def add(self, content: bytes) -> Part:
+        """Store the bytes now or soon, and return their place."""
+        part = Part(backup=self._number, length=len(content), crc32c=google_crc32c.value(content))
+        self.size_bytes += len(content)
+        if len(content) > PACKED_BYTES_MAX:
+            part.object_id = self._new_id()
+            await self._store.put(object_name(part), content)
+            return part
+        async with self._lock:
+            part.object_id, part.start = self._pack_id, len(self._pack)
+            self._pack += content
+        if len(self._pack) >= PACK_BYTES:
+            await self.flush()
+        return part
+
+    async def add_state(self, serialized: bytes) -> Part:
+        """Store a page that `Repository.state` can read."""
+        return await self.add(zstandard.compress(serialized, 1))
+
+    async def flush(self) -> None:
+        """Return once all parts that `add` has returned are stored."""
+        async with self._lock:
+            if self._pack:
+                name = object_name(Part(backup=self._number, object_id=self._pack_id))
+                await self._store.put(name, bytes(self._pack))
+                self._pack, self._pack_id = bytearray(), self._new_id()
+
+    def _new_id(self) -> int:
+        return int.from_bytes(self._environment.random_bytes(8))

@@ -1,0 +1,211 @@
+"""Makes backups. Each continues the one before it, and can be restored on its own.
+
+A backup takes a cut and copies every partition up to it. If the cluster has meanwhile removed
+something that the cut needs, it takes a later cut and continues. Each round has less left to copy.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from copy import deepcopy
+from typing import Final, NamedTuple
+
+from streamlog.backup.v1.manifest_pb2 import Manifest, SavedPartition, SavedState, SavedTopic
+from streamlog.backup.v1.state_pb2 import Erasure, State, Topic
+from streamlog.client import TopicUnknown
+from streamlog.model.command_failure import CommandFailed
+from streamlog.model.internal_topics import ERASURES
+from streamlog.model.settings.topic import RESTORE_IN_PROGRESS, TopicConfig
+from streamlog.tools.backup.calls import Calls, Cut
+from streamlog.tools.backup.partition_copy import PartitionCopy, still_valid
+from streamlog.tools.backup.repository import (
+    FORMAT_VERSION,
+    UNFINISHED,
+    Damaged,
+    PartWriter,
+    Repository,
+)
+from streamlog.tools.backup.tally import Tally
+from streamlog.tools.backup.verifying import missing_objects
+from streamlog.tools.concurrency import for_each
+
+ROUNDS_MAX: Final = 12
+PARTITIONS_AT_ONCE: Final = 8
+PROGRESS_S: Final = 30.0
+"""How often a long backup stores its progress, from which an interrupted one continues."""
+ERASURE_PARTS_MAX: Final = 16
+_ERASURES: Final = f"{ERASURES}/0"
+
+
+class Saved(NamedTuple):
+    """A new backup, and the number of bytes that it has added to the store."""
+
+    manifest: Manifest
+    written_bytes: int
+
+
+class Saver:
+    """Makes the backups of one cluster at one location, whose lock the caller holds.
+
+    The methods raise CommandFailed, StoreFailed or ClientError. They may be called again afterwards.
+    """
+
+    def __init__(
+        self,
+        calls: Calls,
+        repository: Repository,
+        excluded: Sequence[str],
+        tally: Tally,
+        note: Callable[[str], None],
+    ) -> None:
+        self._calls, self._repository, self._excluded = calls, repository, excluded
+        self._tally, self._note = tally, note
+        self._last: Manifest | None = None
+        """The backup that this object has made last, unless an attempt has failed since."""
+        self._has_noted_progress = True
+
+    async def save(self, *, full: bool = False, interim: bool = False) -> Saved:
+        """Make a backup. With `full`, it shares no data with the earlier ones."""
+        last, self._last = self._last, None
+        number, base = (last.number + 1, last) if last and not full else await self._base(full=full)
+        writer = PartWriter(self._repository.store, number, self._calls.environment)
+        for _ in range(ROUNDS_MAX):
+            self._tally.begin("choosing a consistent moment")
+            known = {source: state.version for source, state in base.states.items()}
+            cut = await self._calls.cut(self._excluded, known)
+            base = await self._manifest_of(cut, number, base, writer)
+            if not (overtaken := await self._copy(base, writer)):
+                break
+        else:
+            raise CommandFailed(
+                f"retention or compaction removed records of topic {overtaken[0]} faster than they could"
+                f" be saved, {ROUNDS_MAX} times in a row; raise its retention, min.compaction.lag.ms or"
+                " delete.retention.ms, or leave it out with --exclude"
+            )
+        base.is_interim = interim
+        await writer.flush()
+        await self._repository.commit(base)
+        if self._has_noted_progress:
+            await self._repository.store.delete(UNFINISHED)
+        self._last, self._has_noted_progress = base, False
+        return Saved(base, writer.size_bytes)
+
+    async def _base(self, *, full: bool) -> tuple[int, Manifest]:
+        """Return the next backup's number, and what it can take over."""
+        repository, numbers = self._repository, await self._repository.numbers()
+        number = max(numbers, default=0) + 1
+        if full:
+            base = await repository.newest_intact(numbers) or Manifest()
+            base.ClearField("topics")
+            base.ClearField("states")
+            return number, base
+        if (begun := await repository.unfinished(number)) and not await missing_objects(
+            repository, begun
+        ):
+            self._note("continuing an interrupted backup")
+            return number, begun
+        try:
+            base = await repository.manifest(number - 1) if numbers else Manifest()
+            for problem in await missing_objects(repository, base):
+                raise problem
+        except Damaged as error:
+            advice = "a new backup would depend on it, so make one with --full"
+            raise Damaged(f"{error}; {advice}") from None
+        return number, base
+
+    async def _manifest_of(
+        self, cut: Cut, number: int, base: Manifest, writer: PartWriter
+    ) -> Manifest:
+        """Store the cut's state, and return a manifest that has the records that `base` can give."""
+        if base.cluster_id not in ("", cut.cluster_id):
+            raise CommandFailed(
+                f"{self._repository.location} has the backups of cluster {base.cluster_id}, and this is"
+                f" cluster {cut.cluster_id}; give each cluster its own folder or prefix"
+            )
+        manifest = Manifest(
+            format_version=FORMAT_VERSION,
+            number=number,
+            cluster_id=cut.cluster_id,
+            cut_id=cut.cut_id,
+            taken_at_ms=cut.taken_at_ms,
+            erasures=base.erasures,
+            erasures_known_since=base.erasures_known_since,
+        )
+        for source, version in cut.versions.items():
+            state = SavedState(version=version) if source in cut.pages else base.states[source]
+            for page in () if source in ("topics", _ERASURES) else cut.pages.get(source, ()):
+                state.pages.extend([await writer.add_state(page)] if page else [])
+            manifest.states[source].CopyFrom(state)
+        before = {each.topic.topic_id: each for each in base.topics}
+        if _ERASURES in cut.pages and not await self._add_erasures(
+            cut, manifest, writer, anew=not base.states
+        ):
+            manifest.erasures_known_since, before = number, {}
+        for topic in cut.state("topics").topics:
+            if topic.partitions:
+                manifest.topics.append(_continued(topic, before.get(topic.topic_id, SavedTopic())))
+            elif RESTORE_IN_PROGRESS in topic.settings:
+                self._note(f"topic {topic.name} is left out, because it is being restored")
+        return manifest
+
+    async def _add_erasures(
+        self, cut: Cut, manifest: Manifest, writer: PartWriter, *, anew: bool
+    ) -> bool:
+        """Store the erasures that the manifest lacks. Return False if some earlier ones are not known."""
+        await writer.flush()
+        saved: list[Erasure] = []
+        is_whole, current = True, cut.state(_ERASURES).erasures
+        for part in manifest.erasures:
+            try:
+                saved += (await self._repository.state([part], "a list of erasures")).erasures
+            except Damaged as error:
+                self._note(str(error))
+                is_whole, anew = bool(current) and current[0].number == 1, True
+        # A forced recovery can make the cluster use a number twice.
+        known = {(each.number, each.ordered_at_ms) for each in saved}
+        new = [each for each in current if (each.number, each.ordered_at_ms) not in known]
+        follows = not new or new[0].number <= 1 + max((each.number for each in saved), default=0)
+        if anew or len(manifest.erasures) >= ERASURE_PARTS_MAX:
+            manifest.ClearField("erasures")
+            new = saved + new
+        if new:
+            manifest.erasures.append(
+                await writer.add_state(State(erasures=new).SerializeToString(deterministic=True))
+            )
+        return is_whole and follows
+
+    async def _copy(self, manifest: Manifest, writer: PartWriter) -> list[str]:
+        """Copy the partitions into the manifest, and return the topics that need a later cut."""
+        copies = [
+            copy
+            for saved in manifest.topics
+            for number, partition in enumerate(saved.partitions)
+            if (copy := PartitionCopy(saved.topic, number, partition)).offsets_left
+        ]
+        self._tally.begin("copying", sum(each.offsets_left for each in copies))
+
+        async def run(copy: PartitionCopy) -> bool:
+            try:
+                return await copy.run(self._calls, writer, self._tally.add)
+            except TopicUnknown:
+                return False
+
+        copying = asyncio.create_task(for_each(copies, run, PARTITIONS_AT_ONCE))
+        try:
+            while not (await asyncio.wait([copying], timeout=PROGRESS_S))[0]:
+                so_far, self._has_noted_progress = deepcopy(manifest), True
+                await writer.flush()
+                await self._repository.note_progress(so_far)
+        finally:
+            copying.cancel()
+            await asyncio.gather(copying, return_exceptions=True)
+        return [copy.topic.name for copy, fits in copying.result().items() if not fits]
+
+
+def _continued(topic: Topic, before: SavedTopic) -> SavedTopic:
+    compacts = TopicConfig.from_stored(topic.settings).compacts
+    earlier = zip(before.partitions, before.topic.partitions, topic.partitions, strict=False)
+    partitions = [still_valid(*each, compacts=compacts) for each in earlier]
+    added = [SavedPartition()] * (len(topic.partitions) - len(partitions))
+    return SavedTopic(topic=topic, partitions=partitions + added)

@@ -1,0 +1,77 @@
+"""Removes records from saved frames, with the code of the cleaner. It does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
+
+from replication.types import GroupId, Offset
+from streamlog.backup.frames import OFFSET_MAX
+from streamlog.backup.v1 import state_pb2
+from streamlog.backup.v1.manifest_pb2 import Manifest
+from streamlog.model.batch import iterate_frames, read_header
+from streamlog.storage.history.rewriter import Rewriter
+from streamlog.storage.history.sieve import CALL_BYTES, Rules
+from streamlog.storage.segments.orders import Erasure
+from streamlog.storage.segments.segment_file import SegmentIdentity
+
+Erasures = Sequence[tuple[Offset, Erasure]]
+"""Each erasure with the offset below which it applies."""
+
+
+def erasures_for(
+    recorded: Iterable[state_pb2.Erasure],
+    manifest: Manifest,
+    topic: state_pb2.Topic,
+    partition: int,
+) -> Erasures:
+    """Return the erasures that concern a saved partition.
+
+    A later erasure from another topic of the same name counts too, since that may be a restored copy.
+    """
+    found = []
+    for each in recorded:
+        if each.topic == topic.name and partition in each.before_offsets:
+            if (each.cluster_id, each.topic_id) == (manifest.cluster_id, topic.topic_id):
+                below = each.before_offsets[partition]
+            else:
+                below = OFFSET_MAX if each.ordered_at_ms >= manifest.taken_at_ms else 0
+            found.append((Offset(below), Erasure(each.salt, frozenset(each.digests))))
+    return found
+
+
+def sieved(frames: bytes, start: int, end: int, erasures: Erasures = ()) -> tuple[bytes, int]:
+    """Return frames that begin exactly at `start` and have no erased record, and how many were removed.
+
+    The given frames end at `end`.
+    """
+    digests: dict[tuple[int, bytes], set[bytes]] = {}
+    for below, erasure in erasures:
+        if below > start:
+            digests.setdefault((min(below, end), erasure.salt), set()).update(erasure.digests)
+    joined = (
+        (Offset(below), Erasure(salt, frozenset(each))) for (below, salt), each in digests.items()
+    )
+    rules, first = Rules(Offset(start), erasures=tuple(joined)), read_header(frames)
+    if first.base_offset == start and (
+        not digests or all(rules.survives_to(each) for each in _portions(frames, start))
+    ):
+        return frames, 0
+    identity = SegmentIdentity(
+        cluster_id=0, topic_id=first.topic_id, partition=first.partition, group_id=GroupId(0)
+    )
+    rewriter = Rewriter(rules, identity, Offset(start), 0)
+    kept = b"".join(map(rewriter.feed, _portions(frames, start))) + rewriter.finish()
+    return kept, rewriter.removed
+
+
+def _portions(frames: bytes, start: int) -> Iterator[bytes]:
+    """Divide the frames from `start` on into runs that the cleaner's functions handle in one call."""
+    cuts, size_bytes = [], CALL_BYTES
+    for at, header in iterate_frames(frames):
+        if header.end_offset > start:
+            if size_bytes >= CALL_BYTES:
+                cuts.append(at)
+                size_bytes = 0
+            size_bytes += header.uncompressed_bytes
+    return (frames[begin:end] for begin, end in pairwise([*cuts, len(frames)]))

@@ -1,0 +1,28 @@
+"""Counts how far a backup, a check or a restore has got."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class Tally:
+    """The work of the current phase, for a progress display."""
+
+    phase: str = "starting"
+    total: int = 0
+    """The amount of work in the phase, in a unit of the phase's choice, or 0 if it is not known."""
+    done: int = 0
+    records: int = 0
+    size_bytes: int = 0
+
+    def begin(self, phase: str, total: int = 0) -> None:
+        """Begin another phase."""
+        self.phase, self.total = phase, total
+        self.done = self.records = self.size_bytes = 0
+
+    def add(self, done: int, records: int, size_bytes: int) -> None:
+        """Count some finished work."""
+        self.done += done
+        self.records += records
+        self.size_bytes += size_bytes

@@ -1,0 +1,18 @@
+"""Checks of the topics that come from a backup."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.finding import Symptom
+
+
+def restore_unfinished(facts: Facts) -> Iterator[Symptom]:
+    """Report the topics that a restore has begun and not finished."""
+    for topic in facts.topics:
+        if topic.restore_in_progress:
+            yield Symptom(
+                f"topic {topic.name} is not completely restored",
+                "If the restore is no longer running, repeat its command to continue it, or delete the topic.",
+            )

@@ -1,0 +1,41 @@
+"""Delays a coordinator's commits while a backup takes its cut (`streamlog.backup.cuts`)."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from streamlog.partitions.leader_calls import unavailable
+
+PAUSE_S_MAX: Final = 5.0
+"""A pause ends by itself after this time, because the node that asked for it may have died."""
+
+
+class CommitPause:
+    """The pause of one leader. It is kept in memory, so a change of leader ends it."""
+
+    def __init__(self) -> None:
+        self.cut_id: int | None = None
+        """The cut for which commits are paused, if any."""
+        self._is_over = asyncio.Event()
+        self._expiry: asyncio.TimerHandle | None = None
+
+    def begin(self, cut_id: int) -> None:
+        """Pause. Raises LEADER_NOT_AVAILABLE during another pause, so that pauses never add up."""
+        if self.cut_id is not None:
+            raise unavailable("another backup is taking its cut")
+        self.cut_id = cut_id
+        self._is_over.clear()
+        self._expiry = asyncio.get_running_loop().call_later(PAUSE_S_MAX, self.end)
+
+    def end(self) -> None:
+        """Let the waiting commits continue."""
+        self.cut_id = None
+        self._is_over.set()
+        if self._expiry is not None:
+            self._expiry.cancel()
+
+    async def wait(self) -> None:
+        """Return at a moment without a pause."""
+        while self.cut_id is not None:
+            await self._is_over.wait()

@@ -1,0 +1,177 @@
+"""Damage, outages, a second writer and pruning never leave a backup that only seems to be whole."""
+
+import asyncio
+from random import Random
+
+import pytest
+
+from streamlog.backup import frames
+from streamlog.model.command_failure import CommandFailed
+from streamlog.model.object_store import StoreFailed
+from streamlog.tools.backup import following, partition_copy, repository, saving
+from streamlog.tools.backup.housekeeping import Catalog, held, locked
+from streamlog.tools.backup.repository import Damaged, manifest_name, object_name, parts_of
+from streamlog.tools.backup.tally import Tally
+from streamlog.tools.backup.verifying import damaged_objects
+
+
+@pytest.fixture(autouse=True)
+def each_part_has_an_object(monkeypatch):
+    monkeypatch.setattr(repository, "PACKED_BYTES_MAX", 0)
+
+
+def manifests(world):
+    numbers = world.complete(world.repository.numbers())
+    return [world.complete(world.repository.manifest(each)) for each in numbers]
+
+
+def listed_objects(world):
+    return sorted({object_name(part) for each in manifests(world) for part, _ in parts_of(each)})
+
+
+@pytest.mark.parametrize("fault", ["is missing", "is cut short", "fails its checksum"])
+def test_a_bad_object_stops_a_restore_before_it_changes_anything(world, fault):
+    world.put((b"k", b"v"))
+    manifest = world.save().manifest
+    name = object_name(manifest.topics[0].partitions[0].chunks[0].part)
+    content = world.store.content.pop(name)
+    if fault != "is missing":
+        world.store.content[name] = content[:-1] + b"?" * (fault != "is cut short")
+    before, why = (
+        world.topics(),
+        f"{name} in memory {fault}; it holds records of partition 0 of topic c",
+    )
+    with pytest.raises(Damaged, match=why):
+        world.saved()
+    assert world.topics() == before
+    assert why in str(*world.complete(damaged_objects(world.repository, manifest, Tally())))
+    if fault != "fails its checksum":
+        with pytest.raises(Damaged, match="--full"):
+            world.save()
+    world.save(full=True)
+    assert world.saved() == world.read()
+
+
+def test_a_damaged_manifest_affects_only_its_own_backup(world):
+    for value in (b"1", b"2"):
+        world.put((b"k", value))
+        world.save()
+    world.store.content[manifest_name(2)] += b"?"
+    for attempt in (world.save, world.saved):
+        with pytest.raises(Damaged, match="000000000002 in memory fails its checksum"):
+            attempt()
+    assert len(world.saved(number=1)) == 1
+    world.save(full=True)
+    kinds = [each.kind for each in world.complete(Catalog(world.repository).summaries())]
+    assert kinds == ["regular", "damaged", "regular"]
+
+
+def test_a_backup_that_found_the_store_full_does_not_exist_and_continues_later(world, monkeypatch):
+    monkeypatch.setattr(partition_copy, "CHUNK_BYTES", 1)
+    monkeypatch.setattr(frames, "READ_BYTES", 1)
+    monkeypatch.setattr(saving, "PROGRESS_S", 0.5)
+    for number in range(10):
+        world.put((b"k", Random(number).randbytes(10_000)))
+    room = 9
+
+    async def before(verb, name):
+        if verb == "put" and name.startswith("data"):
+            await asyncio.sleep(1)
+            if len(world.store.names("data")) == room:
+                raise StoreFailed("full")
+
+    world.store.before = before
+    with pytest.raises(StoreFailed):
+        world.save()
+    assert manifests(world) == []
+    room = 99
+    assert world.save().written_bytes < 40_000
+    assert (world.saved(), world.notes) == (world.read(), ["continuing an interrupted backup"])
+
+
+def test_a_second_writer_is_refused_while_the_first_one_lives(world):
+    async def write(token, seconds=0):
+        async with locked(world.store, token, f"process {token}"):
+            await asyncio.sleep(seconds)
+
+    world.complete(world.store.put("locks/killed", b""))
+    world.store.times_ms["locks/killed"] -= 61_000
+    first = world.loop.create_task(write("a", 70))
+    world.run(65)
+    with pytest.raises(CommandFailed, match=r"another backup is writing to memory \(process a\)"):
+        world.complete(write("b"))
+    world.scheduler.complete(first, 10)
+    assert world.store.content == {}
+
+
+def test_a_writer_that_lost_its_lock_stores_no_backup(world):
+    late = world.saver()
+    world.complete(late.save())
+    for _ in range(2):
+        world.save(interim=True)
+    assert world.complete(Catalog(world.repository).prune(None)) == [2]
+    with pytest.raises(CommandFailed, match="another process"):
+        world.complete(late.save())
+    assert [each.number for each in manifests(world)] == [1, 3]
+
+
+def test_another_cluster_cannot_add_to_the_location(world):
+    manifest = world.save().manifest
+    manifest.number, manifest.cluster_id = 2, "lost"
+    world.complete(world.repository.commit(manifest))
+    before = dict(world.store.content)
+    with pytest.raises(CommandFailed, match="has the backups of cluster lost"):
+        world.save(full=True)
+    assert world.store.content == before
+
+
+def test_pruning_leaves_exactly_what_the_kept_backups_and_other_people_need(world):
+    async def interrupted_restore():
+        async with held(world.store, 2, "restore", until_success=True):
+            raise InterruptedError
+
+    foreign, catalog = (
+        ["data/000000000099-0123456789abcdef", "data/holiday.jpg"],
+        Catalog(world.repository),
+    )
+    for name in foreign:
+        world.complete(world.store.put(name, b""))
+    with pytest.raises(InterruptedError):
+        world.complete(interrupted_restore())
+    for number in range(1, 9):
+        world.put((b"k", b"%d" % number))
+        world.run(2)
+        world.save(full=number == 5, interim=number == 7)
+        world.complete(catalog.prune(5_000))
+        assert world.store.names("data") == listed_objects(world) + foreign
+    assert {each.number: len(world.saved(number=each.number)) for each in manifests(world)} == {
+        2: 2,
+        6: 6,
+        8: 8,
+    }
+
+
+def test_following_stays_seconds_behind_and_outlasts_outages(world, monkeypatch):
+    async def away(*_):
+        raise StoreFailed("away")
+
+    monkeypatch.setattr(following, "PRUNE_S", 0)
+    monkeypatch.setattr(following, "REGULAR_S", 50)
+    reports, usual = list[object](), world.store.before
+    task = world.loop.create_task(
+        following.follow(world.saver(), Catalog(world.repository), 2, None, reports.append)
+    )
+    world.run(5)
+    world.store.before = away
+    world.run(5)
+    world.store.before = usual
+    world.stop(1)
+    world.run(70)
+    world.start(1)
+    world.run(5)
+    world.put((b"k", b"recent"))
+    world.run(3)
+    assert task.cancel()
+    assert world.saved() == [(0, b"k", b"recent")]
+    assert {type(each).__name__ for each in reports} >= {"StoreFailed", "ConnectionLost"}
+    assert [each.is_interim for each in manifests(world)] == [False, True]

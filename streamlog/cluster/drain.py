@@ -101,22 +101,23 @@ class Drain:
         state: MetadataState, draining: Sequence[NodeId], dead: Sequence[NodeId]
     ) -> list[Move]:
         relocation = Relocation(state, dead)
-        moves: list[Move] = []
+        moves: dict[int, Move] = {}
         for node_id in draining:
             for partition in state.node_groups(node_id):
                 if len(state.moving) + len(moves) >= MOVING_MAX:
-                    return moves
+                    return list(moves.values())
                 live = sum(each not in dead for each in partition.node_ids)
                 if (
                     partition.moving
+                    or partition.group_id in moves
                     or partition.replica_on(node_id) is None
                     or not is_majority(live, len(partition.replicas))
                 ):
                     continue
                 move = relocation.replacement(partition, node_id)
                 if move is not None:
-                    moves.append(move)
-        return moves
+                    moves[partition.group_id] = move
+        return list(moves.values())
 
     async def _ask_for(self, command: ReassignPartitions) -> None:
         count = len(command.assignments)

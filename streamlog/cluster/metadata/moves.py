@@ -31,7 +31,7 @@ from streamlog.cluster.metadata.records import (
     SetReplicationFactor,
     SettlePartitions,
 )
-from streamlog.cluster.metadata.relocation import Relocation, hosts, in_service
+from streamlog.cluster.metadata.relocation import Relocation, in_service, undrained
 from streamlog.cluster.metadata.replay import reassigned_partition, was_done
 from streamlog.cluster.metadata.state import MetadataState, NodeCondition, Partition, Topic
 from streamlog.cluster.metadata.topics import find_topic
@@ -82,7 +82,7 @@ def set_replication_factor(state: MetadataState, command: SetReplicationFactor) 
     topic = find_topic(state, command.topic)
     if was_done(state, command.request_id):
         return Decision((), topic)
-    check_replication_factor(command.replication_factor, len(hosts(state)))
+    check_replication_factor(command.replication_factor, len(undrained(state)))
     relocation = Relocation(state, command.dead_nodes)
     partitions: list[Partition] = []
     reassignments: list[Reassignment] = []

@@ -2,14 +2,18 @@
 
 1. A partition's replicas go to different racks. If there are more replicas than racks, the racks
 are used again in turn. No node gets two replicas of a partition.
-2. Within these constraints, every rack and every node gets equally many replicas of the topic. Ties
-go to the one with the fewest replicas of other topics.
-3. Every node leads equally many partitions of the topic.
-4. A node with a higher `reserve` gets replicas only if the nodes with a lower one do not suffice,
+2. A partition's replicas are near each other in the `ring`, which bounds each node's partners.
+3. Within these constraints, every node gets equally many replicas of the topic. Ties go to the one
+with the fewest replicas of other topics. Remaining ties are broken differently each time, so that a
+node shares partitions with all of its partners, and they share its load when it dies.
+4. Every node leads equally many partitions of the topic.
+5. A node with a higher `reserve` gets replicas only if the nodes with a lower one do not suffice,
 and it leads none.
 
-With racks of equal size, the counts differ by at most 1. Taking the k least loaded of n racks keeps
-their loads within 1 of each other, and so does taking the least loaded node within a rack. With k
+With racks of equal size and at most nine nodes, the counts differ by at most 1. Taking the k least
+loaded of n racks keeps their loads within 1 of each other, and so does taking the least loaded node
+within a rack. In a larger cluster the least loaded nodes may be out of each other's reach, so the
+counts can differ by a little more. With k
 replicas per partition, all nodes can simultaneously lead between floor(r/k) and ceil(r/k) of their
 r replicas: the fractional assignment 1/k is feasible, so an integral one is too. `_balance_leaders`
 finds it by moving leaderships along augmenting paths until no path lowers a maximum.
@@ -19,12 +23,20 @@ Racks of different sizes cannot be balanced like that. Distinct racks then take 
 
 from __future__ import annotations
 
-from collections import deque
+import heapq
+from collections import Counter, deque
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from replication.errors import invariant
 from replication.types import NodeId
+from streamlog.cluster.metadata.ring import Ring
+
+_LEEWAY_REPLICAS: Final = 3
+"""How far a node may get ahead of the others while there is still time for them to catch up."""
+_SHUFFLED_FROM_NODES: Final = 6
+"""Fewer nodes than this cannot fall into separate triples, so they are simply taken in turn."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,26 +62,83 @@ class _Load:
     replicas: int
     leaders: int
 
-    def rank(self) -> tuple[int, int, int, int]:
-        who = self.candidate
-        return (who.reserve, self.replicas, who.total_replicas, who.node_id)
-
     def leader_rank(self) -> tuple[int, int, int, int]:
         who = self.candidate
         return (who.reserve, self.leaders, who.total_leaders, who.node_id)
 
 
-@dataclass(slots=True)
-class _Rack:
-    name: str
-    nodes: list[_Load]
-    """The rack's nodes in the order in which their tiers are used, lowest `reserve` first."""
-    replicas: int
-    total: int
+class _Chooser:
+    """Chooses the nodes of one partition after another, and adds them to the nodes' loads."""
 
-    def share(self, used: int) -> tuple[int, int, float, float, str]:
-        size, reserve = len(self.nodes), self.nodes[used].candidate.reserve
-        return (reserve, used, self.replicas / size, self.total / size, self.name)
+    def __init__(self, loads: dict[NodeId, _Load]) -> None:
+        self._loads = loads
+        nodes = [load.candidate for load in loads.values()]
+        self._ring = Ring(nodes, {node.node_id: node.reserve for node in nodes})
+        self._turn = sum(node.total_replicas for node in nodes)
+        self._is_shuffled = len(nodes) >= _SHUFFLED_FROM_NODES
+        self._weighs_other_topics = True
+        self._tolerated = 0
+        """Nodes with up to this many replicas of the topic count as equally loaded."""
+        self._rack_sizes: Counter[str] = Counter()
+        self._rack_replicas: Counter[str] = Counter()
+        self._rack_totals: Counter[str] = Counter()
+        first_tier = min(node.reserve for node in nodes)
+        for node in nodes:
+            if node.reserve == first_tier:
+                self._rack_sizes[node.rack] += 1
+                self._rack_replicas[node.rack] += node.topic_replicas
+                self._rack_totals[node.rack] += node.total_replicas
+        self._by_load = sorted(map(self._heap_entry, self._ring.choices(())))
+
+    def choose(self, count: int, partitions_left: int) -> list[NodeId]:
+        """Return `count` nodes for the next partition."""
+        self._turn += count
+        # Other topics only decide who gets the remainder. Before that, they would bring the same
+        # nodes together in every round.
+        rounds_left = (partitions_left - 1) * count // len(self._loads)
+        self._weighs_other_topics = not (rounds_left and self._is_shuffled)
+        first = self._least_loaded()
+        if not self._ring.is_small:
+            # An exact balance in every round would leave a node little choice among its partners.
+            self._tolerated = self._loads[first].replicas + min(rounds_left // 4, _LEEWAY_REPLICAS)
+        nodes = self._ring.completed(first, count, self._rank)
+        for node_id in nodes:
+            load = self._loads[node_id]
+            load.replicas += 1
+            self._rack_replicas[load.candidate.rack] += 1
+        return nodes
+
+    def _least_loaded(self) -> NodeId:
+        if self._ring.is_small:
+            return min(self._ring.choices(()), key=self._rank)
+        while (current := self._heap_entry(self._by_load[0][-1])) != self._by_load[0]:
+            heapq.heapreplace(self._by_load, current)
+        return current[-1]
+
+    def _heap_entry(self, node_id: NodeId) -> tuple[int, int, NodeId]:
+        load = self._loads[node_id]
+        return (load.replicas, load.candidate.total_replicas, node_id)
+
+    def _rank(self, node_id: NodeId) -> tuple[float | str, ...]:
+        load = self._loads[node_id]
+        has_partners = load.replicas or load.candidate.total_replicas
+        rank = (
+            max(load.replicas, self._tolerated),
+            load.candidate.total_replicas if self._weighs_other_topics else 0,
+            _shuffled(node_id, self._turn) if self._is_shuffled and has_partners else node_id,
+        )
+        if not self._ring.is_small:
+            return rank
+        rack = load.candidate.rack
+        size = self._rack_sizes[rack] or 1
+        if self._is_shuffled:
+            return (self._rack_replicas[rack] / size, *rank)
+        return (self._rack_replicas[rack] / size, self._rack_totals[rack] / size, rack, *rank)
+
+
+def _shuffled(node_id: NodeId, turn: int) -> int:
+    """Return a number by which nodes sort in a different order in each turn."""
+    return pow(node_id * 1_000_003 + turn * 7_919, 5, 2**31 - 1)
 
 
 def place(
@@ -87,11 +156,11 @@ def place(
     )
     ordered = sorted(candidates, key=lambda c: c.node_id)
     loads = {c.node_id: _Load(c, c.topic_replicas, c.topic_leaders) for c in ordered}
-    racks = _racks(loads)
+    chooser = _Chooser(loads)
     sets: list[list[NodeId]] = []
     leaders: list[NodeId] = []
-    for _ in range(partition_count):
-        nodes = _choose_nodes(racks, replication_factor)
+    for left in range(partition_count, 0, -1):
+        nodes = chooser.choose(replication_factor, left)
         leader = min(nodes, key=lambda node: loads[node].leader_rank())
         loads[leader].leaders += 1
         sets.append(nodes)
@@ -103,37 +172,6 @@ def place(
         (leader, *_rotated([node for node in nodes if node != leader], number))
         for number, (nodes, leader) in enumerate(zip(sets, leaders, strict=True))
     )
-
-
-def _racks(loads: dict[NodeId, _Load]) -> list[_Rack]:
-    by_name: dict[str, _Rack] = {}
-    for load in sorted(loads.values(), key=lambda load: load.candidate.reserve):
-        candidate = load.candidate
-        rack = by_name.setdefault(candidate.rack, _Rack(candidate.rack, [], 0, 0))
-        rack.nodes.append(load)
-        rack.replicas += candidate.topic_replicas
-        rack.total += candidate.total_replicas
-    return [by_name[name] for name in sorted(by_name)]
-
-
-def _choose_nodes(racks: list[_Rack], count: int) -> list[NodeId]:
-    """Choose `count` nodes for one partition, and add it to their loads."""
-    used: dict[str, list[NodeId]] = {rack.name: [] for rack in racks}
-    chosen: list[NodeId] = []
-    for _ in range(count):
-        rack = min(
-            (rack for rack in racks if len(used[rack.name]) < len(rack.nodes)),
-            key=lambda rack: rack.share(len(used[rack.name])),
-        )
-        taken = used[rack.name]
-        load = min(
-            (load for load in rack.nodes if load.candidate.node_id not in taken), key=_Load.rank
-        )
-        taken.append(load.candidate.node_id)
-        chosen.append(load.candidate.node_id)
-        load.replicas += 1
-        rack.replicas += 1
-    return chosen
 
 
 def _balance_leaders(

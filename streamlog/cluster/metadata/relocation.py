@@ -6,16 +6,21 @@ time from the fullest node to the emptiest, and then moves leaderships, until no
 more than one. Leaderships alone are balanced among the nodes that already hold a partition, which
 copies no data.
 
+In a cluster of more than nine nodes, a partition's replicas also stay near each other in the `ring`.
+If the nodes that have room are out of reach, the whole partition moves to them. Balancing also
+gathers the scattered partitions of nodes that have more than PARTNERS_MAX partners.
+
 Racks always take priority: a partition never ends up in fewer racks than it could have.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from replication.types import NodeId
 from streamlog.cluster.metadata.placement import Candidate
+from streamlog.cluster.metadata.ring import REACH, Ring
 from streamlog.cluster.metadata.state import (
     Load,
     MetadataState,
@@ -30,10 +35,16 @@ PAIRS_TRIED = 4
 """How many of the fullest and emptiest nodes are tried. It bounds the work if racks prevent
 balance.
 """
+PARTNERS_MAX = 10
+"""The most partners that balancing leaves a node. It is above what placement gives a node, so that
+a small change of the ring copies little data.
+"""
+DRAIN_SURPLUS = 1.15
+"""A drain fills the nodes within reach up to this multiple of the average load."""
 _NOTHING = Load(0, 0)
 
 
-def hosts(state: MetadataState) -> list[Node]:
+def undrained(state: MetadataState) -> list[Node]:
     """Return the nodes that may hold new replicas, which are all that are not drained."""
     return [node for node in state.nodes.values() if node.condition is not NodeCondition.DRAINING]
 
@@ -47,7 +58,9 @@ def in_service(state: MetadataState, dead: Collection[NodeId]) -> list[Node]:
     ]
 
 
-def candidates(state: MetadataState, topic: Topic | None, nodes: Iterable[Node]) -> list[Candidate]:
+def candidates(
+    state: MetadataState, topic: Topic | None, dead: Collection[NodeId]
+) -> list[Candidate]:
     """Return the nodes with their current loads, as candidates for placement."""
     of_topic = changed_loads({}, topic.partitions if topic else ())
     return [
@@ -58,8 +71,9 @@ def candidates(state: MetadataState, topic: Topic | None, nodes: Iterable[Node])
             of_topic.get(node.node_id, _NOTHING).leaders,
             state.loads.get(node.node_id, _NOTHING).replicas,
             state.loads.get(node.node_id, _NOTHING).leaders,
+            2 if node.node_id in dead else int(node.condition is NodeCondition.MAINTENANCE),
         )
-        for node in nodes
+        for node in undrained(state)
     ]
 
 
@@ -81,21 +95,24 @@ class Relocation:
 
     def __init__(self, state: MetadataState, dead: Collection[NodeId] = ()) -> None:
         self._state = state
-        self._hosts = {node.node_id: node for node in in_service(state, dead)}
+        self._serving = {node.node_id: node for node in in_service(state, dead)}
         self._loads = {node_id: state.loads.get(node_id, _NOTHING) for node_id in state.nodes}
         self._by_topic: dict[int, dict[NodeId, Load]] = {}
+        self._ring = Ring(undrained(state), dict.fromkeys(self._serving, 0), state.nodes.values())
 
     def replacement(self, partition: Partition, gone: NodeId) -> Move | None:
         """Plan a move that replaces the node `gone`. Return None if no node is available."""
         named = self._state.nodes[gone].replacement if gone in self._state.nodes else NodeId(0)
         kept = [node_id for node_id in partition.node_ids if node_id != gone]
-        if named and named in self._hosts and named not in kept:
+        if named and named in self._serving and named not in kept:
             found: NodeId | None = named
         else:
             found = self._best(partition, kept)
         if found is None:
             return None
-        nodes = tuple(found if node_id == gone else node_id for node_id in partition.node_ids)
+        nodes = _exchanged(partition.node_ids, gone, found)
+        if found != named and not self._ring.is_small:
+            nodes = self._with_room(partition, nodes, found)
         return self._note(Move(partition, nodes))
 
     def resized(self, partition: Partition, count: int) -> Move | None:
@@ -112,7 +129,13 @@ class Relocation:
 
     def balance(self, count: int) -> list[Move]:
         """Plan at most `count` moves towards an even spread. Moving partitions are skipped."""
-        return self._plan(count, lambda each: self._even_replicas(each) or self._even_leaders(each))
+        gathering = self._gathering()
+        return self._plan(
+            count,
+            lambda each: (
+                next(gathering, None) or self._even_replicas(each) or self._even_leaders(each)
+            ),
+        )
 
     def even_leaders(self, count: int) -> list[Move]:
         """Plan at most `count` reorderings of replica lists that balance the preferred leaders.
@@ -128,13 +151,7 @@ class Relocation:
     def _plan(
         self, count: int, choose: Callable[[Collection[Partition]], Move | None]
     ) -> list[Move]:
-        settled = [
-            partition
-            for topic_id in sorted(self._state.topics)
-            for partition in self._state.topics[topic_id].partitions
-            if not partition.moving
-        ]
-        present = {partition.group_id: partition for partition in settled}
+        present = {partition.group_id: partition for partition in self._settled()}
         moves: dict[int, Move] = {}
         while len(moves) < count:
             move = choose(present.values())
@@ -147,24 +164,88 @@ class Relocation:
             present[group_id] = self._as_planned(move)
         return [move for move in moves.values() if move.node_ids != move.partition.node_ids]
 
+    def _settled(self) -> list[Partition]:
+        return [
+            partition
+            for topic_id in sorted(self._state.topics)
+            for partition in self._state.topics[topic_id].partitions
+            if not partition.moving
+        ]
+
     # -- choice ----------------------------------------------------------------------------------
 
     def _best(self, partition: Partition, kept: Sequence[NodeId]) -> NodeId | None:
-        """Return the best node to add to `kept`: by least used rack, then by lowest load."""
+        """Return the least loaded of the nodes that the ring offers besides `kept`."""
         of_topic = self._topic_loads(partition.topic_id)
-        used = self._racks(kept)
-        free = [node for node_id, node in self._hosts.items() if node_id not in kept]
-        if not free:
-            return None
         return min(
-            free,
-            key=lambda node: (
-                used.get(node.rack, 0),
-                of_topic.get(node.node_id, _NOTHING).replicas,
-                self._loads[node.node_id].replicas,
-                node.node_id,
-            ),
-        ).node_id
+            self._ring.choices(kept),
+            key=lambda node_id: (of_topic.get(node_id, _NOTHING).replicas, *self._load(node_id)),
+            default=None,
+        )
+
+    def _with_room(
+        self, partition: Partition, nodes: tuple[NodeId, ...], added: NodeId
+    ) -> tuple[NodeId, ...]:
+        """Return `nodes`, or the emptiest neighbourhood if the `added` node is too full or too far."""
+        average = sum(load.replicas for load in self._loads.values()) / len(self._serving)
+        load = self._loads[added].replicas
+        if load <= average * DRAIN_SURPLUS and self._ring.overreach(nodes) <= REACH:
+            return nodes
+        for empty in self._emptiest(added):
+            other = self._around(partition, empty)
+            new = [self._loads[each].replicas for each in other if each not in partition.node_ids]
+            has_room = bool(new) and max(new) < max(load, average * DRAIN_SURPLUS)
+            if has_room and self._is_no_worse(other, nodes):
+                return other
+        return nodes
+
+    def _emptiest(self, full: NodeId) -> list[NodeId]:
+        """Return the emptiest nodes of the cluster, and then those of the rack of `full`."""
+        nodes, by_load = self._state.nodes, sorted(self._serving, key=self._load)
+        in_rack = [each for each in by_load if nodes[each].rack == nodes[full].rack]
+        return list(dict.fromkeys(by_load[:PAIRS_TRIED] + in_rack[:PAIRS_TRIED]))
+
+    def _around(
+        self, partition: Partition, first: NodeId, *, keep: bool = False
+    ) -> tuple[NodeId, ...]:
+        """Return `first` and the emptiest nodes near it, or the present nodes if there are too few.
+
+        With `keep`, the nodes that already hold the partition are preferred to emptier ones.
+        """
+        present = partition.node_ids
+
+        def rank(node_id: NodeId) -> tuple[int, ...]:
+            holds = node_id in present
+            return (keep and not holds, self._loads[node_id].replicas - holds, not holds, node_id)
+
+        nodes = self._ring.completed(first, len(present), rank)
+        if len(nodes) < len(present):
+            return present
+        added = (node_id for node_id in nodes if node_id not in present)
+        return tuple(node_id if node_id in nodes else next(added) for node_id in present)
+
+    def _gathering(self) -> Iterator[Move]:
+        """Yield moves that gather the scattered partitions of nodes with too many partners."""
+        if self._ring.is_small:
+            return
+        by_nodes: dict[tuple[NodeId, ...], list[Partition]] = {}
+        for partition in self._settled():
+            by_nodes.setdefault(partition.node_ids, []).append(partition)
+        sharing: dict[NodeId, set[NodeId]] = {}
+        for nodes in by_nodes:
+            for node_id in nodes:
+                sharing.setdefault(node_id, set()).update(nodes)
+        for nodes, partitions in by_nodes.items():
+            overreach = self._ring.overreach(nodes)
+            has_too_many = any(len(sharing[each]) - 1 > PARTNERS_MAX for each in nodes)
+            if not (overreach and has_too_many and all(each in self._serving for each in nodes)):
+                continue
+            for partition in partitions:
+                options = [self._around(partition, first, keep=True) for first in nodes]
+                best = min((len({*each, *nodes}), each) for each in options)[1]
+                if self._ring.overreach(best) == overreach or not self._is_no_worse(best, nodes):
+                    break
+                yield self._note(Move(partition, best))
 
     def _most_dispensable(self, partition: Partition, nodes: Sequence[NodeId]) -> NodeId:
         """Return the best node to remove from a partition.
@@ -178,7 +259,7 @@ class Relocation:
         def rank(node_id: NodeId) -> tuple[bool, bool, int, int, int, int]:
             node = self._state.nodes.get(node_id)
             return (
-                node_id not in self._hosts,
+                node_id not in self._serving,
                 node_id != nodes[0],
                 used[node.rack if node else ""],
                 of_topic.get(node_id, _NOTHING).replicas,
@@ -190,12 +271,13 @@ class Relocation:
 
     def _even_replicas(self, partitions: Collection[Partition]) -> Move | None:
         """Plan to move one replica from a full node to one that has at least two fewer."""
-        by_load = sorted(self._hosts, key=lambda node_id: (self._loads[node_id].replicas, node_id))
+        by_load = sorted(self._serving, key=self._load)
         for full in by_load[: -1 - PAIRS_TRIED : -1]:
-            for empty in by_load[:PAIRS_TRIED]:
+            held = [partition for partition in partitions if full in partition.node_ids]
+            for empty in self._emptiest(full):
                 if self._loads[full].replicas - self._loads[empty].replicas < 2:
                     break
-                move = self._shift(partitions, full, empty)
+                move = self._shift(held, full, empty) or self._shift_whole(held, empty)
                 if move is not None:
                     return self._note(move)
         return None
@@ -212,15 +294,27 @@ class Relocation:
         able = [
             partition
             for partition in partitions
-            if full in partition.node_ids
-            and empty not in partition.node_ids
-            and self._spread(_exchanged(partition.node_ids, full, empty))
-            >= self._spread(partition.node_ids)
+            if empty not in partition.node_ids
+            and self._is_no_worse(_exchanged(partition.node_ids, full, empty), partition.node_ids)
         ]
         if not able:
             return None
         chosen = min(able, key=rank)
         return Move(chosen, _exchanged(chosen.node_ids, full, empty))
+
+    def _shift_whole(self, partitions: Collection[Partition], empty: NodeId) -> Move | None:
+        """Return the move of a whole partition to the nodes around `empty` that helps the most."""
+        if self._ring.is_small:
+            return None
+        best, best_gain = None, 0
+        for old, partition in {each.node_ids: each for each in partitions}.items():
+            new = self._around(partition, empty)
+            # A positive gain lowers the sum of the squared loads, so balancing comes to an end.
+            gain = sum(self._loads[each].replicas - 1 for each in old if each not in new)
+            gain -= sum(self._loads[each].replicas for each in new if each not in old)
+            if gain > best_gain and self._is_no_worse(new, old):
+                best, best_gain = Move(partition, new), gain
+        return best
 
     def _even_leaders(self, partitions: Collection[Partition]) -> Move | None:
         """Plan to move one preferred leadership to a node that has at least two fewer."""
@@ -229,7 +323,7 @@ class Relocation:
             able = [
                 node_id
                 for node_id in partition.node_ids[1:]
-                if node_id in self._hosts
+                if node_id in self._serving
                 and self._loads[leader].leaders - self._loads[node_id].leaders >= 2
             ]
             if able:
@@ -248,9 +342,13 @@ class Relocation:
             used[rack] = used.get(rack, 0) + 1
         return used
 
-    def _spread(self, nodes: Iterable[NodeId]) -> int:
-        """Return the number of racks that these nodes are in."""
-        return len(self._racks(nodes))
+    def _is_no_worse(self, new: Sequence[NodeId], old: Sequence[NodeId]) -> bool:
+        """Return whether the `new` nodes are in as many racks as the `old` ones, and as near."""
+        is_as_near = self._ring.overreach(new) <= self._ring.overreach(old)
+        return is_as_near and len(self._racks(new)) >= len(self._racks(old))
+
+    def _load(self, node_id: NodeId) -> tuple[int, NodeId]:
+        return (self._loads[node_id].replicas, node_id)
 
     def _topic_loads(self, topic_id: int) -> dict[NodeId, Load]:
         loads = self._by_topic.get(topic_id)

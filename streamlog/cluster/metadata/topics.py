@@ -31,7 +31,7 @@ from streamlog.cluster.metadata.records import (
     TopicCreated,
     TopicDeleted,
 )
-from streamlog.cluster.metadata.relocation import candidates, hosts, in_service
+from streamlog.cluster.metadata.relocation import candidates, in_service, undrained
 from streamlog.cluster.metadata.replay import grown_topic, new_topic, was_done
 from streamlog.cluster.metadata.state import MetadataState, Topic
 from streamlog.model import shares
@@ -184,7 +184,7 @@ def _check_nodes(state: MetadataState, replication_factor: int, dead: Collection
 
     Enough of them must also be alive for each partition to elect a leader.
     """
-    able = hosts(state)
+    able = undrained(state)
     check_replication_factor(replication_factor, len(able))
     live = sum(node.node_id not in dead for node in able)
     if is_majority(min(live, replication_factor), replication_factor):
@@ -219,12 +219,6 @@ def _place(
     """
     numbers = range(len(topic.partitions) if topic else 0, command.partition_count)
     dead = command.avoided_nodes
-    nodes = candidates(state, topic, in_service(state, dead))
-    if len(nodes) < replication_factor:
-        nodes = [
-            replace(each, reserve=2 if each.node_id in dead else int(each not in nodes))
-            for each in candidates(state, topic, hosts(state))
-        ]
     # Equal replicas in different partitions share one object.
     made: dict[tuple[int, NodeId], Replica] = {}
     placed: list[Placed] = []
@@ -232,7 +226,7 @@ def _place(
         able = [each.node_id for each in in_service(state, dead)]
         chosen_nodes = _assigned(command.assignments, numbers, replication_factor, able)
     else:
-        chosen_nodes = place(len(numbers), replication_factor, nodes)
+        chosen_nodes = place(len(numbers), replication_factor, candidates(state, topic, dead))
     for index, chosen in enumerate(chosen_nodes):
         replicas: list[Replica] = []
         for position, node_id in enumerate(chosen, start=1):

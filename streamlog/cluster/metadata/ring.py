@@ -1,0 +1,143 @@
+"""Decides which nodes may share a partition, so that each node has only a few partners.
+
+A node's partners are the nodes with which it shares a partition. It pays for each of them with
+connections and heartbeats, and they take over its leaderships when it dies.
+
+The nodes stand in a ring in which the racks alternate. The replicas of a partition are at most
+REACH places apart, so a node has at most 2 * REACH partners in a cluster of any size. Racks take
+priority: if no node within reach is in a suitable rack, the nearest suitable node is used.
+
+The ring is computed from the registered nodes and is not stored. A node that joins or leaves moves
+the others by about one place within their racks, so most partners stay the same.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import combinations
+from typing import Final, Protocol
+
+from replication.types import NodeId
+
+REACH: Final = 4
+
+
+class Located(Protocol):
+    """A node with its failure domains."""
+
+    @property
+    def node_id(self) -> NodeId:
+        """The id of the node."""
+
+    @property
+    def rack(self) -> str:
+        """The rack of the node, which may be empty."""
+
+
+class Ring:
+    """Orders the nodes, and finds those that suit a partition.
+
+    Args:
+        members: the nodes that have a place. A node keeps its place while it is dead or in
+            maintenance, so that an outage gives no node new partners.
+        tiers: the members that may get replicas. A higher tier is used only as a last resort.
+        leaving: nodes without a place that may still hold replicas.
+    """
+
+    def __init__(
+        self,
+        members: Iterable[Located],
+        tiers: Mapping[NodeId, int],
+        leaving: Iterable[Located] = (),
+    ) -> None:
+        by_id = sorted(members, key=lambda node: node.node_id)
+        self._order = [node.node_id for node in _alternating(by_id)]
+        self._places = {node_id: place for place, node_id in enumerate(self._order)}
+        self._racks = {node.node_id: node.rack for node in (*by_id, *leaving)}
+        self._tiers = tiers
+        self._by_tier_and_rack: dict[tuple[int, str], list[NodeId]] = {}
+        for node_id in sorted(tiers):
+            key = (tiers[node_id], self._racks[node_id])
+            self._by_tier_and_rack.setdefault(key, []).append(node_id)
+        self._choices: dict[tuple[NodeId, ...], list[NodeId]] = {}
+        self.is_small = len(by_id) <= 2 * REACH + 1
+        """Whether all nodes are within reach of each other."""
+
+    def overreach(self, nodes: Iterable[NodeId]) -> int:
+        """Return by how many places the two most distant of these nodes exceed REACH, or 0."""
+        places = [self._places[node_id] for node_id in nodes if node_id in self._places]
+        gaps = (abs(one - other) for one, other in combinations(places, 2))
+        return max([REACH, *(min(gap, len(self._order) - gap) for gap in gaps)]) - REACH
+
+    def choices(self, kept: Sequence[NodeId]) -> Sequence[NodeId]:
+        """Return the nodes that are equally suitable for one more replica besides those on `kept`.
+
+        They have the lowest tier, then the least used rack, and then the least overreach.
+        """
+        key = tuple(sorted(kept))
+        if key not in self._choices:
+            self._choices[key] = self._find_choices(key)
+        return self._choices[key]
+
+    def completed(
+        self, first: NodeId, count: int, rank: Callable[[NodeId], tuple[float | str, ...]]
+    ) -> list[NodeId]:
+        """Return `first` and the lowest-ranking choices: `count` nodes if there are enough."""
+        nodes = [first]
+        while len(nodes) < count and (choices := self.choices(nodes)):
+            nodes.append(min(choices, key=rank))
+        return nodes
+
+    def _find_choices(self, kept: Sequence[NodeId]) -> list[NodeId]:
+        racks = [self._racks.get(node_id, "") for node_id in kept]
+
+        def is_free(node_id: NodeId) -> bool:
+            return node_id in self._tiers and node_id not in kept
+
+        costs = [
+            (tier, racks.count(rack))
+            for (tier, rack), nodes in self._by_tier_and_rack.items()
+            if any(map(is_free, nodes))
+        ]
+        if not costs:
+            return []
+        lowest = min(costs)
+
+        def overreaches(nodes: Iterable[NodeId]) -> dict[NodeId, int]:
+            return {
+                node_id: self.overreach((*kept, node_id))
+                for node_id in filter(is_free, nodes)
+                if (self._tiers[node_id], racks.count(self._racks[node_id])) == lowest
+            }
+
+        # Widen the search only until no node outside of it could be a better choice.
+        size, radius = len(self._order), REACH
+        centre = next((self._places[each] for each in kept if each in self._places), None)
+        while centre is not None and 2 * radius < size:
+            places = range(centre - radius, centre + radius + 1)
+            found = overreaches(self._order[place % size] for place in places)
+            if found and REACH + min(found.values()) <= radius:
+                break
+            radius *= 2
+        else:
+            found = overreaches(self._order)
+        least = min(found.values())
+        return [node_id for node_id, overreach in found.items() if overreach == least]
+
+
+def _alternating(nodes: Sequence[Located]) -> list[Located]:
+    """Order the nodes so that those of one rack are as far apart as possible."""
+    racks: dict[str, list[Located]] = {}
+    for node in nodes:
+        racks.setdefault(node.rack, []).append(node)
+    return _interleaved([racks[name] for name in sorted(racks)])
+
+
+def _interleaved(lists: Sequence[Sequence[Located]]) -> list[Located]:
+    """Merge the lists so that each is spread evenly over the result."""
+    spaced = [
+        ((index + (number + 0.5) / len(lists)) / len(nodes), node)
+        for number, nodes in enumerate(lists)
+        for index, node in enumerate(nodes)
+    ]
+    return [node for _, node in sorted(spaced, key=lambda pair: pair[0])]

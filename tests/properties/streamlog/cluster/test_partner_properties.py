@@ -1,0 +1,148 @@
+"""Each node has few partners and an even load, from 3 to 300 nodes and as the cluster changes."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from replication.types import Membership, Replica
+from streamlog.cluster.drain import Drain, assignments
+from streamlog.cluster.metadata.machine import MetadataMachine
+from streamlog.cluster.metadata.records import (
+    AddPartitions,
+    Assignment,
+    CreateTopic,
+    PartitionsSettled,
+    ReassignPartitions,
+    RegisterNode,
+    SetNodeCondition,
+)
+from streamlog.cluster.metadata.relocation import Relocation, undrained
+from streamlog.cluster.metadata.state import BootstrapRecord, NodeCondition
+
+MACHINE = MetadataMachine(BootstrapRecord(77, Membership((Replica(1, 1, 1),))))
+
+
+class Layout:
+    """The metadata of a cluster in which every move completes at once."""
+
+    def __init__(self, nodes, racks):
+        self.state, self.racks = MACHINE.initial(), racks
+        self.add(nodes)
+
+    def do(self, command):
+        for record in MACHINE.decide(self.state, command).records:
+            self.state = MACHINE.replay(self.state, record, 0)
+
+    def add(self, count):
+        for _ in range(count):
+            node = len(self.state.nodes) + 1
+            self.do(RegisterNode(77, node, "n:1", f"r{node % self.racks}", node, 1, 5))
+
+    def move(self, moves):
+        self.do(ReassignPartitions(assignments(self.state, moves)))
+        moving = tuple((each.topic_id, each.number) for each in self.state.moving.values())
+        self.state = MACHINE.replay(self.state, PartitionsSettled(moving), 0)
+
+    def balance(self):
+        while moves := Relocation(self.state).balance(1_000):
+            self.move(moves)
+
+    def drain(self, nodes):
+        for node in nodes:
+            self.do(SetNodeCondition(node, NodeCondition.DRAINING))
+        while moves := Drain._drain(self.state, nodes, ()):
+            self.move(moves)
+        assert not set(nodes) & set(self.state.loads)
+
+    @property
+    def sets(self):
+        return [each.node_ids for topic in self.state.topics.values() for each in topic.partitions]
+
+    @property
+    def partners(self):
+        """For each node, how many partitions it shares with each partner."""
+        shared = defaultdict(Counter)
+        for nodes in self.sets:
+            for node in nodes:
+                shared[node].update(other for other in nodes if other != node)
+        return shared
+
+    @property
+    def loads(self):
+        held = Counter(node for nodes in self.sets for node in nodes)
+        return [held[node.node_id] for node in undrained(self.state)]
+
+    def check(self, partners, spread):
+        assert max(map(len, self.partners.values())) <= partners
+        assert max(self.loads) - min(self.loads) <= spread
+        for nodes in self.sets:
+            racks = {self.state.nodes[node].rack for node in nodes}
+            assert len(racks) == min(len(nodes), self.racks)
+
+
+@settings(max_examples=8, deadline=None, derandomize=True)
+@given(st.integers(3, 300), st.integers(1, 5), st.lists(st.integers(1, 5), min_size=1, max_size=3))
+@example(300, 3, [3])
+def test_new_and_added_partitions_give_a_node_at_most_eight_partners(nodes, racks, factors):
+    """The bound holds over all topics, whatever their replication factors."""
+    nodes += -nodes % racks
+    layout = Layout(nodes, racks)
+    for number, factor in enumerate(factors):
+        layout.do(CreateTopic(f"t{number}", nodes // 2, min(factor, nodes)))
+        layout.do(AddPartitions(f"t{number}", 2 * nodes))
+    layout.check(partners=8, spread=sum(factors) + 1)
+
+
+@pytest.mark.parametrize(("nodes", "racks"), [(6, 1), (6, 3), (9, 1), (12, 3), (96, 1), (96, 3)])
+def test_a_nodes_load_is_spread_over_its_partners(nodes, racks):
+    """A number of nodes that the replication factor divides does not fall into fixed triples."""
+    layout = Layout(nodes, racks)
+    layout.do(CreateTopic("t", 20 * nodes, 3))
+    for shared in layout.partners.values():
+        assert len(shared) >= 4
+        assert max(shared.values()) <= 0.4 * shared.total()
+    leaders = [load.leaders for load in layout.state.loads.values()]
+    assert max(leaders) - min(leaders) <= 1
+
+
+def test_small_topics_and_outages_add_no_partners():
+    """Each topic has one partition, and is created while another node is dead."""
+    layout = Layout(30, 1)
+    for number in range(200):
+        layout.do(CreateTopic(f"t{number}", 1, 3, avoided_nodes=(1 + number % 30,)))
+    layout.check(partners=8, spread=3)
+
+
+@pytest.mark.parametrize("racks", [1, 3])
+@pytest.mark.parametrize("nodes", [12, 30, pytest.param(300, marks=pytest.mark.long)])
+def test_growing_and_shrinking_keep_the_partners_few(nodes, racks):
+    """Balancing fills new nodes, and a drain does not pile its replicas on the neighbours."""
+    layout = Layout(nodes, racks)
+    layout.do(CreateTopic("t", 6 * nodes, 3))
+    layout.add(6)
+    layout.balance()
+    layout.check(partners=10, spread=3)
+    layout.drain(range(4, 10))
+    layout.check(partners=14, spread=12)
+    assert max(layout.loads) <= 18 * 1.25
+    layout.balance()
+    layout.check(partners=10, spread=3)
+
+
+def test_balancing_gathers_partitions_that_were_placed_anywhere():
+    """Manual assignments and older releases can give a node any number of partners."""
+    layout = Layout(31, 1)
+    sets = [
+        tuple(1 + (first + step * gap) % 31 for step in range(3))
+        for first in range(31)
+        for gap in (1, 3, 5, 7)
+    ]
+    wanted = tuple(Assignment("t", number, nodes) for number, nodes in enumerate(sets))
+    layout.do(CreateTopic("t", len(sets), 3, assignments=wanted))
+    assert len(layout.partners[1]) == 16
+    layout.balance()
+    layout.check(partners=10, spread=3)

@@ -8,6 +8,8 @@ from typing import Annotated, Any
 
 import typer
 
+from streamlog.model.hosts import HOST_NAME
+
 PARTITIONS_MAX = 10_000
 """The most partitions that a topic can have."""
 REPLICAS_MAX = 7
@@ -75,6 +77,23 @@ def replicas_option(meaning: str, *, low: int = 1) -> Any:
     return number_option("--replication-factor", "-r", low=low, high=REPLICAS_MAX, meaning=meaning)
 
 
+def _node_or_host(text: str) -> str:
+    if re.fullmatch(r"[0-9]{1,10}", text) and 1 <= int(text) <= ID_MAX:
+        return str(int(text))
+    if HOST_NAME.fullmatch(text):
+        return text
+    raise typer.BadParameter(f"{text!r} is neither a node id from 1 to {ID_MAX} nor a host name.")
+
+
+NodeOrHost = Annotated[
+    str,
+    typer.Argument(
+        metavar="NODE",
+        callback=_node_or_host,
+        help="The id of a node, or the name of a host to select all its nodes.",
+        show_default=False,
+    ),
+]
 NodeId = Annotated[int, number_argument("NODE", high=ID_MAX, meaning="Id of the node.")]
 Partitions = Annotated[
     list[int] | None,

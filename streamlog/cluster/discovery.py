@@ -158,8 +158,10 @@ class Discovery:
     async def _bootstrap(self, answers: Sequence[NodeAnswer]) -> BootstrapRecord:
         """Return the bootstrap record of a new cluster.
 
-        Raises NODE_ID_TAKEN if this node is the only controller and another cluster claims it.
+        Raises NODE_ID_TAKEN if this node is the only controller and another cluster claims it,
+        and INVALID_CONFIG if two controllers share a host.
         """
+        rules.check_controller_hosts(self._config, answers)
         if self._config.bootstraps_alone:
             try:
                 async with asyncio.timeout(CLAIM_WAIT_MS / 1_000):
@@ -259,6 +261,7 @@ class Discovery:
             answer.heard_boot_id,
             answer.heard_lsn,
             answer.asker_removed,
+            answer.host,
         )
 
     async def serve(self, _: Call, request: bytes) -> bytes:
@@ -278,6 +281,7 @@ class Discovery:
             heard_boot_id=self._host.boot_of(asking),
             asker_removed=state is not None and asking in state.removed_nodes,
             heard_lsn=self._host.heard_of(asking).lsn,
+            host=self._config.host_name,
         )
         record = self._local.state.bootstrap_record
         if record is not None:

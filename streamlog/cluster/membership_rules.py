@@ -17,6 +17,7 @@ controllers in its configuration determine which. `discovery` asks them and wait
 | | the record names this node with another directory, so this disk is not the one that voted | NODE_ID_TAKEN | `own_voter` |
 | | the record does not name this node | it registers, and follows as a learner | `own_voter` |
 | | all controllers are blank and have the same list, and it is the first of them and has `new.cluster` | it bootstraps the cluster | `may_bootstrap` |
+| | the same, but two controllers have the same host name | INVALID_CONFIG | `check_controller_hosts` |
 | | the same, but it is the only controller and another cluster claims it as a member | NODE_ID_TAKEN | `claim_refusal` |
 | | anything else | it waits | |
 | a node registers | the metadata leader belongs to another cluster than the node, or than the controllers that answered it | CLUSTER_MISMATCH | `check_caller` |
@@ -93,6 +94,8 @@ class NodeAnswer:
     """The highest LSN up to which it has ever seen the asking node's journal reported durable."""
     asker_removed: bool = False
     """Whether the asking node was removed from the responding node's cluster."""
+    host: str = ""
+    """The responding node's host name, if it has one."""
 
     @property
     def cluster_id(self) -> int:
@@ -255,6 +258,20 @@ def may_bootstrap(config: NodeConfig, answers: Sequence[NodeAnswer]) -> bool:
     is_first = config.bootstrap and config.node_id == config.controllers[0][0]
     all_answer = len(answers) == len(config.controllers) - 1
     return is_first and all_answer and not other_lists(config, answers)
+
+
+def check_controller_hosts(config: NodeConfig, answers: Sequence[NodeAnswer]) -> None:
+    """Raise INVALID_CONFIG if two controllers of a new cluster would run on one host."""
+    first_on = {config.host_name: config.node_id}
+    for answer in answers:
+        first = first_on.setdefault(answer.host, answer.node_id)
+        if answer.host and first != answer.node_id:
+            raise StreamlogError(
+                Reason.INVALID_CONFIG,
+                f"the controllers must be on different hosts, but nodes {first} and"
+                f" {answer.node_id} both run on {answer.host}: correct controllers or host.name",
+                {"key": "controllers", "value": controllers_text(config)},
+            )
 
 
 def new_record(

@@ -78,9 +78,8 @@ class Operations:
     def default_replication_factor(self) -> int:
         """The replication factor for a topic that is created without one."""
         # Count controllers that have not registered yet too. Otherwise the first topic of a new
-        # cluster could get fewer replicas than the cluster will have nodes.
-        nodes = len(self._view.other_nodes()) + 1
-        return min(self._settings.now.default_replication_factor, nodes)
+        # cluster could get fewer replicas than the cluster will have hosts.
+        return min(self._settings.now.default_replication_factor, self._view.host_count())
 
     async def create_topic(
         self,
@@ -204,8 +203,9 @@ class Operations:
         replacement: NodeId | None = None,
         force: bool = False,
         validate_only: bool = False,
+        whole_host: bool = False,
     ) -> None:
-        """Take a node out of service or back into service.
+        """Take a node, or all nodes of its host, out of service or back into service.
 
         Raises StreamlogError: UNKNOWN_NODE, MAJORITY_AT_RISK, INVALID_REQUEST,
         INVALID_REPLICATION_FACTOR, METADATA_*.
@@ -218,6 +218,7 @@ class Operations:
                 force,
                 validate_only,
                 request_id=self._request_id(),
+                whole_host=whole_host,
             )
         )
 

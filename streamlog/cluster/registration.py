@@ -1,6 +1,6 @@
 """Registers this start of the node with the metadata leader, and checks that it stays the newest.
 
-A node registers its address, its rack and its boot id at every start. If a later start of the same
+A node registers its address, its rack, its host and its boot id at every start. If a later start of the same
 directory, or of a copy, registers, this process must stop (`membership_rules`).
 """
 
@@ -18,7 +18,7 @@ from streamlog.cluster.metadata.records import RegisterNode
 from streamlog.cluster.metadata.state import Node, Partition
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.view import ClusterView
-from streamlog.model.cluster_version import LISTENERS, NEWEST
+from streamlog.model.cluster_version import HOSTS, LISTENERS, NEWEST
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
@@ -82,11 +82,14 @@ class Registration:
         return tuple((each.name, each.advertised) for each in self._settings.now.listeners)
 
     @property
-    def _lacks_listeners(self) -> bool:
-        """Whether the listeners are not registered yet, although the cluster version now allows it."""
+    def _is_incomplete(self) -> bool:
+        """Whether the registration lacks something that the cluster version now allows."""
         state, node = self._view.state, self._node
-        allowed = state is not None and state.cluster_version >= LISTENERS
-        return allowed and node is not None and node.listeners != self._listeners
+        if state is None or node is None:
+            return False
+        if state.cluster_version >= HOSTS and node.host != self._settings.now.host_name:
+            return True
+        return state.cluster_version >= LISTENERS and node.listeners != self._listeners
 
     @property
     def _node(self) -> Node | None:
@@ -105,6 +108,7 @@ class Registration:
             self._clock.wall_ms(),
             supported_version=NEWEST,
             listeners=self._listeners,
+            host=self._settings.now.host_name,
         )
 
     async def register(self, cluster_id: int) -> Executed:
@@ -137,7 +141,7 @@ class Registration:
                 self._first_new_group_id = state.next_group_id
             self.caught_up.set()
             while (refusal := overtaken_refusal(self._identity, self._boot_id, self._node)) is None:
-                if self._lacks_listeners:
+                if self._is_incomplete:
                     break
                 await self._view.changed()
             if refusal is None:

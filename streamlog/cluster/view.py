@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 
 from replication.types import NodeId, Position
+from streamlog.cluster.metadata.hosts import host_count
 from streamlog.cluster.metadata.records import Record
 from streamlog.cluster.metadata.state import MetadataState, Node, Partition, Topic
 from streamlog.cluster.remembered_nodes import RememberedAddress
@@ -120,6 +121,11 @@ class ClusterView:
         nodes.
         """
         return self._others
+
+    def host_count(self) -> int:
+        """Return the number of hosts of all known nodes. An unregistered node counts as one."""
+        sharing = len(self.nodes()) - host_count(self.nodes())
+        return len(self._others) + 1 - sharing
 
     def topic(self, name: str) -> Topic | None:
         """Return the topic with this name, or None."""

@@ -76,12 +76,12 @@ class InternalTopic:
 
     async def _make(self) -> Topic:
         now = self._settings.now
-        nodes = len(self._cluster.view.other_nodes()) + 1
+        hosts = self._cluster.view.host_count()
         try:
             await self._cluster.create_topic(
                 self.name,
                 partition_count=self._partition_count or now.groups_partitions,
-                replication_factor=min(now.groups_replication_factor, nodes),
+                replication_factor=min(now.groups_replication_factor, hosts),
                 overrides={
                     "retention.ms": UNLIMITED,
                     "retention.bytes": UNLIMITED,

@@ -413,18 +413,20 @@ class ForceRecoverResponse(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., term: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., heard_committed_end_offset: _Optional[int] = ..., survivor: _Optional[_Union[RecoveryMember, _Mapping]] = ..., left_behind: _Optional[_Iterable[_Union[RecoveryMember, _Mapping]]] = ..., forced: bool = ..., cluster_id: _Optional[str] = ..., end_term: _Optional[int] = ..., other_nodes: _Optional[_Iterable[_Union[RecoveryNode, _Mapping]]] = ..., end_slot: _Optional[int] = ...) -> None: ...
 
 class SetNodeConditionRequest(_message.Message):
-    __slots__ = ("node_id", "condition", "replacement_node_id", "force", "validate_only")
+    __slots__ = ("node_id", "condition", "replacement_node_id", "force", "validate_only", "whole_host")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     REPLACEMENT_NODE_ID_FIELD_NUMBER: _ClassVar[int]
     FORCE_FIELD_NUMBER: _ClassVar[int]
     VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    WHOLE_HOST_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     condition: _log_service_pb2.NodeCondition
     replacement_node_id: int
     force: bool
     validate_only: bool
-    def __init__(self, node_id: _Optional[int] = ..., condition: _Optional[_Union[_log_service_pb2.NodeCondition, str]] = ..., replacement_node_id: _Optional[int] = ..., force: bool = ..., validate_only: bool = ...) -> None: ...
+    whole_host: bool
+    def __init__(self, node_id: _Optional[int] = ..., condition: _Optional[_Union[_log_service_pb2.NodeCondition, str]] = ..., replacement_node_id: _Optional[int] = ..., force: bool = ..., validate_only: bool = ..., whole_host: bool = ...) -> None: ...
 
 class SetNodeConditionResponse(_message.Message):
     __slots__ = ("replica_count",)

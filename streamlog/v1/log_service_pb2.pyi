@@ -90,7 +90,7 @@ class GetMetadataRequest(_message.Message):
     def __init__(self, topics: _Optional[_Iterable[str]] = ..., all_topics: bool = ...) -> None: ...
 
 class Node(_message.Message):
-    __slots__ = ("node_id", "address", "rack", "live", "controller", "condition", "replacement_node_id")
+    __slots__ = ("node_id", "address", "rack", "live", "controller", "condition", "replacement_node_id", "host")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     RACK_FIELD_NUMBER: _ClassVar[int]
@@ -98,6 +98,7 @@ class Node(_message.Message):
     CONTROLLER_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     REPLACEMENT_NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    HOST_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     address: str
     rack: str
@@ -105,7 +106,8 @@ class Node(_message.Message):
     controller: bool
     condition: NodeCondition
     replacement_node_id: int
-    def __init__(self, node_id: _Optional[int] = ..., address: _Optional[str] = ..., rack: _Optional[str] = ..., live: bool = ..., controller: bool = ..., condition: _Optional[_Union[NodeCondition, str]] = ..., replacement_node_id: _Optional[int] = ...) -> None: ...
+    host: str
+    def __init__(self, node_id: _Optional[int] = ..., address: _Optional[str] = ..., rack: _Optional[str] = ..., live: bool = ..., controller: bool = ..., condition: _Optional[_Union[NodeCondition, str]] = ..., replacement_node_id: _Optional[int] = ..., host: _Optional[str] = ...) -> None: ...
 
 class Routing(_message.Message):
     __slots__ = ("function", "partition_count", "epoch")

@@ -330,7 +330,7 @@ def test_files_are_read_offline(shell: Shell, tmp_path: Path) -> None:
         ("cluster status -b nonsense", 2, "'nonsense' is not host:port"),
         ("cluster status -b host:99999", 2, "'host:99999' is not host:port"),
         ("node drain 9", 1, "there is no node 9; registered nodes: 1, 2, 3"),
-        ("node drain one", 2, "'one' is not a whole number, 1 to"),
+        ("node drain one", 2, "there is no host 'one'"),
         ("node drain 3", 1, "numbers/0 has 3 replicas, and only 2 other nodes can hold one"),
         ("node undrain 3 --timeout", 2, "see 'streamlog node undrain --help'"),
         ("node maintenance 3 maybe", 2, "'maybe' is not one of 'on', 'off'"),

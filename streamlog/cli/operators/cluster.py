@@ -16,11 +16,14 @@ if TYPE_CHECKING:
 
 
 def node_rows(cluster: ClusterDescription) -> list[dict[str, Any]]:
+    """Return a row for each node. There is a column of hosts only if a node has a host name."""
+    has_hosts = any(node.host for node in cluster.nodes)
     return [
         {
             "node": node.node_id,
             "address": node.address,
             "rack": node.rack,
+            **({"host": node.host} if has_hosts else {}),
             "live": node.live,
             "condition": str(node.condition),
             "role": "metadata leader"

@@ -51,6 +51,7 @@ NODE = Group(
         "streamlog node maintenance 3 on",
         "streamlog node maintenance 3 on --dry-run",
         "streamlog node maintenance 3 off",
+        "streamlog node maintenance host-3 on",
     ),
     Command(
         "restart-check",
@@ -64,6 +65,7 @@ NODE = Group(
         nodes.drain,
         "streamlog node drain 3 --dry-run",
         "streamlog node drain 3",
+        "streamlog node drain host-3",
         "streamlog node drain 3 --replacement 4 --no-wait",
     ),
     Command("undrain", nodes.undrain, "streamlog node undrain 3"),

@@ -14,6 +14,7 @@ from streamlog.cli.options import (
     DryRun,
     Force,
     NodeId,
+    NodeOrHost,
     Timeout,
     Wait,
     Yes,
@@ -24,10 +25,11 @@ from streamlog.cli.output import Output, OutputOption, counted, say
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.operations.restart_safety import refusal
-from streamlog.tools.operations.trackers import WATCH, DrainTracker, node_of
+from streamlog.tools.operations.selection import Selection, select
+from streamlog.tools.operations.trackers import WATCH, DrainTracker, listed, node_of
 
 if TYPE_CHECKING:
-    from streamlog.client import Admin, PartitionDescription
+    from streamlog.client import Admin, NodeDescription, PartitionDescription
 
 
 class Switch(StrEnum):
@@ -39,7 +41,7 @@ class Switch(StrEnum):
 
 async def drain(
     admin: Admin,
-    node: NodeId,
+    node: NodeOrHost,
     replacement: Annotated[
         int,
         number_option(
@@ -56,43 +58,54 @@ async def drain(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Move all replicas off a node.
+    """Move all replicas off a node or a host.
 
     The node receives no new replicas, and other nodes take over its leadership. Its replicas move a
     few at a time. They are copied from the leaders, so the node itself may be down. Clients are not
     interrupted. When the node is empty, 'streamlog node remove' can remove it.
     """
+    nodes = await select(admin, node)
     with advised(
         MAJORITY_AT_RISK="'streamlog cluster status' shows which nodes are down; move force-recovered "
         "partitions first ('streamlog partition move --force')"
     ):
         held = await admin.drain_node(
-            node, replacement_node_id=replacement, force=force, validate_only=dry_run
+            nodes.first,
+            replacement_node_id=replacement,
+            force=force,
+            validate_only=dry_run,
+            whole_host=nodes.is_host,
         )
     waited = wait and not dry_run
     if waited:
-        await wait_until(DrainTracker(admin, node).look, timeout_s=timeout, afterwards=WATCH)
-    described = node_of(await admin.describe_cluster(), node)
-    controller = described is not None and described.controller
+        await wait_until(
+            DrainTracker(admin, *nodes.node_ids).look, timeout_s=timeout, afterwards=WATCH
+        )
+    controller = any(each.controller for each in await _described(admin, nodes))
     replicas = counted(held, "replica")
     if dry_run:
-        text = f"node {node} would give away {replicas}"
+        text = f"{nodes} would give away {replicas}"
     elif not wait:
-        text = f"node {node} gives away {replicas}; watch it: streamlog partition moves"
+        text = f"{nodes} gives away {replicas}; watch it: streamlog partition moves"
+    elif nodes.is_host:
+        first = "choose other controllers, and then " if controller else ""
+        text = (
+            f"{nodes} is empty: it gave away {replicas}; to forget it, {first}run 'streamlog node"
+            f" remove' for each of the nodes {listed(nodes.node_ids)}"
+        )
     elif controller:
         text = (
-            f"node {node} is empty: it gave away {replicas}; it is a controller still: streamlog"
+            f"{nodes} is empty: it gave away {replicas}; it is a controller still: streamlog"
             " cluster controllers NODE ..."
         )
     else:
         text = (
-            f"node {node} is empty: it gave away {replicas}; to forget it: streamlog node remove"
-            f" {node}"
+            f"{nodes} is empty: it gave away {replicas}; to forget it: streamlog node remove {node}"
         )
     say(
         text,
         {
-            "node": node,
+            **nodes.fields,
             "condition": "draining",
             "replicas": 0 if waited else held,
             "given_away": held if waited else None,
@@ -105,21 +118,21 @@ async def drain(
 
 async def undrain(
     admin: Admin,
-    node: NodeId,
+    node: NodeOrHost,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Return a drained node to service.
+    """Return a drained node or host to service.
 
     Its replicas do not move back automatically. Run 'streamlog cluster rebalance' to spread
     replicas again.
     """
-    await _return_to_service(admin, node, "draining", dry_run, output)
+    await _return_to_service(admin, await select(admin, node), "draining", dry_run, output)
 
 
 async def maintenance(
     admin: Admin,
-    node: NodeId,
+    node: NodeOrHost,
     switch: Annotated[
         Switch,
         typer.Argument(metavar="on|off", help="Start or end the maintenance.", show_default=False),
@@ -135,7 +148,7 @@ async def maintenance(
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Prepare a node for a temporary stop.
+    """Prepare a node or a host for a temporary stop.
 
     The node keeps its replicas, hands over its leadership, and receives no new replicas. It can
     then be stopped. The command is refused if a partition or the metadata would have no majority
@@ -144,40 +157,53 @@ async def maintenance(
     If the node is already in maintenance, the command reports whether it can be stopped now, and
     exits with code 1 if it cannot.
     """
+    nodes = await select(admin, node)
     if switch is Switch.OFF:
-        await _return_to_service(admin, node, "maintenance", dry_run, output)
+        await _return_to_service(admin, nodes, "maintenance", dry_run, output)
         return
 
     with advised():
-        await admin.begin_maintenance(node, force=force, validate_only=dry_run)
-    text = f"node {node} {'could be' if dry_run else 'is'} in maintenance"
+        await admin.begin_maintenance(
+            nodes.first, force=force, validate_only=dry_run, whole_host=nodes.is_host
+        )
+    text = f"{nodes} {'could be' if dry_run else 'is'} in maintenance"
     if wait and not dry_run:
         with advised(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
             await wait_until(
-                lambda: _remaining_leadership(admin, node),
+                lambda: _any_leadership(admin, nodes),
                 timeout_s=timeout,
                 afterwards="if it stops now, other nodes take over after an election",
             )
         if not force:
             await wait_until(
-                lambda: check_stop(admin, node),
+                lambda: check_stop(admin, nodes),
                 timeout_s=timeout,
                 afterwards="run the command again",
             )
         text += " and leads nothing that another could lead; it may be stopped"
-    say(text, {"node": node, "condition": "maintenance", "dry_run": dry_run}, output)
+    say(text, {**nodes.fields, "condition": "maintenance", "dry_run": dry_run}, output)
 
 
-async def check_stop(admin: Admin, node_id: int) -> None:
-    """Raise CommandFailed if the node must not be stopped now. May also raise ClientError.
+async def check_stop(admin: Admin, nodes: Selection) -> None:
+    """Raise CommandFailed if the nodes must not be stopped now. May also raise ClientError.
 
     The maintenance may have started long ago, and other nodes may have failed since.
     """
-    risk = await refusal(admin, node_id)
+    risk = await refusal(admin, nodes)
     if risk is not None:
-        raise CommandFailed(
-            f"node {node_id} is in maintenance, and must not be stopped now: {risk}"
-        )
+        raise CommandFailed(f"{nodes} is in maintenance, and must not be stopped now: {risk}")
+
+
+async def _described(admin: Admin, nodes: Selection) -> list[NodeDescription]:
+    cluster = await admin.describe_cluster()
+    return [node for node in cluster.nodes if node.node_id in nodes.node_ids]
+
+
+async def _any_leadership(admin: Admin, nodes: Selection) -> str | None:
+    for node_id in nodes.node_ids:
+        if remaining := await _remaining_leadership(admin, node_id):
+            return remaining
+    return None
 
 
 async def _remaining_leadership(admin: Admin, node_id: int) -> str | None:
@@ -214,24 +240,30 @@ async def _remaining_leadership(admin: Admin, node_id: int) -> str | None:
 
 
 async def _return_to_service(
-    admin: Admin, node: int, ends: str, dry_run: bool, output: Output
+    admin: Admin, nodes: Selection, ends: str, dry_run: bool, output: Output
 ) -> None:
     """End the condition `ends`. Raises CommandFailed if the node is in a different condition."""
     with advised():
-        await admin.return_to_service(node, validate_only=True)
-        described = node_of(await admin.describe_cluster(), node)
-        present = "active" if described is None else str(described.condition)
+        await admin.return_to_service(nodes.first, validate_only=True)
+        conditions = [str(each.condition) for each in await _described(admin, nodes)]
+        present = next(
+            (each for each in ("maintenance", "draining") if each in conditions), "active"
+        )
         if present not in {ends, "active"}:
             command = "undrain" if present == "draining" else "maintenance"
             raise CommandFailed(
-                f"node {node} is not {_called(ends)}, it is {_called(present)}:"
-                f" streamlog node {command} {node}{'' if command == 'undrain' else ' off'}"
+                f"{nodes} is not {_called(ends)}, it is {_called(present)}:"
+                f" streamlog node {command} {nodes.host or nodes.first}{'' if command == 'undrain' else ' off'}"
             )
-        await admin.return_to_service(node, validate_only=dry_run)
+        await admin.return_to_service(nodes.first, validate_only=dry_run, whole_host=nodes.is_host)
     changed = present == ends
     verb = "would be" if dry_run else "is"
-    text = f"node {node} {verb} in service {'again' if changed else 'as it was'}"
-    say(text, {"node": node, "condition": "active", "changed": changed, "dry_run": dry_run}, output)
+    text = f"{nodes} {verb} in service {'again' if changed else 'as it was'}"
+    say(
+        text,
+        {**nodes.fields, "condition": "active", "changed": changed, "dry_run": dry_run},
+        output,
+    )
 
 
 def _called(condition: str) -> str:

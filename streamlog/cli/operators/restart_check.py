@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from streamlog.cli.operators.waiting import wait_until
-from streamlog.cli.options import NodeId, timeout_option
+from streamlog.cli.options import NodeOrHost, timeout_option
 from streamlog.cli.output import Output, OutputOption, say
 from streamlog.model.command_failure import EXIT_FAILED
 from streamlog.tools.operations.restart_safety import risks
+from streamlog.tools.operations.selection import select
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -18,33 +19,34 @@ if TYPE_CHECKING:
 
 async def restart_check(
     admin: Admin,
-    node: NodeId,
+    node: NodeOrHost,
     timeout: Annotated[
         int,
         timeout_option("Keep checking for this long until the node can be stopped. 0 checks once."),
     ] = 0,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Check whether a node can be stopped safely now.
+    """Check whether a node or a host can be stopped safely now.
 
     The exit code is 0 if every partition and the metadata would keep a majority that is running and
     caught up. Otherwise it is 1, and the command prints the reasons. The command changes nothing.
     """
+    nodes = await select(admin, node)
     found: list[str] = []
 
     async def look() -> str | None:
-        found[:] = await risks(admin, node)
+        found[:] = await risks(admin, nodes)
         return found[0] if found else None
 
     if timeout == 0:
         await look()
     else:
-        await wait_until(look, timeout_s=timeout, afterwards=f"node {node} must not stop now")
+        await wait_until(look, timeout_s=timeout, afterwards=f"{nodes} must not stop now")
     say(
-        "\n  ".join([f"node {node} must not stop now:", *found])
+        "\n  ".join([f"{nodes} must not stop now:", *found])
         if found
-        else f"node {node} may stop: all that it holds keeps a majority",
-        {"node": node, "may_stop": not found, "risks": found},
+        else f"{nodes} may stop: all that it holds keeps a majority",
+        {**nodes.fields, "may_stop": not found, "risks": found},
         output,
     )
     if found:

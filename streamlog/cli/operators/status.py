@@ -20,7 +20,7 @@ from streamlog.tools.doctor.protection import Protection
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
-NODE_COLUMNS: Final = ["node", "address", "rack", "live", "condition", "role"]
+NODE_COLUMNS: Final = ["node", "address", "rack", "host", "live", "condition", "role"]
 FAILING_CHECKS: Final = (
     "partitions_without_leader",
     "disk_full",
@@ -64,7 +64,7 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
         row["damaged_ranges"] = None if health is None else health.range_count
     lines = [
         f"cluster {cluster.cluster_id}",
-        table(rows, NODE_COLUMNS),
+        table(rows, [name for name in NODE_COLUMNS if all(name in row for row in rows)]),
         f"{counted(cluster.topic_count, 'topic')}, {counted(cluster.partition_count, 'partition')},"
         f" {cluster.leaderless_partition_count} without a leader"
         + (f", {moving} moving" if moving else ""),

@@ -235,6 +235,7 @@ class NodeDescription:
         condition: Whether it is active, in maintenance or being drained.
         replacement_node_id: The node that takes over all its replicas while it is drained. With 0,
             the cluster chooses a node for each replica.
+        host: The name of its host, or "" if it has none.
     """
 
     node_id: int
@@ -244,6 +245,7 @@ class NodeDescription:
     controller: bool
     condition: NodeCondition = NodeCondition.ACTIVE
     replacement_node_id: int = 0
+    host: str = ""
 
 
 @dataclass(frozen=True, slots=True)

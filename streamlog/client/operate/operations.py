@@ -144,6 +144,7 @@ class ClusterOperations:
         replacement_node_id: int = 0,
         force: bool = False,
         validate_only: bool = False,
+        whole_host: bool = False,
     ) -> int:
         """Take a node out of service, or return it to service.
 
@@ -155,6 +156,7 @@ class ClusterOperations:
             force: If True, proceed even if partitions could be left without a majority. By default
                 the request is refused with the reason MAJORITY_AT_RISK.
             validate_only: If True, check the request but change nothing.
+            whole_host: If True, apply the request to all nodes on this node's host together.
 
         Returns:
             The number of replicas that are assigned to the node or not yet deleted from it.
@@ -166,6 +168,7 @@ class ClusterOperations:
                 replacement_node_id=count("replacement_node_id", replacement_node_id),
                 force=force,
                 validate_only=validate_only,
+                whole_host=whole_host,
             ),
             pb.SetNodeConditionResponse,
             idempotent=validate_only,
@@ -179,6 +182,7 @@ class ClusterOperations:
         replacement_node_id: int = 0,
         force: bool = False,
         validate_only: bool = False,
+        whole_host: bool = False,
     ) -> int:
         """Start moving all replicas off a node, and give it no new ones.
 
@@ -189,6 +193,7 @@ class ClusterOperations:
             force: If True, proceed even if partitions could be left without a majority. By default
                 the request is refused with the reason MAJORITY_AT_RISK.
             validate_only: If True, check the request but change nothing.
+            whole_host: If True, apply the request to all nodes on this node's host together.
 
         Returns:
             The number of replicas that the node still holds. It is drained when a repeated call
@@ -200,10 +205,16 @@ class ClusterOperations:
             replacement_node_id=replacement_node_id,
             force=force,
             validate_only=validate_only,
+            whole_host=whole_host,
         )
 
     async def begin_maintenance(
-        self, node_id: int, *, force: bool = False, validate_only: bool = False
+        self,
+        node_id: int,
+        *,
+        force: bool = False,
+        validate_only: bool = False,
+        whole_host: bool = False,
     ) -> None:
         """Move leadership away from a node that is about to stop. It keeps its replicas.
 
@@ -213,19 +224,29 @@ class ClusterOperations:
                 without the node. By default the request is refused with the reason
                 MAJORITY_AT_RISK.
             validate_only: If True, check the request but change nothing.
+            whole_host: If True, apply the request to all nodes on this node's host together.
         """
         await self.set_node_condition(
-            node_id, NodeCondition.MAINTENANCE, force=force, validate_only=validate_only
+            node_id,
+            NodeCondition.MAINTENANCE,
+            force=force,
+            validate_only=validate_only,
+            whole_host=whole_host,
         )
 
-    async def return_to_service(self, node_id: int, *, validate_only: bool = False) -> None:
+    async def return_to_service(
+        self, node_id: int, *, validate_only: bool = False, whole_host: bool = False
+    ) -> None:
         """End a node's maintenance or draining. Replicas that it gave away do not move back.
 
         Args:
             node_id: The id of the node, as `describe_cluster` reports it.
             validate_only: If True, check the request but change nothing.
+            whole_host: If True, apply the request to all nodes on this node's host together.
         """
-        await self.set_node_condition(node_id, NodeCondition.ACTIVE, validate_only=validate_only)
+        await self.set_node_condition(
+            node_id, NodeCondition.ACTIVE, validate_only=validate_only, whole_host=whole_host
+        )
 
     async def remove_node(self, node_id: int, *, validate_only: bool = False) -> None:
         """Remove a node from the cluster permanently. Its id can never be used again.

@@ -26,6 +26,7 @@ from streamlog.model.settings.topic import (
     VALUE_VALIDATION,
     TopicConfig,
 )
+from streamlog.model.text import counted
 
 TOPIC_NAME_CHARACTERS_MAX = 249
 PARTITIONS_PER_TOPIC_MAX = 10_000
@@ -78,15 +79,20 @@ def check_partition_count(wanted: int, present: int) -> None:
         )
 
 
-def check_replication_factor(wanted: int, nodes: int) -> None:
-    """Raise INVALID_REPLICATION_FACTOR unless `wanted` is in range for this many nodes."""
-    highest = min(nodes, REPLICATION_FACTOR_MAX)
+def check_replication_factor(wanted: int, nodes: int, hosts: int) -> None:
+    """Raise INVALID_REPLICATION_FACTOR unless `wanted` is in range for nodes on this many hosts."""
+    highest = min(hosts, REPLICATION_FACTOR_MAX)
     if 1 <= wanted <= highest:
         return
+    shared = (
+        f" on {counted(hosts, 'host')}, and each replica needs its own host"
+        if hosts < nodes
+        else ""
+    )
     raise StreamlogError(
         Reason.INVALID_REPLICATION_FACTOR,
         f"replication factor {wanted} is out of range: 1 to {highest}"
-        f" ({nodes} nodes are registered)",
+        f" ({nodes} nodes are registered{shared})",
         {"value": str(wanted), "minimum": "1", "maximum": str(highest), "nodes": str(nodes)},
     )
 

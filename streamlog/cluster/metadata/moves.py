@@ -18,6 +18,7 @@ from dataclasses import replace
 from replication.runtime.machine import Decision
 from replication.types import NodeId, Position, Replica, ReplicaId
 from streamlog.cluster.metadata.checks import REPLICATION_FACTOR_MAX, check_replication_factor
+from streamlog.cluster.metadata.hosts import check_hosts, host_count
 from streamlog.cluster.metadata.majorities import is_majority
 from streamlog.cluster.metadata.nodes import find_node
 from streamlog.cluster.metadata.records import (
@@ -82,17 +83,20 @@ def set_replication_factor(state: MetadataState, command: SetReplicationFactor) 
     topic = find_topic(state, command.topic)
     if was_done(state, command.request_id):
         return Decision((), topic)
-    check_replication_factor(command.replication_factor, len(undrained(state)))
+    able = undrained(state)
+    check_replication_factor(command.replication_factor, len(able), host_count(able))
     relocation = Relocation(state, command.dead_nodes)
     partitions: list[Partition] = []
     reassignments: list[Reassignment] = []
     for partition in topic.partitions:
         move = relocation.resized(partition, command.replication_factor)
         if move is None:
+            serving = in_service(state, command.dead_nodes)
+            unit = "hosts" if host_count(serving) < len(serving) else "nodes"
             raise StreamlogError(
                 Reason.INVALID_REPLICATION_FACTOR,
                 f"{command.replication_factor} replicas of {command.topic}/{partition.number}:"
-                f" only {len(in_service(state, command.dead_nodes))} nodes are alive and in service:"
+                f" only {host_count(serving)} {unit} are alive and in service:"
                 " bring nodes back",
             )
         assignment = Assignment(topic.name, partition.number, move.node_ids)
@@ -187,6 +191,8 @@ def _check_nodes(
             raise _invalid(
                 assignment, f"cannot move to node {node_id}, which is drained or in maintenance"
             )
+    what = f"the replicas of {assignment.topic}/{assignment.partition}"
+    check_hosts(state, what, nodes, partition.node_ids)
     if force or sorted(nodes) == sorted(partition.node_ids):
         return
     for what, members in (("present", partition.node_ids), ("new", nodes)):

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from replication.runtime.machine import Decision
 from replication.types import NodeId, ReplicaId
 from streamlog.cluster.metadata.checks import ADDRESS_CHARACTERS_MAX, RACK_CHARACTERS_MAX
+from streamlog.cluster.metadata.hosts import check_hosts, host_count, nodes_of_host
 from streamlog.cluster.metadata.majorities import (
     is_majority,
     keeps_majority,
@@ -37,7 +38,7 @@ from streamlog.cluster.metadata.records import (
 )
 from streamlog.cluster.metadata.replay import registered_node, was_done
 from streamlog.cluster.metadata.state import MetadataState, Node, NodeCondition, Partition
-from streamlog.model.cluster_version import LISTENERS
+from streamlog.model.cluster_version import HOSTS, LISTENERS, version_needed
 from streamlog.model.errors import FORCE_ADVICE, Reason, StreamlogError
 
 CONTROLLERS_MAX = 7
@@ -109,6 +110,10 @@ def register_node(state: MetadataState, command: RegisterNode) -> Decision[Recor
             " never used",
             {"node_id": str(command.node_id), "directory_id": f"{directory_id:032x}"},
         )
+    if command.host and known is None and state.cluster_version < HOSTS:
+        # It would get replicas that the other nodes of its host already have.
+        why = version_needed("new nodes with a host name", HOSTS, state.cluster_version)
+        raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
     if known is not None:
         replica_id = known.metadata_replica_id
     elif voter is not None:
@@ -129,6 +134,7 @@ def register_node(state: MetadataState, command: RegisterNode) -> Decision[Recor
         replica_id,
         command.supported_version,
         command.listeners if state.cluster_version >= LISTENERS else (),
+        command.host if state.cluster_version >= HOSTS else "",
     )
     node = registered_node(state, record)
     if known == node:
@@ -140,6 +146,7 @@ def _check_registration(command: RegisterNode) -> None:
     for what, value, longest in (
         ("address", command.address, ADDRESS_CHARACTERS_MAX),
         ("rack", command.rack, RACK_CHARACTERS_MAX),
+        ("host", command.host, ADDRESS_CHARACTERS_MAX),
     ):
         if len(value) > longest or not value.isprintable() or (what == "address" and not value):
             raise StreamlogError(
@@ -155,7 +162,7 @@ def _check_registration(command: RegisterNode) -> None:
 
 
 def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Decision[Record]:
-    """Take a node out of service or back into service, and respond with the node."""
+    """Take a node or its host out of service or back into service, and respond with the node."""
     node = find_node(state, command.node_id)
     if was_done(state, command.request_id):
         return Decision((), node)
@@ -165,21 +172,40 @@ def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Decis
             f"node {command.replacement} is named as the replacement of node {node.node_id}, which"
             " is not being drained",
         )
-    changed = (node.condition, node.replacement) != (command.condition, command.replacement)
-    # Validating a maintenance asks whether the node may go down now, whatever its condition is.
-    if command.condition is NodeCondition.MAINTENANCE and (changed or command.validate_only):
-        _check_maintenance(state, node, command)
-    elif command.condition is NodeCondition.DRAINING and changed:
-        _check_draining(state, node, command)
-    record = NodeConditionSet(
-        node.node_id, command.condition, command.replacement, command.request_id
-    )
-    if command.validate_only or not changed:
-        return Decision((), node)
-    return Decision((record,), node)
+    if command.replacement and command.whole_host:
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            f"node {command.replacement} cannot replace a whole host: leave the replacement out, or"
+            " drain the host's nodes one at a time",
+        )
+    nodes = nodes_of_host(state, node) if command.whole_host else [node]
+    together = [each.node_id for each in nodes]
+    records = []
+    for each in nodes:
+        wanted = (command.condition, command.replacement)
+        changed = (each.condition, each.replacement) != wanted and not _keeps_draining(
+            each, nodes, command
+        )
+        # Validating a maintenance asks whether the node may go down now, whatever its condition is.
+        if command.condition is NodeCondition.MAINTENANCE and (changed or command.validate_only):
+            _check_maintenance(state, each, command, together)
+        elif command.condition is NodeCondition.DRAINING and changed:
+            _check_draining(state, each, command, together)
+        if changed:
+            records.append(NodeConditionSet(each.node_id, *wanted, command.request_id))
+    return Decision(() if command.validate_only else tuple(records), node)
 
 
-def _check_maintenance(state: MetadataState, node: Node, command: SetNodeCondition) -> None:
+def _keeps_draining(node: Node, of_host: list[Node], command: SetNodeCondition) -> bool:
+    """Return whether the node is drained, and the command begins or ends its host's maintenance."""
+    conditions = (command.condition, *(each.condition for each in of_host))
+    is_drained = node.condition is NodeCondition.DRAINING
+    return command.whole_host and is_drained and NodeCondition.MAINTENANCE in conditions
+
+
+def _check_maintenance(
+    state: MetadataState, node: Node, command: SetNodeCondition, together: Collection[NodeId]
+) -> None:
     if command.force:
         return
     resting = (
@@ -187,7 +213,7 @@ def _check_maintenance(state: MetadataState, node: Node, command: SetNodeConditi
         for other in state.nodes.values()
         if other.condition is NodeCondition.MAINTENANCE
     )
-    away = dict.fromkeys((node.node_id, *command.dead_nodes, *resting))
+    away = dict.fromkeys((*together, *command.dead_nodes, *resting))
     _check_metadata(state, node, command, away)
     stuck = [
         partition
@@ -231,7 +257,9 @@ def _check_metadata(
         )
 
 
-def _check_draining(state: MetadataState, node: Node, command: SetNodeCondition) -> None:
+def _check_draining(
+    state: MetadataState, node: Node, command: SetNodeCondition, together: Collection[NodeId]
+) -> None:
     if command.replacement:
         other = find_node(state, command.replacement)
         usable = other.condition is NodeCondition.ACTIVE and other is not node
@@ -241,16 +269,18 @@ def _check_draining(state: MetadataState, node: Node, command: SetNodeCondition)
                 f"node {other.node_id} cannot replace node {node.node_id}: it must be another"
                 " one, alive, and neither drained nor in maintenance",
             )
-    others = sum(
-        other.node_id != node.node_id and other.condition is not NodeCondition.DRAINING
+    others = host_count(
+        other
         for other in state.nodes.values()
+        if other.node_id not in together and other.condition is not NodeCondition.DRAINING
     )
+    unit = "host" if any(each.host for each in state.nodes.values()) else "node"
     for partition in state.node_groups(node.node_id):
         if len(partition.replicas) > others:
             raise StreamlogError(
                 Reason.INVALID_REPLICATION_FACTOR,
                 f"{_named(state, [partition])} has {len(partition.replicas)} replicas, and only"
-                f" {others} other nodes can hold one: add a node, or lower the replication factor",
+                f" {others} other {unit}s can hold one: add a {unit}, or lower the replication factor",
             )
     if command.force:
         return
@@ -332,6 +362,7 @@ def set_controllers(state: MetadataState, command: SetControllers) -> Decision[R
                 Reason.INVALID_REQUEST,
                 f"node {node_id} is drained or in maintenance: it cannot become a controller",
             )
+    check_hosts(state, "the controllers", wanted, state.controllers)
     # The current voters need no check, because this commits only if a majority of them is alive.
     live = sum(node_id not in command.dead_nodes for node_id in wanted)
     if not is_majority(live, len(wanted)):

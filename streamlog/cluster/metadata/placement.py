@@ -1,7 +1,7 @@
 """Chooses the nodes for the replicas of a topic's partitions. It is pure and deterministic.
 
 1. A partition's replicas go to different racks. If there are more replicas than racks, the racks
-are used again in turn. No node gets two replicas of a partition.
+are used again in turn. No node or host gets two replicas of a partition.
 2. A partition's replicas are near each other in the `ring`, which bounds each node's partners.
 3. Within these constraints, every node gets equally many replicas of the topic. Ties go to the one
 with the fewest replicas of other topics. Remaining ties are broken differently each time, so that a
@@ -54,6 +54,7 @@ class Candidate:
     reserve: int = 0
     """The fallback tier, normally 0. Higher tiers are used only if lower ones have too few nodes.
     """
+    host: str = ""
 
 
 @dataclass(slots=True)
@@ -146,11 +147,11 @@ def place(
 ) -> tuple[tuple[NodeId, ...], ...]:
     """Return the nodes for each partition's replicas, with the preferred leader first.
 
-    Requires 1 <= replication_factor <= len(candidates), and distinct node ids.
+    Requires 1 <= replication_factor <= the number of hosts, and distinct node ids.
     """
     invariant(
-        1 <= replication_factor <= len(candidates),
-        "placement needs a node for every replica",
+        1 <= replication_factor <= len({each.host or each.node_id for each in candidates}),
+        "placement needs a host for every replica",
         replication_factor=replication_factor,
         nodes=len(candidates),
     )

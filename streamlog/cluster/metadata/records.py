@@ -34,6 +34,7 @@ class RegisterNode:
     """The newest cluster version that the node's release supports."""
     listeners: tuple[tuple[str, str], ...] = ()
     """Name and advertised address of each listener for clients besides the first one."""
+    host: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +119,8 @@ class SetNodeCondition:
     """In a joint configuration, the previous voters, whose majority is needed too."""
     lost_voters: tuple[NodeId, ...] = ()
     """Voters, new or old, whose lost replica is being replaced. They are alive but cannot vote."""
+    whole_host: bool = False
+    """Whether the command applies to all nodes on the node's host."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -278,6 +281,7 @@ class NodeRegistered:
     metadata_replica_id: ReplicaId
     supported_version: int = FIRST
     listeners: tuple[tuple[str, str], ...] = ()
+    host: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,15 +10,18 @@ In a cluster of more than nine nodes, a partition's replicas also stay near each
 If the nodes that have room are out of reach, the whole partition moves to them. Balancing also
 gathers the scattered partitions of nodes that have more than PARTNERS_MAX partners.
 
-Racks always take priority: a partition never ends up in fewer racks than it could have.
+Hosts and racks always take priority. No move puts two replicas on one host, balancing first
+separates those that share one, and a partition never ends up in fewer racks than it could have.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 
 from replication.types import NodeId
+from streamlog.cluster.metadata.hosts import host_count
 from streamlog.cluster.metadata.placement import Candidate
 from streamlog.cluster.metadata.ring import REACH, Ring
 from streamlog.cluster.metadata.state import (
@@ -72,6 +75,7 @@ def candidates(
             state.loads.get(node.node_id, _NOTHING).replicas,
             state.loads.get(node.node_id, _NOTHING).leaders,
             2 if node.node_id in dead else int(node.condition is NodeCondition.MAINTENANCE),
+            node.host,
         )
         for node in undrained(state)
     ]
@@ -104,7 +108,7 @@ class Relocation:
         """Plan a move that replaces the node `gone`. Return None if no node is available."""
         named = self._state.nodes[gone].replacement if gone in self._state.nodes else NodeId(0)
         kept = [node_id for node_id in partition.node_ids if node_id != gone]
-        if named and named in self._serving and named not in kept:
+        if named and named in self._serving and not self._shares_host(named, kept):
             found: NodeId | None = named
         else:
             found = self._best(partition, kept)
@@ -129,12 +133,10 @@ class Relocation:
 
     def balance(self, count: int) -> list[Move]:
         """Plan at most `count` moves towards an even spread. Moving partitions are skipped."""
-        gathering = self._gathering()
+        fixes = chain(self._separating(), self._gathering())
         return self._plan(
             count,
-            lambda each: (
-                next(gathering, None) or self._even_replicas(each) or self._even_leaders(each)
-            ),
+            lambda each: next(fixes, None) or self._even_replicas(each) or self._even_leaders(each),
         )
 
     def even_leaders(self, count: int) -> list[Move]:
@@ -200,10 +202,12 @@ class Relocation:
         return nodes
 
     def _emptiest(self, full: NodeId) -> list[NodeId]:
-        """Return the emptiest nodes of the cluster, and then those of the rack of `full`."""
+        """Return the emptiest nodes of the cluster, of the rack of `full`, and of its host."""
         nodes, by_load = self._state.nodes, sorted(self._serving, key=self._load)
         in_rack = [each for each in by_load if nodes[each].rack == nodes[full].rack]
-        return list(dict.fromkeys(by_load[:PAIRS_TRIED] + in_rack[:PAIRS_TRIED]))
+        on_host = [each for each in in_rack if each != full and self._shares_host(each, [full])]
+        lists = (by_load, in_rack, on_host)
+        return list(dict.fromkeys(each for some in lists for each in some[:PAIRS_TRIED]))
 
     def _around(
         self, partition: Partition, first: NodeId, *, keep: bool = False
@@ -224,6 +228,21 @@ class Relocation:
         added = (node_id for node_id in nodes if node_id not in present)
         return tuple(node_id if node_id in nodes else next(added) for node_id in present)
 
+    def _separating(self) -> Iterator[Move]:
+        """Yield moves that give each replica its own host, as far as there are enough hosts."""
+        if host_count(self._state.nodes.values()) == len(self._state.nodes):
+            return
+        for partition in self._settled():
+            nodes = partition.node_ids
+            if self._are_apart(nodes):
+                continue
+            for node_id in reversed(partition.node_ids):
+                kept = [each for each in nodes if each != node_id]
+                if self._shares_host(node_id, kept) and (found := self._best(partition, kept)):
+                    nodes = _exchanged(nodes, node_id, found)
+            if nodes != partition.node_ids:
+                yield self._note(Move(partition, nodes))
+
     def _gathering(self) -> Iterator[Move]:
         """Yield moves that gather the scattered partitions of nodes with too many partners."""
         if self._ring.is_small:
@@ -238,7 +257,8 @@ class Relocation:
         for nodes, partitions in by_nodes.items():
             overreach = self._ring.overreach(nodes)
             has_too_many = any(len(sharing[each]) - 1 > PARTNERS_MAX for each in nodes)
-            if not (overreach and has_too_many and all(each in self._serving for each in nodes)):
+            can_move = self._are_apart(nodes) and all(each in self._serving for each in nodes)
+            if not (overreach and has_too_many and can_move):
                 continue
             for partition in partitions:
                 options = [self._around(partition, first, keep=True) for first in nodes]
@@ -250,16 +270,18 @@ class Relocation:
     def _most_dispensable(self, partition: Partition, nodes: Sequence[NodeId]) -> NodeId:
         """Return the best node to remove from a partition.
 
-        Nodes that are out of service go first. After that the preferred leader is spared, and the
+        Nodes that are out of service go first, and then those that share a host. After that the
+        preferred leader is spared, and the
         choice is by most used rack, then by highest load.
         """
         of_topic = self._topic_loads(partition.topic_id)
         used = self._racks(nodes)
 
-        def rank(node_id: NodeId) -> tuple[bool, bool, int, int, int, int]:
+        def rank(node_id: NodeId) -> tuple[bool, bool, bool, int, int, int, int]:
             node = self._state.nodes.get(node_id)
             return (
                 node_id not in self._serving,
+                self._shares_host(node_id, [each for each in nodes if each != node_id]),
                 node_id != nodes[0],
                 used[node.rack if node else ""],
                 of_topic.get(node_id, _NOTHING).replicas,
@@ -343,9 +365,17 @@ class Relocation:
         return used
 
     def _is_no_worse(self, new: Sequence[NodeId], old: Sequence[NodeId]) -> bool:
-        """Return whether the `new` nodes are in as many racks as the `old` ones, and as near."""
+        """Return whether the `new` nodes share no host, and match the `old` in racks and nearness."""
         is_as_near = self._ring.overreach(new) <= self._ring.overreach(old)
-        return is_as_near and len(self._racks(new)) >= len(self._racks(old))
+        return (
+            is_as_near and self._are_apart(new) and len(self._racks(new)) >= len(self._racks(old))
+        )
+
+    def _are_apart(self, nodes: Sequence[NodeId]) -> bool:
+        return len(set(map(self._ring.host_of, nodes))) == len(nodes)
+
+    def _shares_host(self, node_id: NodeId, others: Iterable[NodeId]) -> bool:
+        return self._ring.host_of(node_id) in map(self._ring.host_of, others)
 
     def _load(self, node_id: NodeId) -> tuple[int, NodeId]:
         return (self._loads[node_id].replicas, node_id)

@@ -62,6 +62,7 @@ def registered_node(state: MetadataState, record: NodeRegistered) -> Node:
         known.replacement if known else NodeId(0),
         record.supported_version,
         record.listeners,
+        record.host,
     )
 
 

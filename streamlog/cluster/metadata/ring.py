@@ -3,9 +3,9 @@
 A node's partners are the nodes with which it shares a partition. It pays for each of them with
 connections and heartbeats, and they take over its leaderships when it dies.
 
-The nodes stand in a ring in which the racks alternate. The replicas of a partition are at most
-REACH places apart, so a node has at most 2 * REACH partners in a cluster of any size. Racks take
-priority: if no node within reach is in a suitable rack, the nearest suitable node is used.
+The nodes stand in a ring in which racks and hosts alternate. The replicas of a partition are at most
+REACH places apart, so a node has at most 2 * REACH partners in a cluster of any size. Hosts and racks
+take priority: if no node within reach is suitable, the nearest suitable node is used.
 
 The ring is computed from the registered nodes and is not stored. A node that joins or leaves moves
 the others by about one place within their racks, so most partners stay the same.
@@ -33,6 +33,10 @@ class Located(Protocol):
     def rack(self) -> str:
         """The rack of the node, which may be empty."""
 
+    @property
+    def host(self) -> str:
+        """The host of the node, or "" if it shares its host with no other node."""
+
 
 class Ring:
     """Orders the nodes, and finds those that suit a partition.
@@ -53,7 +57,9 @@ class Ring:
         by_id = sorted(members, key=lambda node: node.node_id)
         self._order = [node.node_id for node in _alternating(by_id)]
         self._places = {node_id: place for place, node_id in enumerate(self._order)}
-        self._racks = {node.node_id: node.rack for node in (*by_id, *leaving)}
+        every = (*by_id, *leaving)
+        self._racks = {node.node_id: node.rack for node in every}
+        self._hosts = {node.node_id: node.host for node in every if node.host}
         self._tiers = tiers
         self._by_tier_and_rack: dict[tuple[int, str], list[NodeId]] = {}
         for node_id in sorted(tiers):
@@ -62,6 +68,10 @@ class Ring:
         self._choices: dict[tuple[NodeId, ...], list[NodeId]] = {}
         self.is_small = len(by_id) <= 2 * REACH + 1
         """Whether all nodes are within reach of each other."""
+
+    def host_of(self, node_id: NodeId) -> str | NodeId:
+        """Return a value that is equal exactly for the nodes of one host."""
+        return self._hosts.get(node_id, node_id)
 
     def overreach(self, nodes: Iterable[NodeId]) -> int:
         """Return by how many places the two most distant of these nodes exceed REACH, or 0."""
@@ -72,7 +82,8 @@ class Ring:
     def choices(self, kept: Sequence[NodeId]) -> Sequence[NodeId]:
         """Return the nodes that are equally suitable for one more replica besides those on `kept`.
 
-        They have the lowest tier, then the least used rack, and then the least overreach.
+        They are on other hosts. They have the lowest tier, then the least used rack,
+        and then the least overreach.
         """
         key = tuple(sorted(kept))
         if key not in self._choices:
@@ -90,9 +101,10 @@ class Ring:
 
     def _find_choices(self, kept: Sequence[NodeId]) -> list[NodeId]:
         racks = [self._racks.get(node_id, "") for node_id in kept]
+        hosts = [self.host_of(node_id) for node_id in kept]
 
         def is_free(node_id: NodeId) -> bool:
-            return node_id in self._tiers and node_id not in kept
+            return node_id in self._tiers and self.host_of(node_id) not in hosts
 
         costs = [
             (tier, racks.count(rack))
@@ -126,11 +138,11 @@ class Ring:
 
 
 def _alternating(nodes: Sequence[Located]) -> list[Located]:
-    """Order the nodes so that those of one rack are as far apart as possible."""
-    racks: dict[str, list[Located]] = {}
+    """Order the nodes so that those of one rack, or of one host, are as far apart as possible."""
+    racks: dict[str, dict[str | NodeId, list[Located]]] = {}
     for node in nodes:
-        racks.setdefault(node.rack, []).append(node)
-    return _interleaved([racks[name] for name in sorted(racks)])
+        racks.setdefault(node.rack, {}).setdefault(node.host or node.node_id, []).append(node)
+    return _interleaved([_interleaved(list(racks[name].values())) for name in sorted(racks)])
 
 
 def _interleaved(lists: Sequence[Sequence[Located]]) -> list[Located]:

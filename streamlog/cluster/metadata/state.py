@@ -71,6 +71,8 @@ class Node:
     """The newest cluster version that the node's release supports."""
     listeners: tuple[tuple[str, str], ...] = ()
     """Name and advertised address of each listener for clients besides the first one."""
+    host: str = ""
+    """The name of the node's machine. A node without one counts as a host of its own."""
 
     def address_at(self, listener: str) -> str:
         """Return the node's address for a listener, or its first address if it lacks that one."""
@@ -256,14 +258,14 @@ class MetadataState:
         """Return the registered nodes that are not in `live`, in ascending order."""
         return tuple(node_id for node_id in sorted(self.nodes) if node_id not in live)
 
-    def node_groups(self, node_id: NodeId) -> list[Partition]:
-        """Return the partitions that have a desired or leaving replica on the node."""
+    def node_groups(self, *node_ids: NodeId) -> list[Partition]:
+        """Return the partitions that have a desired or leaving replica on one of the nodes."""
         return [
             partition
             for topic in self.topics.values()
             for partition in topic.partitions
             if any(
-                replica.node_id == node_id for replica in (*partition.replicas, *partition.leaving)
+                replica.node_id in node_ids for replica in (*partition.replicas, *partition.leaving)
             )
         ]
 

@@ -16,6 +16,7 @@ from streamlog.cluster.metadata.checks import (
     check_replication_factor,
     check_topic_name,
 )
+from streamlog.cluster.metadata.hosts import check_hosts, host_count
 from streamlog.cluster.metadata.majorities import is_majority
 from streamlog.cluster.metadata.placement import place
 from streamlog.cluster.metadata.records import (
@@ -185,18 +186,20 @@ def _check_nodes(state: MetadataState, replication_factor: int, dead: Collection
     Enough of them must also be alive for each partition to elect a leader.
     """
     able = undrained(state)
-    check_replication_factor(replication_factor, len(able))
-    live = sum(node.node_id not in dead for node in able)
+    hosts = host_count(able)
+    check_replication_factor(replication_factor, len(able), hosts)
+    live = host_count(node for node in able if node.node_id not in dead)
     if is_majority(min(live, replication_factor), replication_factor):
         return
-    highest = max(0, min(2 * live - 1, len(able)))
+    highest = max(0, min(2 * live - 1, hosts))
+    unit = "hosts" if hosts < len(able) else "nodes"
     fewer = ""
     if highest:
         fewer = f", or take {highest}" + (" or less" if highest > 1 else "")
     raise StreamlogError(
         Reason.INVALID_REPLICATION_FACTOR,
-        f"replication factor {replication_factor} needs {replication_factor // 2 + 1} live nodes,"
-        f" a majority, and {live} of {len(able)} live: bring nodes back{fewer}",
+        f"replication factor {replication_factor} needs {replication_factor // 2 + 1} live {unit},"
+        f" a majority, and {live} of {hosts} live: bring nodes back{fewer}",
         {
             "value": str(replication_factor),
             "minimum": "1",
@@ -225,6 +228,8 @@ def _place(
     if command.assignments:
         able = [each.node_id for each in in_service(state, dead)]
         chosen_nodes = _assigned(command.assignments, numbers, replication_factor, able)
+        for each in command.assignments:
+            check_hosts(state, f"the replicas of partition {each.partition}", each.node_ids)
     else:
         chosen_nodes = place(len(numbers), replication_factor, candidates(state, topic, dead))
     for index, chosen in enumerate(chosen_nodes):

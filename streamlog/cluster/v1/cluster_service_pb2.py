@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from streamlog.cluster.v1 import metadata_pb2 as streamlog_dot_cluster_dot_v1_dot_metadata__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*streamlog/cluster/v1/cluster_service.proto\x12\x14streamlog.cluster.v1\x1a#streamlog/cluster/v1/metadata.proto\"&\n\x13\x44\x65scribeNodeRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\r\"\xbf\x02\n\x14\x44\x65scribeNodeResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\r\x12\x19\n\x11\x64irectory_id_high\x18\x02 \x01(\x06\x12\x18\n\x10\x64irectory_id_low\x18\x03 \x01(\x06\x12\x38\n\x10\x62ootstrap_record\x18\x04 \x01(\x0b\x32\x1e.streamlog.cluster.v1.Founding\x12\x13\n\x0b\x63ontrollers\x18\x05 \x01(\t\x12\x1f\n\x17metadata_leader_node_id\x18\x06 \x01(\r\x12\x1f\n\x17metadata_leader_address\x18\x07 \x01(\t\x12\x0f\n\x07\x62oot_id\x18\x08 \x01(\x06\x12\x15\n\rheard_boot_id\x18\t \x01(\x06\x12\x15\n\rasker_removed\x18\n \x01(\x08\x12\x11\n\theard_lsn\x18\x0b \x01(\x04\"y\n\x0e\x45xecuteRequest\x12\x36\n\x07\x63ommand\x18\x01 \x01(\x0b\x32%.streamlog.cluster.v1.MetadataCommand\x12\x17\n\x0f\x63luster_id_high\x18\x02 \x01(\x06\x12\x16\n\x0e\x63luster_id_low\x18\x03 \x01(\x06\"\xbf\x02\n\x0f\x45xecuteResponse\x12\x17\n\x0fmetadata_offset\x18\x01 \x01(\x04\x12\x32\n\x05topic\x18\x02 \x01(\x0b\x32#.streamlog.cluster.v1.TopicSnapshot\x12\x34\n\x04node\x18\x03 \x01(\x0b\x32&.streamlog.cluster.v1.NodeRegistration\x12\x19\n\x11\x66irst_producer_id\x18\x04 \x01(\x04\x12\x38\n\x10\x62ootstrap_record\x18\x05 \x01(\x0b\x32\x1e.streamlog.cluster.v1.Founding\x12\x17\n\x0f\x63luster_version\x18\x06 \x01(\r\x12;\n\x0e\x61\x63\x63\x65ss_changed\x18\x07 \x01(\x0b\x32#.streamlog.cluster.v1.AccessChanged\"_\n\x0eReadLogRequest\x12\x10\n\x08group_id\x18\x01 \x01(\x04\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x04\x12\x12\n\nend_offset\x18\x03 \x01(\x04\x12\x11\n\tmax_bytes\x18\x04 \x01(\r\"!\n\x0fReadLogResponse\x12\x0e\n\x06\x66rames\x18\x01 \x01(\x0c\"\'\n\x12ListMembersRequest\x12\x11\n\tgroup_ids\x18\x01 \x03(\x04\"5\n\x0cGroupMembers\x12\x10\n\x08group_id\x18\x01 \x01(\x04\x12\x13\n\x0breplica_ids\x18\x02 \x03(\x04\"I\n\x13ListMembersResponse\x12\x32\n\x06groups\x18\x01 \x03(\x0b\x32\".streamlog.cluster.v1.GroupMembers\"/\n\x14\x41waitMetadataRequest\x12\x17\n\x0fmetadata_offset\x18\x01 \x01(\x04\"\x17\n\x15\x41waitMetadataResponse\"7\n\x10WatchedPartition\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\"O\n\x11WatermarksRequest\x12:\n\npartitions\x18\x01 \x03(\x0b\x32&.streamlog.cluster.v1.WatchedPartition\"\x84\x01\n\tWatermark\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0c\n\x04term\x18\x03 \x01(\x04\x12\r\n\x05start\x18\x04 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x05 \x01(\x04\x12\x10\n\x08\x64\x61ta_end\x18\x06 \x01(\x04\x12\x16\n\x0erequired_below\x18\x07 \x01(\x04\"I\n\x12WatermarksResponse\x12\x33\n\nwatermarks\x18\x01 \x03(\x0b\x32\x1f.streamlog.cluster.v1.Watermark2\xf5\x03\n\x0e\x43lusterService\x12\x65\n\x0c\x44\x65scribeNode\x12).streamlog.cluster.v1.DescribeNodeRequest\x1a*.streamlog.cluster.v1.DescribeNodeResponse\x12V\n\x07\x45xecute\x12$.streamlog.cluster.v1.ExecuteRequest\x1a%.streamlog.cluster.v1.ExecuteResponse\x12V\n\x07ReadLog\x12$.streamlog.cluster.v1.ReadLogRequest\x1a%.streamlog.cluster.v1.ReadLogResponse\x12\x62\n\x0bListMembers\x12(.streamlog.cluster.v1.ListMembersRequest\x1a).streamlog.cluster.v1.ListMembersResponse\x12h\n\rAwaitMetadata\x12*.streamlog.cluster.v1.AwaitMetadataRequest\x1a+.streamlog.cluster.v1.AwaitMetadataResponse2w\n\x10WatermarkService\x12\x63\n\nWatermarks\x12\'.streamlog.cluster.v1.WatermarksRequest\x1a(.streamlog.cluster.v1.WatermarksResponse(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*streamlog/cluster/v1/cluster_service.proto\x12\x14streamlog.cluster.v1\x1a#streamlog/cluster/v1/metadata.proto\"&\n\x13\x44\x65scribeNodeRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\r\"\xcd\x02\n\x14\x44\x65scribeNodeResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\r\x12\x19\n\x11\x64irectory_id_high\x18\x02 \x01(\x06\x12\x18\n\x10\x64irectory_id_low\x18\x03 \x01(\x06\x12\x38\n\x10\x62ootstrap_record\x18\x04 \x01(\x0b\x32\x1e.streamlog.cluster.v1.Founding\x12\x13\n\x0b\x63ontrollers\x18\x05 \x01(\t\x12\x1f\n\x17metadata_leader_node_id\x18\x06 \x01(\r\x12\x1f\n\x17metadata_leader_address\x18\x07 \x01(\t\x12\x0f\n\x07\x62oot_id\x18\x08 \x01(\x06\x12\x15\n\rheard_boot_id\x18\t \x01(\x06\x12\x15\n\rasker_removed\x18\n \x01(\x08\x12\x11\n\theard_lsn\x18\x0b \x01(\x04\x12\x0c\n\x04host\x18\x0c \x01(\t\"y\n\x0e\x45xecuteRequest\x12\x36\n\x07\x63ommand\x18\x01 \x01(\x0b\x32%.streamlog.cluster.v1.MetadataCommand\x12\x17\n\x0f\x63luster_id_high\x18\x02 \x01(\x06\x12\x16\n\x0e\x63luster_id_low\x18\x03 \x01(\x06\"\xbf\x02\n\x0f\x45xecuteResponse\x12\x17\n\x0fmetadata_offset\x18\x01 \x01(\x04\x12\x32\n\x05topic\x18\x02 \x01(\x0b\x32#.streamlog.cluster.v1.TopicSnapshot\x12\x34\n\x04node\x18\x03 \x01(\x0b\x32&.streamlog.cluster.v1.NodeRegistration\x12\x19\n\x11\x66irst_producer_id\x18\x04 \x01(\x04\x12\x38\n\x10\x62ootstrap_record\x18\x05 \x01(\x0b\x32\x1e.streamlog.cluster.v1.Founding\x12\x17\n\x0f\x63luster_version\x18\x06 \x01(\r\x12;\n\x0e\x61\x63\x63\x65ss_changed\x18\x07 \x01(\x0b\x32#.streamlog.cluster.v1.AccessChanged\"_\n\x0eReadLogRequest\x12\x10\n\x08group_id\x18\x01 \x01(\x04\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x04\x12\x12\n\nend_offset\x18\x03 \x01(\x04\x12\x11\n\tmax_bytes\x18\x04 \x01(\r\"!\n\x0fReadLogResponse\x12\x0e\n\x06\x66rames\x18\x01 \x01(\x0c\"\'\n\x12ListMembersRequest\x12\x11\n\tgroup_ids\x18\x01 \x03(\x04\"5\n\x0cGroupMembers\x12\x10\n\x08group_id\x18\x01 \x01(\x04\x12\x13\n\x0breplica_ids\x18\x02 \x03(\x04\"I\n\x13ListMembersResponse\x12\x32\n\x06groups\x18\x01 \x03(\x0b\x32\".streamlog.cluster.v1.GroupMembers\"/\n\x14\x41waitMetadataRequest\x12\x17\n\x0fmetadata_offset\x18\x01 \x01(\x04\"\x17\n\x15\x41waitMetadataResponse\"7\n\x10WatchedPartition\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\"O\n\x11WatermarksRequest\x12:\n\npartitions\x18\x01 \x03(\x0b\x32&.streamlog.cluster.v1.WatchedPartition\"\x84\x01\n\tWatermark\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0c\n\x04term\x18\x03 \x01(\x04\x12\r\n\x05start\x18\x04 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x05 \x01(\x04\x12\x10\n\x08\x64\x61ta_end\x18\x06 \x01(\x04\x12\x16\n\x0erequired_below\x18\x07 \x01(\x04\"I\n\x12WatermarksResponse\x12\x33\n\nwatermarks\x18\x01 \x03(\x0b\x32\x1f.streamlog.cluster.v1.Watermark2\xf5\x03\n\x0e\x43lusterService\x12\x65\n\x0c\x44\x65scribeNode\x12).streamlog.cluster.v1.DescribeNodeRequest\x1a*.streamlog.cluster.v1.DescribeNodeResponse\x12V\n\x07\x45xecute\x12$.streamlog.cluster.v1.ExecuteRequest\x1a%.streamlog.cluster.v1.ExecuteResponse\x12V\n\x07ReadLog\x12$.streamlog.cluster.v1.ReadLogRequest\x1a%.streamlog.cluster.v1.ReadLogResponse\x12\x62\n\x0bListMembers\x12(.streamlog.cluster.v1.ListMembersRequest\x1a).streamlog.cluster.v1.ListMembersResponse\x12h\n\rAwaitMetadata\x12*.streamlog.cluster.v1.AwaitMetadataRequest\x1a+.streamlog.cluster.v1.AwaitMetadataResponse2w\n\x10WatermarkService\x12\x63\n\nWatermarks\x12\'.streamlog.cluster.v1.WatermarksRequest\x1a(.streamlog.cluster.v1.WatermarksResponse(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,35 +35,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DESCRIBENODEREQUEST']._serialized_start=105
   _globals['_DESCRIBENODEREQUEST']._serialized_end=143
   _globals['_DESCRIBENODERESPONSE']._serialized_start=146
-  _globals['_DESCRIBENODERESPONSE']._serialized_end=465
-  _globals['_EXECUTEREQUEST']._serialized_start=467
-  _globals['_EXECUTEREQUEST']._serialized_end=588
-  _globals['_EXECUTERESPONSE']._serialized_start=591
-  _globals['_EXECUTERESPONSE']._serialized_end=910
-  _globals['_READLOGREQUEST']._serialized_start=912
-  _globals['_READLOGREQUEST']._serialized_end=1007
-  _globals['_READLOGRESPONSE']._serialized_start=1009
-  _globals['_READLOGRESPONSE']._serialized_end=1042
-  _globals['_LISTMEMBERSREQUEST']._serialized_start=1044
-  _globals['_LISTMEMBERSREQUEST']._serialized_end=1083
-  _globals['_GROUPMEMBERS']._serialized_start=1085
-  _globals['_GROUPMEMBERS']._serialized_end=1138
-  _globals['_LISTMEMBERSRESPONSE']._serialized_start=1140
-  _globals['_LISTMEMBERSRESPONSE']._serialized_end=1213
-  _globals['_AWAITMETADATAREQUEST']._serialized_start=1215
-  _globals['_AWAITMETADATAREQUEST']._serialized_end=1262
-  _globals['_AWAITMETADATARESPONSE']._serialized_start=1264
-  _globals['_AWAITMETADATARESPONSE']._serialized_end=1287
-  _globals['_WATCHEDPARTITION']._serialized_start=1289
-  _globals['_WATCHEDPARTITION']._serialized_end=1344
-  _globals['_WATERMARKSREQUEST']._serialized_start=1346
-  _globals['_WATERMARKSREQUEST']._serialized_end=1425
-  _globals['_WATERMARK']._serialized_start=1428
-  _globals['_WATERMARK']._serialized_end=1560
-  _globals['_WATERMARKSRESPONSE']._serialized_start=1562
-  _globals['_WATERMARKSRESPONSE']._serialized_end=1635
-  _globals['_CLUSTERSERVICE']._serialized_start=1638
-  _globals['_CLUSTERSERVICE']._serialized_end=2139
-  _globals['_WATERMARKSERVICE']._serialized_start=2141
-  _globals['_WATERMARKSERVICE']._serialized_end=2260
+  _globals['_DESCRIBENODERESPONSE']._serialized_end=479
+  _globals['_EXECUTEREQUEST']._serialized_start=481
+  _globals['_EXECUTEREQUEST']._serialized_end=602
+  _globals['_EXECUTERESPONSE']._serialized_start=605
+  _globals['_EXECUTERESPONSE']._serialized_end=924
+  _globals['_READLOGREQUEST']._serialized_start=926
+  _globals['_READLOGREQUEST']._serialized_end=1021
+  _globals['_READLOGRESPONSE']._serialized_start=1023
+  _globals['_READLOGRESPONSE']._serialized_end=1056
+  _globals['_LISTMEMBERSREQUEST']._serialized_start=1058
+  _globals['_LISTMEMBERSREQUEST']._serialized_end=1097
+  _globals['_GROUPMEMBERS']._serialized_start=1099
+  _globals['_GROUPMEMBERS']._serialized_end=1152
+  _globals['_LISTMEMBERSRESPONSE']._serialized_start=1154
+  _globals['_LISTMEMBERSRESPONSE']._serialized_end=1227
+  _globals['_AWAITMETADATAREQUEST']._serialized_start=1229
+  _globals['_AWAITMETADATAREQUEST']._serialized_end=1276
+  _globals['_AWAITMETADATARESPONSE']._serialized_start=1278
+  _globals['_AWAITMETADATARESPONSE']._serialized_end=1301
+  _globals['_WATCHEDPARTITION']._serialized_start=1303
+  _globals['_WATCHEDPARTITION']._serialized_end=1358
+  _globals['_WATERMARKSREQUEST']._serialized_start=1360
+  _globals['_WATERMARKSREQUEST']._serialized_end=1439
+  _globals['_WATERMARK']._serialized_start=1442
+  _globals['_WATERMARK']._serialized_end=1574
+  _globals['_WATERMARKSRESPONSE']._serialized_start=1576
+  _globals['_WATERMARKSRESPONSE']._serialized_end=1649
+  _globals['_CLUSTERSERVICE']._serialized_start=1652
+  _globals['_CLUSTERSERVICE']._serialized_end=2153
+  _globals['_WATERMARKSERVICE']._serialized_start=2155
+  _globals['_WATERMARKSERVICE']._serialized_end=2274
 # @@protoc_insertion_point(module_scope)

@@ -13,7 +13,7 @@ class DescribeNodeRequest(_message.Message):
     def __init__(self, node_id: _Optional[int] = ...) -> None: ...
 
 class DescribeNodeResponse(_message.Message):
-    __slots__ = ("node_id", "directory_id_high", "directory_id_low", "bootstrap_record", "controllers", "metadata_leader_node_id", "metadata_leader_address", "boot_id", "heard_boot_id", "asker_removed", "heard_lsn")
+    __slots__ = ("node_id", "directory_id_high", "directory_id_low", "bootstrap_record", "controllers", "metadata_leader_node_id", "metadata_leader_address", "boot_id", "heard_boot_id", "asker_removed", "heard_lsn", "host")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     DIRECTORY_ID_HIGH_FIELD_NUMBER: _ClassVar[int]
     DIRECTORY_ID_LOW_FIELD_NUMBER: _ClassVar[int]
@@ -25,6 +25,7 @@ class DescribeNodeResponse(_message.Message):
     HEARD_BOOT_ID_FIELD_NUMBER: _ClassVar[int]
     ASKER_REMOVED_FIELD_NUMBER: _ClassVar[int]
     HEARD_LSN_FIELD_NUMBER: _ClassVar[int]
+    HOST_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     directory_id_high: int
     directory_id_low: int
@@ -36,7 +37,8 @@ class DescribeNodeResponse(_message.Message):
     heard_boot_id: int
     asker_removed: bool
     heard_lsn: int
-    def __init__(self, node_id: _Optional[int] = ..., directory_id_high: _Optional[int] = ..., directory_id_low: _Optional[int] = ..., bootstrap_record: _Optional[_Union[_metadata_pb2.Founding, _Mapping]] = ..., controllers: _Optional[str] = ..., metadata_leader_node_id: _Optional[int] = ..., metadata_leader_address: _Optional[str] = ..., boot_id: _Optional[int] = ..., heard_boot_id: _Optional[int] = ..., asker_removed: bool = ..., heard_lsn: _Optional[int] = ...) -> None: ...
+    host: str
+    def __init__(self, node_id: _Optional[int] = ..., directory_id_high: _Optional[int] = ..., directory_id_low: _Optional[int] = ..., bootstrap_record: _Optional[_Union[_metadata_pb2.Founding, _Mapping]] = ..., controllers: _Optional[str] = ..., metadata_leader_node_id: _Optional[int] = ..., metadata_leader_address: _Optional[str] = ..., boot_id: _Optional[int] = ..., heard_boot_id: _Optional[int] = ..., asker_removed: bool = ..., heard_lsn: _Optional[int] = ..., host: _Optional[str] = ...) -> None: ...
 
 class ExecuteRequest(_message.Message):
     __slots__ = ("command", "cluster_id_high", "cluster_id_low")

@@ -447,6 +447,7 @@ def node_from_proto(message: pb.NodeRegistration) -> Node:
         NodeId(message.replacement_node_id),
         message.supported_version or 1,
         tuple((item.name, item.address) for item in message.listeners),
+        message.host,
     )
 
 
@@ -462,6 +463,7 @@ def node_registered_from_proto(message: pb.NodeRegistered) -> NodeRegistered:
         ReplicaId(message.node.metadata_replica_id),
         message.node.supported_version or 1,
         tuple((item.name, item.address) for item in message.node.listeners),
+        message.node.host,
     )
 
 
@@ -483,6 +485,7 @@ def node_registered_to_proto(
         item = message.node.listeners.add()
         item.name = first
         item.address = second
+    message.node.host = value.host
     return message
 
 
@@ -516,6 +519,7 @@ def node_to_proto(value: Node, message: pb.NodeRegistration | None = None) -> pb
         item = message.listeners.add()
         item.name = first
         item.address = second
+    message.host = value.host
     return message
 
 
@@ -751,6 +755,7 @@ def register_node_from_proto(message: pb.RegisterNode) -> RegisterNode:
         ReplicaId(message.lost_metadata_replica_id),
         message.node.supported_version or 1,
         tuple((item.name, item.address) for item in message.node.listeners),
+        message.node.host,
     )
 
 
@@ -773,6 +778,7 @@ def register_node_to_proto(
         item = message.node.listeners.add()
         item.name = first
         item.address = second
+    message.node.host = value.host
     return message
 
 
@@ -837,6 +843,7 @@ def set_node_condition_from_proto(message: pb.SetNodeCondition) -> SetNodeCondit
         tuple(map(NodeId, message.voter_node_ids)),
         tuple(map(NodeId, message.old_voter_node_ids)),
         tuple(map(NodeId, message.lost_voter_node_ids)),
+        message.whole_host,
     )
 
 
@@ -852,6 +859,7 @@ def set_node_condition_to_proto(value: SetNodeCondition, message: pb.SetNodeCond
     message.voter_node_ids.extend(value.voters)
     message.old_voter_node_ids.extend(value.old_voters)
     message.lost_voter_node_ids.extend(value.lost_voters)
+    message.whole_host = value.whole_host
 
 
 def set_replication_factor_from_proto(message: pb.SetReplicationFactor) -> SetReplicationFactor:

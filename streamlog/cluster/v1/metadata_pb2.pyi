@@ -38,7 +38,7 @@ class ListenerAddress(_message.Message):
     def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
 
 class NodeRegistration(_message.Message):
-    __slots__ = ("node_id", "address", "rack", "directory_id_high", "directory_id_low", "boot_id", "registered_at_ms", "metadata_replica_id", "condition", "replacement_node_id", "controller", "supported_version", "listeners")
+    __slots__ = ("node_id", "address", "rack", "directory_id_high", "directory_id_low", "boot_id", "registered_at_ms", "metadata_replica_id", "condition", "replacement_node_id", "controller", "supported_version", "listeners", "host")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     RACK_FIELD_NUMBER: _ClassVar[int]
@@ -52,6 +52,7 @@ class NodeRegistration(_message.Message):
     CONTROLLER_FIELD_NUMBER: _ClassVar[int]
     SUPPORTED_VERSION_FIELD_NUMBER: _ClassVar[int]
     LISTENERS_FIELD_NUMBER: _ClassVar[int]
+    HOST_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     address: str
     rack: str
@@ -65,7 +66,8 @@ class NodeRegistration(_message.Message):
     controller: bool
     supported_version: int
     listeners: _containers.RepeatedCompositeFieldContainer[ListenerAddress]
-    def __init__(self, node_id: _Optional[int] = ..., address: _Optional[str] = ..., rack: _Optional[str] = ..., directory_id_high: _Optional[int] = ..., directory_id_low: _Optional[int] = ..., boot_id: _Optional[int] = ..., registered_at_ms: _Optional[int] = ..., metadata_replica_id: _Optional[int] = ..., condition: _Optional[_Union[NodeCondition, str]] = ..., replacement_node_id: _Optional[int] = ..., controller: bool = ..., supported_version: _Optional[int] = ..., listeners: _Optional[_Iterable[_Union[ListenerAddress, _Mapping]]] = ...) -> None: ...
+    host: str
+    def __init__(self, node_id: _Optional[int] = ..., address: _Optional[str] = ..., rack: _Optional[str] = ..., directory_id_high: _Optional[int] = ..., directory_id_low: _Optional[int] = ..., boot_id: _Optional[int] = ..., registered_at_ms: _Optional[int] = ..., metadata_replica_id: _Optional[int] = ..., condition: _Optional[_Union[NodeCondition, str]] = ..., replacement_node_id: _Optional[int] = ..., controller: bool = ..., supported_version: _Optional[int] = ..., listeners: _Optional[_Iterable[_Union[ListenerAddress, _Mapping]]] = ..., host: _Optional[str] = ...) -> None: ...
 
 class PartitionPlacement(_message.Message):
     __slots__ = ("group_id", "replicas", "created_offset", "placed_offsets", "leaving", "moving", "next_replica_id", "version", "never_settled")
@@ -406,7 +408,7 @@ class AllocateProducerIds(_message.Message):
     def __init__(self, node_id: _Optional[int] = ..., count: _Optional[int] = ...) -> None: ...
 
 class SetNodeCondition(_message.Message):
-    __slots__ = ("node_id", "condition", "replacement_node_id", "request_id", "validate_only", "force", "dead_node_ids", "voter_node_ids", "old_voter_node_ids", "lost_voter_node_ids")
+    __slots__ = ("node_id", "condition", "replacement_node_id", "request_id", "validate_only", "force", "dead_node_ids", "voter_node_ids", "old_voter_node_ids", "lost_voter_node_ids", "whole_host")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     REPLACEMENT_NODE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -417,6 +419,7 @@ class SetNodeCondition(_message.Message):
     VOTER_NODE_IDS_FIELD_NUMBER: _ClassVar[int]
     OLD_VOTER_NODE_IDS_FIELD_NUMBER: _ClassVar[int]
     LOST_VOTER_NODE_IDS_FIELD_NUMBER: _ClassVar[int]
+    WHOLE_HOST_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     condition: NodeCondition
     replacement_node_id: int
@@ -427,7 +430,8 @@ class SetNodeCondition(_message.Message):
     voter_node_ids: _containers.RepeatedScalarFieldContainer[int]
     old_voter_node_ids: _containers.RepeatedScalarFieldContainer[int]
     lost_voter_node_ids: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, node_id: _Optional[int] = ..., condition: _Optional[_Union[NodeCondition, str]] = ..., replacement_node_id: _Optional[int] = ..., request_id: _Optional[int] = ..., validate_only: bool = ..., force: bool = ..., dead_node_ids: _Optional[_Iterable[int]] = ..., voter_node_ids: _Optional[_Iterable[int]] = ..., old_voter_node_ids: _Optional[_Iterable[int]] = ..., lost_voter_node_ids: _Optional[_Iterable[int]] = ...) -> None: ...
+    whole_host: bool
+    def __init__(self, node_id: _Optional[int] = ..., condition: _Optional[_Union[NodeCondition, str]] = ..., replacement_node_id: _Optional[int] = ..., request_id: _Optional[int] = ..., validate_only: bool = ..., force: bool = ..., dead_node_ids: _Optional[_Iterable[int]] = ..., voter_node_ids: _Optional[_Iterable[int]] = ..., old_voter_node_ids: _Optional[_Iterable[int]] = ..., lost_voter_node_ids: _Optional[_Iterable[int]] = ..., whole_host: bool = ...) -> None: ...
 
 class RemoveNode(_message.Message):
     __slots__ = ("node_id", "request_id", "validate_only", "voter_node_ids")

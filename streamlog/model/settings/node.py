@@ -24,6 +24,7 @@ from streamlog.model.settings.address import (
     host_of,
     port_of,
 )
+from streamlog.model.settings.host import HostNameSetting
 from streamlog.model.settings.quantity import GIB, KIB, MIB
 from streamlog.model.settings.security import check_security, implied
 from streamlog.model.settings.setting import (
@@ -82,6 +83,13 @@ class NodeConfig:
         TextSetting(""),
         "The failure domain of this node, such as a rack or an availability zone. The cluster"
         " spreads the replicas of each partition over different racks.",
+    )
+    host_name: str = setting(
+        HostNameSetting(""),
+        "The name of the machine that this node shares with other nodes. It is a label, not an"
+        " address. The cluster never puts two replicas of a partition, or two controllers, on one"
+        " host. A node without a host name counts as a host of its own. Host names need cluster"
+        " version 13.",
     )
     controllers: tuple[tuple[int, str], ...] = setting(
         ControllersSetting(()),
@@ -310,7 +318,7 @@ class NodeConfig:
     default_replication_factor: int = setting(
         IntegerSetting(3, 1, 7),
         "The number of replicas per partition of a topic that is created without specifying one."
-        " A cluster with fewer nodes uses one replica per node.",
+        " A cluster with fewer hosts uses one replica per host.",
         live=True,
     )
     auto_create_topics: bool = setting(
@@ -332,7 +340,7 @@ class NodeConfig:
         "The number of replicas per partition of the internal topics __consumer_offsets,"
         " __queues, __schedules, __schemas and __erasures. The value applies when this node creates one of"
         " those topics."
-        " A cluster with fewer nodes uses one replica per node.",
+        " A cluster with fewer hosts uses one replica per host.",
     )
     groups_offset_retention_ms: int = setting(
         IntegerSetting(604_800_000, 60_000, 13_031_249 * 86_400_000),

@@ -142,6 +142,7 @@ class MetadataService(ByListener):
                 node_id=node.node_id,
                 address=node.address_at(self.listener),
                 rack=node.rack,
+                host=node.host,
                 live=node.node_id in live,
                 controller=node.controller,
                 condition=CONDITIONS[node.condition],

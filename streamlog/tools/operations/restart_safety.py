@@ -1,4 +1,4 @@
-"""Checks whether a node can stop without any partition losing its majority.
+"""Checks whether a node or a host can stop without any partition losing its majority.
 
 There are two checks. The first asks the metadata leader whether every partition and the metadata
 would keep a majority, because only that leader knows about membership changes in progress.
@@ -13,45 +13,46 @@ from typing import TYPE_CHECKING
 
 from streamlog.model.errors import FORCE_ADVICE
 from streamlog.tools.doctor.replicas import by_partition, in_sync
-from streamlog.tools.operations.trackers import listed, node_of
+from streamlog.tools.operations.selection import Selection
+from streamlog.tools.operations.trackers import listed
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionDescription, ReplicaDescription
 
 
-async def risks(admin: Admin, node_id: int) -> list[str]:
-    """Describe what would lose its majority if the node stopped.
+async def risks(admin: Admin, nodes: Selection) -> list[str]:
+    """Describe what would lose its majority if the nodes stopped.
 
     Raises ClientError or CommandFailed.
     """
-    refused = await refusal(admin, node_id)
+    refused = await refusal(admin, nodes)
     found = [] if refused is None else [refused]
     cluster = await admin.describe_cluster()
-    node = node_of(cluster, node_id)
-    if node is None or not node.live:
-        return found
     live = {each.node_id for each in cluster.nodes if each.live}
+    stopping = live.intersection(nodes.node_ids)
+    if not stopping:
+        return found
     replicas = await admin.describe_replicas()
     stored = by_partition(replicas)
-    topics = dict.fromkeys(each.topic for each in replicas if each.node_id == node_id)
+    topics = dict.fromkeys(each.topic for each in replicas if each.node_id in stopping)
     for topic in topics:
         for partition in (await admin.describe_topic(topic)).partitions:
             known = stored.get((topic, partition.partition), ())
-            risk = _risk_of(partition, known, node_id, live)
+            risk = _risk_of(partition, known, stopping, live)
             if risk:
                 found.append(f"{topic}/{partition.partition} {risk}")
     return found
 
 
-async def refusal(admin: Admin, node_id: int) -> str | None:
-    """Return why the metadata leader objects to stopping the node now, or None.
+async def refusal(admin: Admin, nodes: Selection) -> str | None:
+    """Return why the metadata leader objects to stopping the nodes now, or None.
 
     This also works for a node that is already in maintenance. Raises ClientError for other errors.
     """
     from streamlog.client import ClientError
 
     try:
-        await admin.begin_maintenance(node_id, validate_only=True)
+        await admin.begin_maintenance(nodes.first, validate_only=True, whole_host=nodes.is_host)
     except ClientError as error:
         if error.reason != "MAJORITY_AT_RISK":
             raise
@@ -62,22 +63,22 @@ async def refusal(admin: Admin, node_id: int) -> str | None:
 def _risk_of(
     partition: PartitionDescription,
     stored: Sequence[ReplicaDescription],
-    node_id: int,
+    stopping: set[int],
     live: set[int],
 ) -> str:
-    """Return why stopping the node would endanger the partition, or "".
+    """Return why stopping the nodes would endanger the partition, or "".
 
     The result is also empty if too few nodes are alive, which the metadata leader has already
     reported.
     """
     members = partition.replica_node_ids
-    if node_id not in (*members, *partition.leaving_node_ids):
+    if stopping.isdisjoint((*members, *partition.leaving_node_ids)):
         return ""
     if partition.moving:  # A moving partition always counts as a risk.
         return "is on its way to other nodes: wait until that is done"
-    if 2 * len(live & set(members) - {node_id}) <= len(members):
+    if 2 * len(live & set(members) - stopping) <= len(members):
         return ""
-    ready = [each for each in in_sync(stored) if each in members and each != node_id]
+    ready = [each for each in in_sync(stored) if each in members and each not in stopping]
     if 2 * len(ready) > len(members):
         return ""
     return f"is on nodes {listed(members)}, and of the others {listed(ready)} have caught up"

@@ -77,10 +77,11 @@ class MoveTracker:
 
 
 class DrainTracker:
-    """Tracks a draining node until it holds no replicas."""
+    """Tracks a draining node, or its whole host, until it holds no replicas."""
 
-    def __init__(self, admin: Admin, node_id: int) -> None:
-        self._admin, self._node_id = admin, node_id
+    def __init__(self, admin: Admin, node_id: int, *siblings: int) -> None:
+        """To track a whole host, give its other nodes as `siblings`."""
+        self._admin, self._node_id, self._siblings = admin, node_id, siblings
         self._first: int | None = None
         self._taken_back = 0
 
@@ -102,14 +103,16 @@ class DrainTracker:
                 )
             return "nothing has moved yet"
         self._taken_back = 0
-        held = await self._admin.drain_node(self._node_id, force=True, validate_only=True)
+        held = await self._admin.drain_node(
+            self._node_id, force=True, validate_only=True, whole_host=bool(self._siblings)
+        )
         if held == 0:
             return None
         self._first = max(self._first or 0, held)
         moves = [
             move
             for move in await self._admin.list_moves()
-            if self._node_id in move.leaving_node_ids
+            if {self._node_id, *self._siblings}.intersection(move.leaving_node_ids)
         ]
         gone = self._first - held
         how_far = (

@@ -22,6 +22,8 @@ from tests.support.simulated.node_world import NodeWorld
 class DoctorWorld(NodeWorld):
     """With the topic `orders`: one partition, on all nodes."""
 
+    replication_factor_max = 7
+
     def __init__(self, nodes=3, **settings):
         super().__init__(nodes=nodes, **settings)
         environment = client_environment(self.network, SimClock(self.loop), random.Random(1))
@@ -31,7 +33,8 @@ class DoctorWorld(NodeWorld):
         }
         self.client = Client(**self.connection)
         self.admin = self.client.admin()
-        self.complete(self.admin.create_topic("orders", partitions=1, replication_factor=nodes))
+        factor = min(nodes, self.replication_factor_max)
+        self.complete(self.admin.create_topic("orders", partitions=1, replication_factor=factor))
         self.run(1)
         self._tasks = []
 

@@ -8,6 +8,7 @@ from replication.group import GroupHost
 from replication.raft.effects import Role
 from replication.types import NodeId, Position
 from streamlog.cluster.cluster import Cluster
+from streamlog.cluster.metadata.hosts import nodes_of_host
 from streamlog.cluster.metadata.moves import ASSIGNMENTS_MAX
 from streamlog.cluster.metadata.records import Assignment
 from streamlog.cluster.metadata.state import NodeCondition, Partition
@@ -35,7 +36,7 @@ class OperationsService:
     async def set_node_condition(
         self, request: pb.SetNodeConditionRequest
     ) -> pb.SetNodeConditionResponse:
-        """Put a node into service or maintenance, or drain it."""
+        """Put a node or a host into service or maintenance, or drain it."""
         try:
             condition = NodeCondition(request.condition)
         except ValueError:
@@ -48,9 +49,13 @@ class OperationsService:
             replacement=NodeId(request.replacement_node_id),
             force=request.force,
             validate_only=request.validate_only,
+            whole_host=request.whole_host,
         )
         state = self._cluster.view.state
-        held = state.node_groups(NodeId(request.node_id)) if state is not None else []
+        if state is None or (node := state.nodes.get(NodeId(request.node_id))) is None:
+            return pb.SetNodeConditionResponse()
+        nodes = nodes_of_host(state, node) if request.whole_host else [node]
+        held = state.node_groups(*(each.node_id for each in nodes))
         return pb.SetNodeConditionResponse(replica_count=len(held))
 
     async def remove_node(self, request: pb.RemoveNodeRequest) -> pb.RemoveNodeResponse:

@@ -5,7 +5,7 @@ A node reports the conditions that only it can detect as named problems.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.settings.quantity import MIB
@@ -33,6 +33,15 @@ _MAKE_ROOM: Final = (
 def active_nodes(facts: Facts) -> list[int]:
     """Return the ids of the nodes that are live and accept new replicas."""
     return [node.node_id for node in facts.nodes if node.live and node.condition == "active"]
+
+
+def one_per_host(facts: Facts, node_ids: Iterable[int]) -> list[int]:
+    """Return the first of these nodes on each host."""
+    hosts = {node.node_id: node.host for node in facts.nodes if node.host}
+    first: dict[str | int, int] = {}
+    for node_id in node_ids:
+        first.setdefault(hosts.get(node_id, node_id), node_id)
+    return list(first.values())
 
 
 def no_majority(facts: Facts) -> Iterator[Symptom]:
@@ -153,6 +162,7 @@ def few_controllers(facts: Facts) -> Iterator[Symptom]:
     """Report that the metadata would not survive a failure, although there are enough nodes."""
     controllers = [node.node_id for node in facts.nodes if node.controller]
     active = sorted(active_nodes(facts), key=lambda node_id: node_id not in controllers)
+    active = one_per_host(facts, active)
     if len(controllers) < NODES_FOR_A_FAILURE <= len(active):
         yield Symptom(
             f"the metadata is stored only on {nodes_named(controllers)}",
@@ -185,8 +195,8 @@ def _removal(facts: Facts, node: NodeDescription) -> str:
     if not node.controller:
         return removal
     controllers = [each.node_id for each in facts.nodes if each.controller]
-    spare = [node_id for node_id in active_nodes(facts) if node_id not in controllers]
-    others = sorted([*(each for each in controllers if each != node.node_id), *spare[:1]])
+    kept = [each for each in controllers if each != node.node_id]
+    others = sorted(one_per_host(facts, [*kept, *active_nodes(facts)])[: len(controllers)])
     if not others:
         return f"and another node is the controller, {removal}"
     return f"choose other controllers ({command('cluster controllers', *others)}) and {removal}"

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.text import counted
 from streamlog.tools.doctor import replicas
-from streamlog.tools.doctor.checks.nodes import NODES_FOR_A_FAILURE, active_nodes
+from streamlog.tools.doctor.checks.nodes import NODES_FOR_A_FAILURE, active_nodes, one_per_host
 from streamlog.tools.doctor.facts import Facts
 from streamlog.tools.doctor.finding import Symptom, command, first_of, nodes_named
 
@@ -112,8 +112,8 @@ def replicas_lost(facts: Facts) -> Iterator[Symptom]:
 
 
 def single_replica(facts: Facts) -> Iterator[Symptom]:
-    """Find the topics with one replica, if the cluster has enough nodes for three."""
-    if len(active_nodes(facts)) < NODES_FOR_A_FAILURE:
+    """Find the topics with one replica, if the cluster has enough hosts for three."""
+    if len(one_per_host(facts, active_nodes(facts))) < NODES_FOR_A_FAILURE:
         return
     for topic in sorted(facts.topics, key=lambda each: is_internal(each.name)):
         if topic.replication_factor == 1:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from dataclasses import replace
 
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from replication.types import Membership, Replica
+from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.cluster.drain import Drain, assignments
 from streamlog.cluster.metadata.machine import MetadataMachine
 from streamlog.cluster.metadata.records import (
@@ -19,33 +20,50 @@ from streamlog.cluster.metadata.records import (
     ReassignPartitions,
     RegisterNode,
     SetNodeCondition,
+    SetReplicationFactor,
 )
 from streamlog.cluster.metadata.relocation import Relocation, undrained
 from streamlog.cluster.metadata.state import BootstrapRecord, NodeCondition
+from streamlog.model.cluster_version import HOSTS
+from streamlog.model.errors import StreamlogError
 
-MACHINE = MetadataMachine(BootstrapRecord(77, Membership((Replica(1, 1, 1),))))
+VOTER = Replica(ReplicaId(1), NodeId(1), DirectoryId(1))
+MACHINE = MetadataMachine(BootstrapRecord(77, Membership((VOTER,)), HOSTS))
 
 
 class Layout:
     """The metadata of a cluster in which every move completes at once."""
 
-    def __init__(self, nodes, racks):
+    def __init__(self, nodes, racks, hosts=()):
+        self.hosts = dict(enumerate(hosts, start=1))
         self.state, self.racks = MACHINE.initial(), racks
         self.add(nodes)
 
     def do(self, command):
         for record in MACHINE.decide(self.state, command).records:
-            self.state = MACHINE.replay(self.state, record, 0)
+            self.state = MACHINE.replay(self.state, record, Position(0))
 
     def add(self, count):
         for _ in range(count):
-            node = len(self.state.nodes) + 1
-            self.do(RegisterNode(77, node, "n:1", f"r{node % self.racks}", node, 1, 5))
+            node = NodeId(len(self.state.nodes) + 1)
+            self.do(
+                RegisterNode(
+                    77,
+                    node,
+                    "n:1",
+                    f"r{node % self.racks}",
+                    DirectoryId(node),
+                    1,
+                    5,
+                    supported_version=HOSTS,
+                    host=self.hosts.get(node, ""),
+                )
+            )
 
     def move(self, moves):
         self.do(ReassignPartitions(assignments(self.state, moves)))
         moving = tuple((each.topic_id, each.number) for each in self.state.moving.values())
-        self.state = MACHINE.replay(self.state, PartitionsSettled(moving), 0)
+        self.state = MACHINE.replay(self.state, PartitionsSettled(moving), Position(0))
 
     def balance(self):
         while moves := Relocation(self.state).balance(1_000):
@@ -113,7 +131,7 @@ def test_small_topics_and_outages_add_no_partners():
     """Each topic has one partition, and is created while another node is dead."""
     layout = Layout(30, 1)
     for number in range(200):
-        layout.do(CreateTopic(f"t{number}", 1, 3, avoided_nodes=(1 + number % 30,)))
+        layout.do(CreateTopic(f"t{number}", 1, 3, avoided_nodes=(NodeId(1 + number % 30),)))
     layout.check(partners=8, spread=3)
 
 
@@ -137,7 +155,7 @@ def test_balancing_gathers_partitions_that_were_placed_anywhere():
     """Manual assignments and older releases can give a node any number of partners."""
     layout = Layout(31, 1)
     sets = [
-        tuple(1 + (first + step * gap) % 31 for step in range(3))
+        tuple(NodeId(1 + (first + step * gap) % 31) for step in range(3))
         for first in range(31)
         for gap in (1, 3, 5, 7)
     ]
@@ -146,3 +164,42 @@ def test_balancing_gathers_partitions_that_were_placed_anywhere():
     assert len(layout.partners[1]) == 16
     layout.balance()
     layout.check(partners=10, spread=3)
+
+
+@settings(max_examples=30, deadline=None)
+@given(st.lists(st.integers(1, 5), min_size=4, max_size=7), st.integers(1, 3), st.data())
+def test_no_plan_puts_two_replicas_on_one_host(sizes, racks, data):
+    """This holds for hosts of any sizes, and even if the nodes of a host name different racks."""
+    hosts = [f"h{number}" for number, size in enumerate(sizes) for _ in range(size)]
+    layout = Layout(len(hosts), racks, [*hosts, "h1", "h2"])
+    dead = (data.draw(st.integers(1, len(hosts))),)
+    for step in (
+        lambda: layout.do(CreateTopic("t", 10, 3, avoided_nodes=dead)),
+        lambda: layout.do(AddPartitions("t", 20)),
+        lambda: layout.do(SetReplicationFactor("t", 4)),
+        lambda: layout.do(SetReplicationFactor("t", 3)),
+        lambda: layout.add(2),
+        layout.balance,
+        lambda: layout.do(SetNodeCondition(NodeId(1), NodeCondition.DRAINING, NodeId(len(hosts)))),
+        lambda: layout.move(Drain._drain(layout.state, [NodeId(1)], ())),
+        lambda: layout.drain(range(1, sizes[0] + 1)),
+    ):
+        step()
+        layout.move([])
+        for nodes in layout.sets:
+            assert len({layout.hosts[node] for node in nodes}) == len(nodes)
+
+
+@pytest.mark.parametrize(("hosts", "processes"), [(3, 2), (3, 16), (4, 8), (20, 15)])
+def test_the_nodes_of_large_hosts_have_few_partners_too(hosts, processes):
+    names = [f"h{number}" for number in range(hosts) for _ in range(processes)]
+    layout = Layout(len(names), 1, names)
+    layout.do(CreateTopic("t", 3 * len(names), 3))
+    layout.check(partners=8, spread=4)
+
+
+def test_a_node_with_a_host_cannot_join_a_cluster_that_would_ignore_it():
+    layout = Layout(1, 1, "aa")
+    layout.state = replace(layout.state, cluster_version=HOSTS - 1)
+    with pytest.raises(StreamlogError, match="need cluster version 13"):
+        layout.add(1)

@@ -26,6 +26,7 @@ from streamlog.client import (
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.doctor.replicas import LAG_MAX
 from streamlog.tools.operations.restart_safety import risks
+from streamlog.tools.operations.selection import Selection
 from streamlog.tools.operations.trackers import (
     STALE_POLLS_MAX,
     DrainTracker,
@@ -63,12 +64,16 @@ class FakeAdmin:
     async def describe_replicas(self) -> list[ReplicaDescription]:
         return self.replicas
 
-    async def drain_node(self, node_id: int, *, force: bool, validate_only: bool) -> int:
+    async def drain_node(
+        self, node_id: int, *, force: bool, validate_only: bool, whole_host: bool
+    ) -> int:
         assert force
         assert validate_only
         return next(self.held)
 
-    async def begin_maintenance(self, node_id: int, *, validate_only: bool) -> None:
+    async def begin_maintenance(
+        self, node_id: int, *, validate_only: bool, whole_host: bool
+    ) -> None:
         assert validate_only
         if self.refusal is not None:
             raise self.refusal
@@ -198,21 +203,21 @@ SOUND = FakeAdmin(
 async def test_whether_node_1_may_stop(changes: dict[str, object], risk: str) -> None:
     """Its partitions keep a majority that lives and has caught up, nothing of it moves, and the
     metadata's leader, who knows the members in force, has nothing against it."""
-    found = await risks(replace(SOUND, **changes).admin(), 1)  # type: ignore[arg-type]
+    found = await risks(replace(SOUND, **changes).admin(), Selection((1,)))  # type: ignore[arg-type]
     assert len(found) == (1 if risk else 0), found
     assert risk in "".join(found)
 
 
 async def test_a_node_in_maintenance_is_not_said_to_be_free_to_stop() -> None:
     """Asked for again, when another one has died since: it stays in maintenance, and must run."""
-    await check_stop(SOUND.admin(), 1)
+    await check_stop(SOUND.admin(), Selection((1,)))
     at_risk = ClientError("only 1 lives", reason="MAJORITY_AT_RISK")
     with pytest.raises(CommandFailed, match="must not be stopped now: only 1 lives"):
-        await check_stop(replace(SOUND, refusal=at_risk).admin(), 1)
+        await check_stop(replace(SOUND, refusal=at_risk).admin(), Selection((1,)))
 
 
 async def test_an_unknown_node_is_refused() -> None:
     """It is no node that may stop."""
     unknown = ClientError("there is no node 1", reason="UNKNOWN_NODE")
     with pytest.raises(ClientError, match="there is no node 1"):
-        await risks(replace(SOUND, refusal=unknown).admin(), 1)
+        await risks(replace(SOUND, refusal=unknown).admin(), Selection((1,)))

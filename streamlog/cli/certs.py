@@ -15,6 +15,7 @@ from streamlog.cli.command import Command, Group
 from streamlog.cli.options import ID_MAX, number_option
 from streamlog.cli.output import Output, OutputOption, say, table
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
+from streamlog.model.settings.host import NODE_ID_STEP, PROCESSES_MAX, default_node_ids
 
 DAYS: Final = 365
 DAYS_MAX: Final = 3_650
@@ -58,6 +59,13 @@ def init(
             help="A user who logs in with a certificate; may be repeated.",
         ),
     ] = None,
+    processes: Annotated[
+        int,
+        number_option(
+            high=PROCESSES_MAX,
+            meaning="How many processes each --node runs. Each process gets its own folder.",
+        ),
+    ] = 1,
     days: Days = DAYS,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -75,10 +83,14 @@ def init(
             raise CommandFailed(
                 f"--client {user!r} is not 1 to 64 characters of [a-zA-Z0-9._@-]", EXIT_USAGE
             )
-    made = directory.init(root, _parse_nodes(nodes or []), clients or (), timedelta(days))
+    made = directory.init(
+        root, _parse_nodes(nodes or [], processes), clients or (), timedelta(days)
+    )
     uses = {
         "ca": f"the keys of the CAs, for you alone; clients get {root / 'ca.crt'}",
-        "node": "copy it to that node, as its certs.dir",
+        "node": "copy it to that node, as its certs.dir"
+        if processes == 1
+        else "a host's first folder is its certs.dir, and the others become its subfolders",
         "client": "for --ca-file, --cert-file and --key-file at a grpc-mtls listener",
     }
     lines = [f"made {path}: {uses[path.name.partition('-')[0]]}" for path in made]
@@ -144,7 +156,7 @@ def show(
         raise typer.Exit(EXIT_FAILED)
 
 
-def _parse_nodes(texts: list[str]) -> dict[int, list[str]]:
+def _parse_nodes(texts: list[str], processes: int) -> dict[int, list[str]]:
     nodes: dict[int, list[str]] = {}
     for text in texts:
         found = re.fullmatch(r"([0-9]{1,10})=(.+)", text)
@@ -154,7 +166,11 @@ def _parse_nodes(texts: list[str]) -> dict[int, list[str]]:
             )
         if node in nodes:
             raise CommandFailed(f"--node {node} is given twice", EXIT_USAGE)
-        nodes[node] = [_parse_host(host.strip()) for host in found[2].split(",")]
+        if processes > 1 and node >= NODE_ID_STEP:
+            why = f"with --processes, give the id of the host's first node, 1 to {NODE_ID_STEP - 1}"
+            raise CommandFailed(f"--node {node}: {why}", EXIT_USAGE)
+        hosts = [_parse_host(host.strip()) for host in found[2].split(",")]
+        nodes |= dict.fromkeys(default_node_ids(node, processes), hosts)
     return nodes
 
 

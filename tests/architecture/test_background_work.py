@@ -26,6 +26,7 @@ EXEMPT = {
     "replication/tasks.py:start": ENDS_THE_NODE,
     "streamlog/node/process/life_cycle.py:_end_of": ENDS_THE_NODE,
     "streamlog/node/process/life_cycle.py:_run": ENDS_THE_NODE,
+    "streamlog/node/process/supervisor.py:run": ENDS_THE_NODE,
     "streamlog/cluster/cluster.py:_spawn": ENDS_THE_NODE,
     "streamlog/protocols/native/records/service.py:__init__": ENDS_THE_NODE,
     "streamlog/adapters/defects.py:defects_reported_to": ENDS_THE_NODE,

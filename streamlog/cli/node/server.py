@@ -1,4 +1,4 @@
-"""The `streamlog server` command, which runs one node until a signal or a disk failure."""
+"""The `streamlog server` command, which runs a node, or several, until a signal or a disk failure."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ from typing import Annotated, Any
 
 import typer
 
+from streamlog.cli.node.host import Invocation, run_host
 from streamlog.cli.node.settings import given, with_options
 from streamlog.cli.options import examples
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.process.resolved_settings import resolve, unknown_variables
+from streamlog.node.process.host_plan import nodes_of
+from streamlog.node.process.resolved_settings import unknown_variables
 from streamlog.node.process.setting_names import ENVIRONMENT_PREFIX
 from streamlog.tools.dev_cluster.kept_cluster import refuse_several
 
@@ -37,6 +39,7 @@ def register(application: typer.Typer) -> None:
             "streamlog server --new-cluster",
             "streamlog server --node-id 2 --bind 127.0.0.1:9093 --controllers 1@127.0.0.1:9092",
             "streamlog server --config node.toml",
+            "streamlog server --config node.toml --processes auto",
         ),
     )(with_options(server))
 
@@ -71,9 +74,12 @@ def server(
     stop_with_input: Annotated[
         bool, typer.Option(help="Stop when standard input ends.", hidden=True)
     ] = False,
+    process_index: Annotated[
+        int | None, typer.Option(help="Run only this one of the host's nodes.", hidden=True)
+    ] = None,
     **settings: Any,
 ) -> None:
-    """Run one node until it is stopped."""
+    """Run a node, or several with --processes, until stopped."""
     if context.args:
         raise CommandFailed(
             f"a server takes no argument {context.args[0]!r}: --new-cluster (also called "
@@ -84,26 +90,24 @@ def server(
     _choice("--log-format", log_format, LOG_FORMATS)
     refuse_several(data_dir)
     _choice("--log-level", log_level, LOG_LEVELS)
-    options = given(settings)
+    called = Invocation(given(settings), config, data_dir, log_format, log_level, stop_with_input)
 
     def read() -> NodeConfig:
-        return resolve(options, os.environ, config).config
+        host = called.read()
+        return host if process_index is None else nodes_of(host)[process_index]
 
-    run_server(read, data_dir, log_format, log_level, stop_with_input)
+    first = read()
+    if process_index is None and len(nodes := called.plan(first)) > 1:
+        run_host(called, first, nodes)
+    else:
+        run_server(called, first, read)
 
 
-def run_server(
-    read: Callable[[], NodeConfig],
-    data_directory: Path,
-    log_format: str,
-    log_level: str,
-    stop_with_input: bool,
-) -> None:
+def run_server(called: Invocation, config: NodeConfig, read: Callable[[], NodeConfig]) -> None:
     """Run the node until it stops. Raises CommandFailed with the reason if it fails.
 
-    `read` returns the current settings. It is called at the start and on each SIGHUP.
+    `read` returns the current settings. It is called on each SIGHUP.
     """
-    config = read()
     # Slow imports come late, so that the help and errors in settings appear quickly.
     from streamlog.adapters import process
 
@@ -115,7 +119,7 @@ def run_server(
     from streamlog.node.process.life_cycle import NodeEnded, serve
     from streamlog.node.process.logs import Logs
 
-    logs = Logs(log_format, log_level, config.node_id, of_grpc=True)
+    logs = Logs(called.log_format, called.log_level, config.node_id, of_grpc=True)
     for note in unknown_variables(os.environ):
         _LOG.warning("variable_unknown", extra={"note": note})
 
@@ -133,9 +137,9 @@ def run_server(
 
     async def main() -> None:
         stop = process.stop_signal()
-        if stop_with_input:
+        if called.stop_with_input:
             process.stop_with_input(stop)
-        await serve(config, data_directory, stop, read, connections_max, on_failure)
+        await serve(config, called.data_directory, stop, read, connections_max, on_failure)
 
     try:
         process.run(main)

@@ -29,7 +29,7 @@ from streamlog.tools.operations.selection import Selection, select
 from streamlog.tools.operations.trackers import WATCH, DrainTracker, listed, node_of
 
 if TYPE_CHECKING:
-    from streamlog.client import Admin, NodeDescription, PartitionDescription
+    from streamlog.client import Admin, ClusterDescription, NodeDescription, PartitionDescription
 
 
 class Switch(StrEnum):
@@ -290,13 +290,22 @@ async def remove(
         " NODE ...' names other controllers and waits until they vote"
     ):
         await admin.remove_node(node, validate_only=True)
+        warning = _about_siblings(await admin.describe_cluster(), node)
         if not dry_run:
             await confirm(f"permanently remove node {node} of {target.bootstrap}?", yes=yes)
             await admin.remove_node(node)
     say(
         f"node {node} could be removed"
         if dry_run
-        else f"node {node} is removed: keep its process stopped, its data directory can be deleted",
+        else f"node {node} is removed: keep its process stopped, its data directory can be deleted{warning}",
         {"node": node, "dry_run": dry_run},
         output,
     )
+
+
+def _about_siblings(cluster: ClusterDescription, node_id: int) -> str:
+    """Return a warning if the node's directory may contain those of its host's other nodes."""
+    node = node_of(cluster, node_id)
+    if node is None or not node.host or sum(each.host == node.host for each in cluster.nodes) == 1:
+        return ""
+    return f", unless it contains the directories (node-ID) of other nodes of {node.host}"

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
+from typing import Final
 
 from streamlog.model.hosts import HOST_NAME
 from streamlog.model.settings.setting import Setting, refusal
+
+AUTO: Final = "auto"
+PROCESSES_MAX: Final = 64
+NODE_ID_STEP: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,3 +29,48 @@ class HostNameSetting(Setting[str]):
         if not isinstance(value, str) or (value and not HOST_NAME.fullmatch(value)):
             raise refusal(self.key, value, self.allowed)
         return value
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessesSetting(Setting[str]):
+    """A setting that holds a number of processes, or AUTO."""
+
+    @property
+    def allowed(self) -> str:
+        return f"1 to {PROCESSES_MAX}, or {AUTO}"
+
+    def check(self, value: object) -> str:
+        if str(value) not in (AUTO, *map(str, range(1, PROCESSES_MAX + 1))):
+            raise refusal(self.key, value, self.allowed)
+        return str(value)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeIdsSetting(Setting[tuple[int, ...]]):
+    """A setting that holds node ids, written as "4,5,6"."""
+
+    @property
+    def allowed(self) -> str:
+        return f"at most {PROCESSES_MAX - 1} distinct, comma-separated ids from 1 to {2**31 - 1}"
+
+    def parse(self, text: str) -> tuple[int, ...]:
+        parts = text.split(",") if text else []
+        if not all(re.fullmatch(r" *[0-9]{1,10} *", part) for part in parts):
+            raise refusal(self.key, text, self.allowed)
+        return self.check(tuple(map(int, parts)))
+
+    def check(self, value: object) -> tuple[int, ...]:
+        if not isinstance(value, tuple):
+            raise refusal(self.key, value, self.allowed)
+        valid = {each for each in value if isinstance(each, int) and 1 <= each < 2**31}
+        if not len(value) == len(valid) < PROCESSES_MAX:
+            raise refusal(self.key, ",".join(map(str, value)), self.allowed)
+        return value
+
+    def format(self, value: object) -> str:
+        return ",".join(map(str, self.check(value)))
+
+
+def default_node_ids(first: int, count: int) -> list[int]:
+    """Return the ids of a host's nodes, such as 2, 1002 and 2002."""
+    return [first + index * NODE_ID_STEP for index in range(count)]

@@ -24,7 +24,7 @@ from streamlog.model.settings.address import (
     host_of,
     port_of,
 )
-from streamlog.model.settings.host import HostNameSetting
+from streamlog.model.settings.host import HostNameSetting, NodeIdsSetting, ProcessesSetting
 from streamlog.model.settings.quantity import GIB, KIB, MIB
 from streamlog.model.settings.security import check_security, implied
 from streamlog.model.settings.setting import (
@@ -90,6 +90,22 @@ class NodeConfig:
         " address. The cluster never puts two replicas of a partition, or two controllers, on one"
         " host. A node without a host name counts as a host of its own. Host names need cluster"
         " version 13.",
+    )
+    processes: str = setting(
+        ProcessesSetting("1"),
+        "How many nodes the server runs on this machine, each in its own process. They share the"
+        " limits on buffers, the journal's size and the disk reserve. Their host.name defaults to"
+        " host-ID, where ID is node.id. The value auto means one node for every two cores. Once"
+        " there are several nodes, auto keeps their number.",
+    )
+    process_node_ids: tuple[int, ...] = setting(
+        NodeIdsSetting(()),
+        "The node ids of the processes after the first. If it is empty, they are node.id plus"
+        " 1000, plus 2000, and so on. Set it if one of those ids was used before.",
+    )
+    process_port_step: int = setting(
+        IntegerSetting(10, 1, 10_000),
+        "How much higher each port of a process is than the same port of the previous process.",
     )
     controllers: tuple[tuple[int, str], ...] = setting(
         ControllersSetting(()),

@@ -16,7 +16,7 @@ Invariant: `resolve` depends only on its arguments and the content of the file.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from difflib import get_close_matches
@@ -29,6 +29,7 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import current_key, field_of, parse_settings
+from streamlog.node.process.host_plan import nodes_of
 from streamlog.node.process.named_files import PATH_KEYS, check_files, paths_in_use
 from streamlog.node.process.setting_names import (
     ENVIRONMENT_PREFIX,
@@ -164,6 +165,7 @@ def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, Origin]) -
     if not found:
         try:
             config = NodeConfig.from_text(texts)
+            nodes = nodes_of(config)
         except StreamlogError as error:
             found.append(_told(error, origins))
         else:
@@ -171,7 +173,25 @@ def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, Origin]) -
                 certificate_problems,  # Only this command needs `ssl`.
             )
 
-            found += certificate_problems(config)
+            found += certificate_problems(config) + additional_file_problems(nodes)
+    return found
+
+
+def additional_file_problems(nodes: Sequence[NodeConfig]) -> list[str]:
+    """Return the problems of the files that a host's nodes need besides those of its first node."""
+    from streamlog.adapters.tls.certificates import certificate_problems
+
+    found = []
+    for node in nodes[1:]:
+        own = {key: path for key, path in paths_in_use(node).items() if path != nodes[0][key]}
+        errors, _ = check_files(own)
+        for problem in (*(error.message for error in errors), *certificate_problems(node)):
+            advice = (
+                "; each process needs its own peer certificate (streamlog certs init --processes)"
+            )
+            found.append(
+                f"node {node.node_id}: {problem}{advice if problem.startswith('peer.') else ''}"
+            )
     return found
 
 

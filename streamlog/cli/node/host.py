@@ -1,0 +1,115 @@
+"""The part of `streamlog server` that runs several nodes under a supervisor.
+
+Each node is the same command with the hidden option `--process-index`. It reads the host's
+configuration itself, also on SIGHUP, and derives its own settings from that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from streamlog.cli import entry
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.errors import StreamlogError
+from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
+from streamlog.model.settings.setting import BooleanSetting
+from streamlog.node.process.host_plan import directory_of, has_run, plan_host
+from streamlog.node.process.resolved_settings import additional_file_problems, resolve
+from streamlog.node.process.setting_names import flag_of
+
+_FIXED: Final = ("node.id", "host.name", "processes", "process.node.ids", "process.port.step")
+"""The settings that all nodes must agree on. A node that restarts ignores changes to them."""
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Invocation:
+    """The options with which `streamlog server` was called."""
+
+    settings: Mapping[str, str]
+    file: Path | None
+    data_directory: Path
+    log_format: str
+    log_level: str
+    stop_with_input: bool
+
+    def read(self) -> NodeConfig:
+        """Return the host's current settings. Raises CommandFailed."""
+        return resolve(self.settings, os.environ, self.file).config
+
+    def plan(self, host: NodeConfig) -> list[NodeConfig]:
+        """Return the settings of the nodes to run. Raises CommandFailed."""
+        try:
+            return plan_host(host, self.data_directory)
+        except StreamlogError as error:
+            raise CommandFailed(error.message, EXIT_USAGE) from error
+        except OSError as error:
+            raise CommandFailed(f"cannot read {error.filename}: {error.strerror}") from error
+
+
+def run_host(called: Invocation, host: NodeConfig, nodes: Sequence[NodeConfig]) -> None:
+    """Run the nodes until a signal stops them. Raises CommandFailed."""
+    from streamlog.adapters import process
+    from streamlog.node.process.logs import Logs
+    from streamlog.node.process.supervisor import Child, Supervisor
+
+    if called.file and (not called.file.is_file() or called.file == Path("/dev/stdin")):
+        why = "each of several processes reads the configuration"
+        raise CommandFailed(f"{called.file} must be a regular file, because {why}", EXIT_USAGE)
+    if problems := additional_file_problems(nodes):
+        raise CommandFailed(problems[0], EXIT_USAGE)
+    command, children = _command(called, nodes), []
+    for index, node in enumerate(nodes):
+        directory = directory_of(called.data_directory, index, node.node_id)
+        own = [*command, f"--process-index={index}", f"--data-dir={directory}"]
+        children.append(Child(node.node_id, own, directory, index > 0 and not has_run(directory)))
+
+    def reload(supervisor: Supervisor) -> None:
+        try:
+            now = called.read()
+        except CommandFailed:
+            now = host  # The nodes log the error, and still reload their certificates.
+        if changed := [key for key in _FIXED if now[key] != host[key]]:
+            texts = {key: NODE_SETTINGS[key].format(now[key]) for key in changed}
+            _LOG.warning("settings_need_restart", extra={"settings": texts})
+        supervisor.reload(now.shutdown_handover_ms)
+
+    async def main() -> None:
+        stop = process.stop_signal()
+        if called.stop_with_input:
+            process.stop_with_input(stop)
+        supervisor = Supervisor(children, stop, host.shutdown_handover_ms)
+        process.on_reload_signal(lambda: reload(supervisor))
+        await supervisor.run()
+
+    logs = Logs(called.log_format, called.log_level, host.node_id)
+    try:
+        asyncio.run(main())
+    finally:
+        logs.close()
+
+
+def _command(called: Invocation, nodes: Sequence[NodeConfig]) -> list[str]:
+    """Return the part of the command line that all nodes have in common."""
+    settings = {
+        **called.settings,
+        **{key: str(nodes[0][key]) for key in _FIXED},
+        "processes": str(len(nodes)),
+        "process.node.ids": ",".join(str(node.node_id) for node in nodes[1:]),
+    }
+    command = [sys.executable, "-P", entry.__file__, "server", "--stop-with-input"]
+    command += [f"--log-format={called.log_format}", f"--log-level={called.log_level}"]
+    if called.file:
+        command.append(f"--config={called.file}")
+    for key, text in settings.items():
+        is_switch = isinstance(NODE_SETTINGS[key], BooleanSetting)
+        command.append(flag_of(key) if is_switch else f"{flag_of(key)}={text}")
+    return command

@@ -1,0 +1,178 @@
+"""Runs the nodes of one host as child processes, and presents them to systemd as one service.
+
+- A node stops gracefully when its standard input closes. The supervisor stops the nodes that way,
+  and so does the kernel if the supervisor is killed. No node is left behind.
+- A node reports its readiness to the supervisor as it would to systemd. The supervisor reports its
+  own readiness once all nodes have done so.
+- A node that exits is restarted after a growing pause, while the others keep serving. If every node
+  fails before any was ready, the cause is probably a common one, and the supervisor fails too.
+- A new node starts only after the first node is ready. The cluster then knows the first node's host,
+  and a host that cannot join uses up no further node ids.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import socket
+import struct
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from streamlog.adapters.process import tell_supervisor
+from streamlog.model.command_failure import CommandFailed
+
+RESTART_PAUSE_S: Final = (1.0, 60.0)
+"""The first and the longest pause before a restart. A run of the longer time resets the pause."""
+STOP_MARGIN_S: Final = 45.0
+"""How long a node may take to stop after its handover, before it is killed."""
+_CREDENTIALS: Final = struct.Struct("iII")
+"""The process, user and group ids of a datagram's sender; see unix(7)."""
+_NOTIFICATION_BYTES_MAX: Final = 256
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class Child:
+    """A supervised node and its current process."""
+
+    node_id: int
+    command: Sequence[str]
+    directory: Path
+    is_new: bool
+    """Whether this is an additional node that has never run."""
+    process: asyncio.subprocess.Process | None = None
+    is_ready: bool = False
+    has_failed: bool = False
+
+
+class Supervisor:
+    """Keeps the children running until `stop` is set. The first child is the host's first node."""
+
+    def __init__(self, children: Sequence[Child], stop: asyncio.Event, handover_ms: int) -> None:
+        self._children, self._stop, self._handover_ms = children, stop, handover_ms
+        self._first_is_ready = asyncio.Event()
+        self._any_was_ready = False
+        self._failure = ""
+
+    def reload(self, handover_ms: int) -> None:
+        """Make each node reread its settings and certificates."""
+        self._handover_ms = handover_ms
+        for process in self._running().values():
+            with suppress(ProcessLookupError):
+                process.send_signal(signal.SIGHUP)
+
+    async def run(self) -> None:
+        """Run the nodes, and return when all have stopped. Raises CommandFailed."""
+        loop = asyncio.get_running_loop()
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as inbox:
+            inbox.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+            inbox.bind("")  # The kernel chooses an abstract address, which needs no file.
+            address = "@" + inbox.getsockname()[1:].decode()
+            loop.add_reader(inbox.fileno(), self._receive, inbox)
+            try:
+                async with asyncio.TaskGroup() as tasks:
+                    keepers = [tasks.create_task(self._keep(c, address)) for c in self._children]
+                    await self._stop.wait()
+                    for keeper in keepers:
+                        keeper.cancel()
+            finally:
+                await self._stop_all()
+                loop.remove_reader(inbox.fileno())
+        if self._failure:
+            raise CommandFailed(self._failure)
+
+    async def _keep(self, child: Child, notify_address: str) -> None:
+        """Start the child, and restart it whenever it exits."""
+        if child.is_new:
+            await self._first_is_ready.wait()
+        loop = asyncio.get_running_loop()
+        shortest_s, longest_s = RESTART_PAUSE_S
+        pause_s = 0.0
+        while not self._stop.is_set():
+            started_s = loop.time()
+            reason = await self._run_once(child, notify_address)
+            child.is_ready, child.has_failed = False, True
+            if not self._any_was_ready and all(c.has_failed or c.is_new for c in self._children):
+                self._failure = "no node of this host could start; the lines above say why"
+                self._stop.set()
+                return
+            was_stable = loop.time() - started_s >= longest_s
+            pause_s = shortest_s if was_stable else min(max(2 * pause_s, shortest_s), longest_s)
+            _LOG.error(
+                "process_exited",
+                extra={"child": child.node_id, "reason": reason, "restart_seconds": pause_s},
+            )
+            self._report()
+            await asyncio.sleep(pause_s)
+
+    async def _run_once(self, child: Child, notify_address: str) -> str:
+        """Run the child's process to its end, and describe how it ended."""
+        try:
+            if child.is_new:
+                # The directories fix the number of processes, so all appear at about the same time.
+                await asyncio.to_thread(child.directory.mkdir, exist_ok=True)
+            child.process = await asyncio.create_subprocess_exec(
+                *child.command,
+                stdin=asyncio.subprocess.PIPE,
+                env={**os.environ, "NOTIFY_SOCKET": notify_address},
+            )
+        except OSError as error:
+            return str(error)
+        _LOG.info("process_started", extra={"child": child.node_id, "pid": child.process.pid})
+        code = await child.process.wait()
+        return f"signal {-code}" if code < 0 else f"exit code {code}"
+
+    def _receive(self, inbox: socket.socket) -> None:
+        """Read one notification. Any process can send one, so only those of children count."""
+        state, attached, _, _ = inbox.recvmsg(
+            _NOTIFICATION_BYTES_MAX, socket.CMSG_SPACE(_CREDENTIALS.size)
+        )
+        sender, _, _ = _CREDENTIALS.unpack(attached[0][2])
+        for child in self._children:
+            if child.process and child.process.pid == sender and not self._stop.is_set():
+                child.is_ready = state == b"READY=1"
+                self._any_was_ready |= child.is_ready
+                self._report()
+        if self._children[0].is_ready:
+            self._first_is_ready.set()
+
+    def _report(self) -> None:
+        if waiting := [str(child.node_id) for child in self._children if not child.is_ready]:
+            tell_supervisor(f"STATUS=Nodes that are not ready: {', '.join(waiting)}")
+        else:
+            tell_supervisor(f"READY=1\nSTATUS=All {len(self._children)} nodes are running")
+            _LOG.info("host_ready", extra={"nodes": [child.node_id for child in self._children]})
+
+    def _running(self) -> dict[int, asyncio.subprocess.Process]:
+        return {
+            child.node_id: child.process
+            for child in self._children
+            if child.process is not None and child.process.returncode is None
+        }
+
+    async def _stop_all(self) -> None:
+        """Stop all nodes at once. They share no partition, so none hands over to another."""
+        tell_supervisor("STOPPING=1")
+        running = self._running()
+        for process in running.values():
+            assert process.stdin is not None
+            process.stdin.close()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._handover_ms / 1_000 + STOP_MARGIN_S):
+                for process in running.values():
+                    await process.wait()
+        for process in self._running().values():
+            with suppress(ProcessLookupError):
+                process.kill()
+        for node_id, process in running.items():
+            if await process.wait() and not self._failure:
+                self._failure = (
+                    f"node {node_id} did not stop gracefully; it recovers at its next start"
+                )

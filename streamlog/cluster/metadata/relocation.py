@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
 from itertools import chain
 
 from replication.types import NodeId
@@ -102,6 +103,8 @@ class Relocation:
         self._serving = {node.node_id: node for node in in_service(state, dead)}
         self._loads = {node_id: state.loads.get(node_id, _NOTHING) for node_id in state.nodes}
         self._by_topic: dict[int, dict[NodeId, Load]] = {}
+        self._held: dict[NodeId, dict[int, Partition]] = {}
+        """The partitions that balancing may move, as planned, by node and Raft group."""
         self._ring = Ring(undrained(state), dict.fromkeys(self._serving, 0), state.nodes.values())
 
     def replacement(self, partition: Partition, gone: NodeId) -> Move | None:
@@ -136,7 +139,7 @@ class Relocation:
         fixes = chain(self._separating(), self._gathering())
         return self._plan(
             count,
-            lambda each: next(fixes, None) or self._even_replicas(each) or self._even_leaders(each),
+            lambda each: next(fixes, None) or self._even_replicas() or self._even_leaders(each),
         )
 
     def even_leaders(self, count: int) -> list[Move]:
@@ -154,6 +157,8 @@ class Relocation:
         self, count: int, choose: Callable[[Collection[Partition]], Move | None]
     ) -> list[Move]:
         present = {partition.group_id: partition for partition in self._settled()}
+        for partition in present.values():
+            self._index(partition)
         moves: dict[int, Move] = {}
         while len(moves) < count:
             move = choose(present.values())
@@ -164,7 +169,14 @@ class Relocation:
             first = moves.get(group_id)
             moves[group_id] = Move(first.partition if first else move.partition, move.node_ids)
             present[group_id] = self._as_planned(move)
+            for node_id in move.partition.node_ids:
+                del self._held[node_id][group_id]
+            self._index(present[group_id])
         return [move for move in moves.values() if move.node_ids != move.partition.node_ids]
+
+    def _index(self, partition: Partition) -> None:
+        for node_id in partition.node_ids:
+            self._held.setdefault(node_id, {})[partition.group_id] = partition
 
     def _settled(self) -> list[Partition]:
         return [
@@ -291,11 +303,11 @@ class Relocation:
 
         return max(nodes, key=rank)
 
-    def _even_replicas(self, partitions: Collection[Partition]) -> Move | None:
+    def _even_replicas(self) -> Move | None:
         """Plan to move one replica from a full node to one that has at least two fewer."""
         by_load = sorted(self._serving, key=self._load)
         for full in by_load[: -1 - PAIRS_TRIED : -1]:
-            held = [partition for partition in partitions if full in partition.node_ids]
+            held = self._held.get(full, {}).values()
             for empty in self._emptiest(full):
                 if self._loads[full].replicas - self._loads[empty].replicas < 2:
                     break
@@ -313,12 +325,11 @@ class Relocation:
             surplus = of_topic.get(full, _NOTHING).replicas - of_topic.get(empty, _NOTHING).replicas
             return (-surplus, (partition.preferred_leader == full) is not leads, partition.group_id)
 
-        able = [
-            partition
-            for partition in partitions
-            if empty not in partition.node_ids
-            and self._is_no_worse(_exchanged(partition.node_ids, full, empty), partition.node_ids)
-        ]
+        @cache
+        def allows(nodes: tuple[NodeId, ...]) -> bool:
+            return empty not in nodes and self._is_no_worse(_exchanged(nodes, full, empty), nodes)
+
+        able = [partition for partition in partitions if allows(partition.node_ids)]
         if not able:
             return None
         chosen = min(able, key=rank)

@@ -15,6 +15,9 @@ It is confirmed when the clocks of more than half of all nodes are within `offse
 node of an older version reports no clock and is not counted, so during an upgrade the newer nodes
 compare only among themselves.
 
+In a large cluster, only the controllers know most clocks. They report the time that they have
+confirmed, and a node that cannot confirm a time itself uses the median of those reports.
+
 | situation of the node | source of timestamps | deletes by age |
 |---|---|---|
 | Its clock agrees with a confirmed time. | its own clock | yes |
@@ -113,6 +116,9 @@ class ClusterClock:
         self._on_compared = on_compared
         self._others: Sequence[NodeId] = ()
         self._readings: dict[NodeId, _Reading] = {}
+        self._reported: dict[NodeId, _Reading] = {}
+        """The readings of the cluster time that controllers have confirmed."""
+        self._has_majority = False
         self._origin_ms = self.own_wall_ms() - self.elapsed_ms()
         """The value of the cluster time when this machine's elapsed time was 0."""
         self._was_confirmed = False
@@ -142,6 +148,10 @@ class ClusterClock:
             return own_ms
         return None
 
+    def majority_time_ms(self) -> int:
+        """Return the time that this node has confirmed without reports, or 0 if there is none."""
+        return int(self._origin_ms + self.elapsed_ms()) if self._has_majority else 0
+
     @property
     def was_confirmed(self) -> bool:
         """Whether a majority has agreed on the time at any moment since this node started."""
@@ -168,10 +178,19 @@ class ClusterClock:
         `sent_ms` is the elapsed time at which the heartbeat was sent. Both values are 0 if the node
         reports no clock.
         """
+        self._record(self._readings, node_id, sent_ms, wall_ms)
+
+    def reported(self, node_id: NodeId, sent_ms: int, time_ms: int) -> None:
+        """Record a controller's `majority_time_ms`, from the response to a heartbeat."""
+        self._record(self._reported, node_id, sent_ms, time_ms)
+
+    def _record(
+        self, readings: dict[NodeId, _Reading], node_id: NodeId, sent_ms: int, wall_ms: int
+    ) -> None:
         now_ms = self.elapsed_ms()
-        before = self._readings.get(node_id)
+        before = readings.get(node_id)
         if not wall_ms:
-            self._readings[node_id] = _Reading(None, 0.0, now_ms)
+            readings[node_id] = _Reading(None, 0.0, now_ms)
         else:
             round_trip_ms = now_ms - sent_ms
             if not 0 <= round_trip_ms <= self.offset_max_ms:
@@ -185,7 +204,7 @@ class ClusterClock:
                 and now_ms - before.taken_ms < READING_KEPT_MS
             ):
                 return
-            self._readings[node_id] = _Reading(origin_ms, round_trip_ms, now_ms)
+            readings[node_id] = _Reading(origin_ms, round_trip_ms, now_ms)
         if not self._was_confirmed:
             self.compare(self._others)
 
@@ -195,7 +214,13 @@ class ClusterClock:
         `others` are the other nodes of the cluster.
         """
         self._others = others
-        self._readings = {n: self._readings[n] for n in others if n in self._readings}
+        known = frozenset(others)
+        self._readings = {
+            node_id: reading
+            for node_id, reading in self._readings.items()
+            if node_id in known and (reading.origin_ms is None or self._is_fresh(reading))
+        }
+        self._reported = {n: each for n, each in self._reported.items() if self._is_fresh(each)}
         elapsed_ms = self.elapsed_ms()
         own_ms = self.own_wall_ms() - elapsed_ms
         clocks = [own_ms]
@@ -203,13 +228,17 @@ class ClusterClock:
         for reading in self._readings.values():
             if reading.origin_ms is None:
                 nodes -= 1
-            elif self._is_fresh(reading):
+            else:
                 clocks.append(reading.origin_ms)
         clocks.sort()
         median_ms = clocks[len(clocks) // 2]
         near = sum(abs(clock_ms - median_ms) <= self.offset_max_ms for clock_ms in clocks)
-        if 2 * near > nodes:
+        reported = sorted(r.origin_ms for r in self._reported.values() if r.origin_ms is not None)
+        self._has_majority = 2 * near > nodes
+        if self._has_majority:
             self._confirm(median_ms, elapsed_ms)
+        elif reported:
+            self._confirm(reported[len(reported) // 2], elapsed_ms)
         else:
             self.confirmed.clear()
             if not self._was_confirmed:

@@ -358,5 +358,12 @@ class GroupHost(Protocol):
         ...
 
     def live_nodes(self) -> frozenset[NodeId]:
-        """Return this node and all nodes that were seen within the failure detection time."""
+        """Return this node and all nodes that were seen within the failure detection time.
+
+        For nodes that are not its neighbours, this node relies on the controllers.
+        """
+        ...
+
+    def neighbours(self) -> Sequence[NodeId]:
+        """Return the nodes that this node sends heartbeats to. In a small cluster, that is all."""
         ...

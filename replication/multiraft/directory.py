@@ -1,10 +1,35 @@
-"""An in-memory directory of the announced leaders of all groups in the cluster."""
+"""An in-memory directory of the announced leaders of all groups in the cluster.
+
+The directory also keeps a feed of its changes, which the controllers of a large cluster pass on to
+the other nodes. The feed is kept in encoded form, because hundreds of nodes read the same entries.
+Each entry has 20 bytes in little-endian order: the group id (8), the term (8) and the id of the
+leader's node (4). A position in the feed counts entries.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+from struct import Struct
+from typing import Final
+
 from replication.group import KnownLeader
 from replication.transport.messages import Announcement
+from replication.transport.wire import ProtocolError
 from replication.types import GroupId
+
+FEED_ENTRY: Final = Struct("<QQI")
+FEED_SLACK: Final = 1_000
+"""The feed is compacted when it has doubled, and has grown by this many further entries."""
+
+DeletedGroups = Callable[[Iterable[GroupId]], list[GroupId]]
+"""Returns those of the given groups that are known to be deleted."""
+
+
+def decode_feed(data: bytes) -> list[Announcement]:
+    """Return the announcements in a part of another node's feed. Raises ProtocolError."""
+    if len(data) % FEED_ENTRY.size:
+        raise ProtocolError(f"{len(data)} bytes of leaders are no multiple of {FEED_ENTRY.size}")
+    return [Announcement(*fields) for fields in FEED_ENTRY.iter_unpack(data)]
 
 
 class LeaderDirectory:
@@ -14,9 +39,12 @@ class LeaderDirectory:
     that changed least recently is evicted first.
     """
 
-    def __init__(self, groups_max: int) -> None:
-        self._groups_max = groups_max
+    def __init__(self, groups_max: int, deleted: DeletedGroups = lambda _: []) -> None:
+        self._groups_max, self._deleted = groups_max, deleted
         self._leaders: dict[GroupId, KnownLeader] = {}
+        self._feed = bytearray()
+        self._feed_start = self._feed_end = 0
+        self._compact_at = FEED_SLACK
 
     def take(self, announcement: Announcement) -> None:
         """Record an announcement, unless one of the same or a later term is known."""
@@ -28,7 +56,32 @@ class LeaderDirectory:
         elif len(self._leaders) >= self._groups_max:
             del self._leaders[next(iter(self._leaders))]
         self._leaders[announcement.group_id] = KnownLeader(announcement.term, announcement.leader)
+        self._feed += FEED_ENTRY.pack(announcement.group_id, announcement.term, announcement.leader)
+        self._feed_end += 1
+        if self._feed_end >= self._compact_at:
+            self._compact()
 
     def find(self, group_id: GroupId) -> KnownLeader | None:
         """Return the group's most recently announced leader, or None."""
         return self._leaders.get(group_id)
+
+    def read_feed(self, position: int, entries_max: int) -> tuple[bytes, int]:
+        """Return the encoded changes from `position` on, and the position after them."""
+        first = max(0, position - self._feed_start)
+        data = bytes(self._feed[first * FEED_ENTRY.size : (first + entries_max) * FEED_ENTRY.size])
+        return data, self._feed_start + first + len(data) // FEED_ENTRY.size
+
+    def _compact(self) -> None:
+        """Drop superseded entries and deleted groups.
+
+        The order and the end of the feed stay the same, so entries only move to later positions.
+        A reader may therefore get an entry twice, but never misses one.
+        """
+        for group_id in self._deleted(self._leaders):
+            del self._leaders[group_id]
+        self._feed = bytearray().join(
+            FEED_ENTRY.pack(group_id, known.term, known.node_id)
+            for group_id, known in self._leaders.items()
+        )
+        self._feed_start = self._feed_end - len(self._leaders)
+        self._compact_at = self._feed_end + len(self._leaders) + FEED_SLACK

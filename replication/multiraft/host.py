@@ -3,6 +3,7 @@
 This module only connects the following components and routes incoming messages to them:
 
 - `Peers` carries messages between nodes.
+- `Mesh` chooses the nodes to connect to, and `ReportWriter` describes the others to them.
 - `Liveness` sends heartbeats and tracks which nodes are live.
 - `ElectionSchedule` starts elections.
 - `Group` drives one replica.
@@ -34,7 +35,7 @@ from replication.multiraft.budget import NodeBudget
 from replication.multiraft.context import NodeContext
 from replication.multiraft.copy_rate import CopyRate
 from replication.multiraft.counters import ReplicationCounters
-from replication.multiraft.directory import LeaderDirectory
+from replication.multiraft.directory import DeletedGroups, LeaderDirectory, decode_feed
 from replication.multiraft.elections import ElectionSchedule
 from replication.multiraft.forced_recovery import plan_recovery
 from replication.multiraft.group import Group
@@ -42,7 +43,9 @@ from replication.multiraft.install_receiver import InstallReceiver
 from replication.multiraft.install_sender import InstallSender
 from replication.multiraft.liveness import Liveness
 from replication.multiraft.lost_leaderships import LostLeaderships
+from replication.multiraft.mesh import Mesh
 from replication.multiraft.outstanding_writes import OutstandingWrites
+from replication.multiraft.reports import ReportWriter
 from replication.multiraft.rounds import Rounds
 from replication.multiraft.settings import ReplicationSettings
 from replication.ports import Network, Random, Service
@@ -60,6 +63,7 @@ from replication.transport.messages import (
 )
 from replication.transport.peers import Peers
 from replication.types import (
+    METADATA_GROUP,
     NOTHING_HEARD,
     DirectoryId,
     GroupCreation,
@@ -98,6 +102,9 @@ class MultiRaft:
         settings: ReplicationSettings,
         *,
         copy_bytes_per_second: Callable[[], int] = lambda: 0,
+        may_report: Callable[[], bool] = lambda: False,
+        configured_controllers: Sequence[NodeId] = (),
+        deleted_groups: DeletedGroups = lambda _: [],
         on_failed: Callable[[Exception], None] | None = None,
         on_claimed: Callable[[MembershipClaim], None] | None = None,
         stepped: Callable[[Event], None] | None = None,
@@ -115,6 +122,10 @@ class MultiRaft:
             settings: Timeouts and limits.
             copy_bytes_per_second: Returns the current rate limit for copies to learners, or 0 for
                 no limit.
+            may_report: Returns whether all nodes understand the reports of controllers.
+            configured_controllers: The nodes that this node asks at its start whether it is a
+                duplicate. They remain its neighbours even if they are no longer controllers.
+            deleted_groups: Selects the groups whose leaders can be forgotten.
             on_failed: Called once if the disk fails, and for every bug that stops a group.
             on_claimed: Called each time a node of another cluster claims this node as a member.
                 That can happen before `start`, as soon as `services` are being served.
@@ -129,7 +140,9 @@ class MultiRaft:
         self._groups: dict[GroupId, Group] = {}
         self._creating: dict[GroupId, asyncio.Lock] = {}
         self._directories: dict[NodeId, dict[GroupId, tuple[DirectoryId, ...]]] = {}
-        self._directory = LeaderDirectory(settings.announced_groups_max)
+        self._directory = LeaderDirectory(settings.announced_groups_max, deleted_groups)
+        self._mesh = Mesh(identity.node_id, addresses, settings, may_report, configured_controllers)
+        self._reports = ReportWriter(identity.boot_id, self._directory)
         self._refusals: dict[NodeId, str] = {}
         self._running = False
         self._started_ms = 0.0
@@ -143,6 +156,7 @@ class MultiRaft:
             identity=identity,
             network=network,
             addresses=addresses,
+            neighbours=self._mesh.neighbours,
             random=random,
             settings=settings.transport(),
             handler=self,
@@ -203,8 +217,7 @@ class MultiRaft:
         await self._store.start(self)
         self._recovered_lsn = self._store.durable_lsn
         self._running = True
-        for node_id in self._addresses.nodes():
-            self._liveness.know(node_id)
+        self._liveness.watch(self.neighbours())
         for group_id in sorted(self._store.logs):
             if group_id not in self._groups:
                 self._open(self._store.logs[group_id])
@@ -308,7 +321,10 @@ class MultiRaft:
         return KnownLeader(group.term, leader)
 
     def live_nodes(self) -> frozenset[NodeId]:
-        return frozenset([self._identity.node_id, *self._liveness.live_nodes()])
+        return self._mesh.live_nodes(self._liveness.live_nodes())
+
+    def neighbours(self) -> Sequence[NodeId]:
+        return self._mesh.neighbours()
 
     def boot_of(self, node_id: NodeId) -> int:
         return self._liveness.boot_of(node_id)
@@ -364,11 +380,12 @@ class MultiRaft:
         self._node.commit_rounds.discard(group.group_id)
         self._node.data_commit_rounds.discard(group.group_id)
         self._node.retry_rounds.discard(group.group_id)
+        self._mesh.group_closed(group.group_id)
         for directories in self._directories.values():
             directories.pop(group.group_id, None)
 
     def _members_changed(self, group_id: GroupId, membership: Membership) -> None:
-        """Remember which data directories the group's members are in."""
+        """Remember which data directories the group's members are in, and connect to them."""
         by_node: dict[NodeId, tuple[DirectoryId, ...]] = {}
         for replica in membership.replicas():
             if replica.node_id != self._identity.node_id:
@@ -379,6 +396,8 @@ class MultiRaft:
                 directories.pop(group_id, None)
         for node_id, directory_ids in by_node.items():
             self._directories.setdefault(node_id, {})[group_id] = directory_ids
+        if self._mesh.members_changed(group_id, membership):
+            self._peers.refresh()
 
     def _elect(self, group_id: GroupId) -> None:
         group = self._groups.get(group_id)
@@ -500,11 +519,13 @@ class MultiRaft:
         self._node.lost_leaderships.beat(now_ms, lateness_ms, self._groups)
         if lateness_ms:
             self._node.writes.shift(lateness_ms)
+        metadata, heard = self._groups.get(METADATA_GROUP), self._liveness.live_nodes()
+        self._mesh.beat(heard, leads_metadata=metadata is not None and metadata.role is Role.LEADER)
+        if self._mesh.is_reporting:
+            self._reports.beat([self._identity.node_id, *heard])
         self._peers.refresh()
-        others = self._addresses.nodes()
-        for node_id in others:
-            self._liveness.know(node_id)
-        self._clock.compare(others)
+        self._liveness.watch(self.neighbours())
+        self._clock.compare(self._addresses.nodes())
         oldest_ms = self._node.writes.oldest_ms()
         stalled = oldest_ms is not None and now_ms - oldest_ms >= self._settings.election_timeout_ms
         if stalled != self._node.disk_stalled:
@@ -514,8 +535,13 @@ class MultiRaft:
                     group.live_peers_changed()
 
     def _send_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> None:
-        sent_ms, durable_lsn = int(self._clock.elapsed_ms()), self._store.durable_lsn
-        stamped = replace(heartbeat, sent_ms=sent_ms, durable_lsn=durable_lsn)
+        stamped = replace(
+            heartbeat,
+            sent_ms=int(self._clock.elapsed_ms()),
+            durable_lsn=self._store.durable_lsn,
+            spare=self._mesh.is_spare(node_id),
+            cursor=self._mesh.reports.cursor(node_id),
+        )
         self._peers.send_heartbeat(node_id, stamped)
 
     # -- PeerHandler ---------------------------------------------------------------------------
@@ -544,11 +570,22 @@ class MultiRaft:
         if heartbeat.durable_lsn:
             self._store.heard[node_id] = HeardJournal(heartbeat.boot_id, heartbeat.durable_lsn)
         answer = self._liveness.heartbeat_received(node_id, heartbeat)
-        return replace(answer, sent_ms=heartbeat.sent_ms, wall_ms=self._clock.own_wall_ms())
+        if not heartbeat.spare:
+            self._mesh.keep((node_id,))
+        report = None
+        if self._mesh.reports_to(node_id) and self._failure is None:
+            report = self._reports.write(heartbeat.cursor, self._clock.majority_time_ms())
+        wall_ms = self._clock.own_wall_ms()
+        return replace(answer, sent_ms=heartbeat.sent_ms, wall_ms=wall_ms, report=report)
 
     def heartbeat_answered(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
         self._clock.heard(node_id, answer.sent_ms, answer.wall_ms)
         self._liveness.heartbeat_answered(node_id, answer)
+        if (report := answer.report) is not None:
+            for announcement in decode_feed(report.leaders):
+                self.announcement_received(announcement)
+            self._clock.reported(node_id, answer.sent_ms, report.time_ms)
+            self._mesh.report_received(node_id, report)
 
     def message_received(self, node_id: NodeId, group_id: GroupId, message: Message) -> None:
         """Route a message to its group. Drop it if the group is unknown, as the sender retries."""
@@ -588,6 +625,15 @@ class MultiRaft:
             if group.role is Role.LEADER
         ]
         self._peers.announce(led, to=node_id)
+        if self._mesh.is_large:
+            self._repeat_pre_votes(node_id)
+
+    def _repeat_pre_votes(self, node_id: NodeId) -> None:
+        """Ask again at once, because a new group campaigns before its new partners are connected."""
+        for group_id in self._directories.get(node_id, ()):
+            group = self._groups.get(group_id)
+            if group is not None and group.role is Role.PRE_CANDIDATE and not group.term:
+                self._node.elections.set(group_id, self._clock.monotonic_ms())
 
     def peer_heard(self, node_id: NodeId) -> None:
         self._liveness.peer_answered(node_id)

@@ -1,4 +1,4 @@
-"""Failure detection with one heartbeat per pair of nodes, which covers all their groups.
+"""Failure detection with one heartbeat per pair of neighbours, which covers all their groups.
 
 A network can fail in one direction only, so two questions are answered separately:
 
@@ -17,7 +17,7 @@ Time in which this process did not run (a pause or a long step) does not count a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from replication.multiraft.heartbeat_sets import FollowedSet, LedSet
@@ -272,9 +272,16 @@ class Liveness:
                 for group_id in peer.led.groups():
                     self._listener.live_peers_changed(group_id)
 
-    def know(self, node_id: NodeId) -> None:
-        """Send heartbeats to this node from now on."""
-        self._peer(node_id)
+    def watch(self, neighbours: Sequence[NodeId]) -> None:
+        """Send heartbeats to these nodes, and forget other nodes once they have fallen silent."""
+        for node_id in neighbours:
+            self._peer(node_id)
+        if len(self._peers) > len(neighbours):
+            self._peers = {
+                node_id: peer
+                for node_id, peer in self._peers.items()
+                if peer.hears or peer.answers or node_id in neighbours or peer.led.groups()
+            }
 
     def _peer(self, node_id: NodeId) -> _Peer:
         peer = self._peers.get(node_id)

@@ -36,6 +36,7 @@ _RANGES: dict[str, tuple[float, float]] = {
     "install_window_bytes": (64 << 10, 8 << 20),
     "install_snapshot_bytes_max": (1 << 10, 1 << 30),
     "announced_groups_max": (1, 10_000_000),
+    "full_mesh_nodes_max": (1, 1_000_000),
 }
 
 
@@ -89,6 +90,8 @@ class ReplicationSettings:
     """The size of the largest snapshot that is accepted from a leader."""
     announced_groups_max: int = 1_000_000
     """The most groups whose announced leaders are remembered. The oldest entry is evicted first."""
+    full_mesh_nodes_max: int = 16
+    """The size of the largest cluster in which every node sends heartbeats to all other nodes."""
 
     def __post_init__(self) -> None:
         for field in fields(self):

@@ -34,6 +34,30 @@ class LedGroup:
     leader: ReplicaId = ReplicaId(0)
 
 
+@value_object
+class ReportCursor:
+    """How much a node knows of the reports of the controller process `boot_id`."""
+
+    boot_id: int
+    live_hash: int
+    """The hash of the known list of live nodes, or 0 to ask for the list."""
+    leaders_end: int
+    """The exclusive end of the known entries in the controller's feed of leaders."""
+
+
+@value_object
+class ClusterReport:
+    """A controller's description of the cluster. See `replication.multiraft.reports`."""
+
+    cursor: ReportCursor
+    live_node_ids: tuple[NodeId, ...]
+    """The controller and the nodes that it hears. It is empty if the receiver knows the list."""
+    leaders: bytes
+    """The next entries of the feed that `replication.multiraft.directory` defines."""
+    time_ms: int
+    """The cluster time in Unix milliseconds, or 0 if it is not confirmed."""
+
+
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
     """One heartbeat for all groups that the sender leads and that have a replica on the receiver.
@@ -51,6 +75,9 @@ class Heartbeat:
     """The durable position of the sender's journal, or 0 if the sender does not report it."""
     changes: tuple[LedGroup, ...] = ()
     """The changes since the version that the receiver last agreed to. Term 0 removes a group."""
+    spare: bool = False
+    """Whether the sender could do without the receiver as a neighbour."""
+    cursor: ReportCursor | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,11 +95,12 @@ class HeartbeatAnswer:
     """The `sent_ms` of the heartbeat."""
     wall_ms: int = 0
     """The responder's own clock in Unix milliseconds, or 0 if its version does not report it."""
+    report: ClusterReport | None = None
 
 
 @value_object
 class Announcement:
-    """A notice to all nodes that `leader` leads the group in `term`. It is not persisted."""
+    """A notice that `leader` leads the group in `term`. It is not persisted."""
 
     group_id: GroupId
     term: Term

@@ -1,4 +1,4 @@
-"""A node's connections to its peers: a link to each node in the address book, and incoming streams.
+"""A node's connections to its peers: a link to each of its neighbours, and incoming streams.
 
 Requests are sent on this node's own streams. A response is sent on the stream that carried its
 request. A message that cannot be sent now is dropped, as on any network, and Raft retries.
@@ -40,8 +40,8 @@ from replication.types import GroupId, NodeId
 class Peers:
     """Sends messages to peers by node id.
 
-    `handler` receives everything that arrives. `on_failure` is called for a programming error in a
-    task.
+    `neighbours` returns the nodes to keep links to. `handler` receives everything that arrives.
+    `on_failure` is called for a programming error in a task.
     """
 
     def __init__(
@@ -50,6 +50,7 @@ class Peers:
         identity: NodeIdentity,
         network: Network,
         addresses: AddressBook,
+        neighbours: Callable[[], Sequence[NodeId]],
         random: Random,
         settings: TransportSettings,
         handler: PeerHandler,
@@ -58,6 +59,7 @@ class Peers:
         self._identity = identity
         self._network = network
         self._addresses = addresses
+        self._neighbours = neighbours
         self._random = random
         self._settings = settings
         self._handler = handler
@@ -73,21 +75,20 @@ class Peers:
         return (self._inbound.service(),)
 
     def start(self) -> None:
-        """Accept incoming streams and connect to every node in the address book."""
+        """Accept incoming streams and connect to every neighbour."""
         self._running = True
         self._inbound.open()
         self.refresh()
 
     def refresh(self) -> None:
-        """Connect to nodes that became known, and disconnect from those that left."""
+        """Connect to new neighbours, and disconnect from former ones."""
         if not self._running:
             return
-        known = self._addresses.nodes()
-        if len(self._links) > len(known):
-            for node_id in [each for each in self._links if each not in known]:
-                link = self._links.pop(node_id)
-                self._tasks.start(link.stop(), f"disconnect from node {node_id}")
-        for node_id in known:
+        neighbours = dict.fromkeys(self._neighbours())
+        for node_id in [each for each in self._links if each not in neighbours]:
+            link = self._links.pop(node_id)
+            self._tasks.start(link.stop(), f"disconnect from node {node_id}")
+        for node_id in neighbours:
             if node_id not in self._links and node_id != self._identity.node_id:
                 link = PeerLink(
                     node_id=node_id,

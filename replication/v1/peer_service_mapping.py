@@ -16,12 +16,14 @@ from replication.raft.messages import (
 )
 from replication.transport.messages import (
     Announcement,
+    ClusterReport,
     Heartbeat,
     HeartbeatAnswer,
     InstallBegin,
     InstallChunk,
     InstallProgress,
     LedGroup,
+    ReportCursor,
 )
 from replication.types import GroupId, LogPosition, NodeId, Position, ReplicaId, Term
 from replication.v1 import peer_service_pb2 as pb
@@ -107,6 +109,24 @@ def append_entries_to_proto(
     return message
 
 
+def cluster_report_from_proto(message: pb.ClusterReport) -> ClusterReport:
+    """The inverse."""
+    return ClusterReport(
+        report_cursor_from_proto(message.cursor),
+        tuple(map(NodeId, message.live_node_ids)),
+        message.leaders,
+        message.time_ms,
+    )
+
+
+def cluster_report_to_proto(value: ClusterReport, message: pb.ClusterReport) -> None:
+    """Fills the message."""
+    report_cursor_to_proto(value.cursor, message.cursor)
+    message.live_node_ids.extend(value.live_node_ids)
+    message.leaders = value.leaders
+    message.time_ms = value.time_ms
+
+
 def heartbeat_answer_from_proto(message: pb.HeartbeatResponse) -> HeartbeatAnswer:
     """The inverse."""
     return HeartbeatAnswer(
@@ -115,6 +135,7 @@ def heartbeat_answer_from_proto(message: pb.HeartbeatResponse) -> HeartbeatAnswe
         tuple(map(led_group_from_proto, message.refused)),
         message.sent_ms,
         message.wall_ms,
+        cluster_report_from_proto(message.report) if message.HasField("report") else None,
     )
 
 
@@ -130,6 +151,8 @@ def heartbeat_answer_to_proto(
         led_group_to_proto(led_group, message.refused.add())
     message.sent_ms = value.sent_ms
     message.wall_ms = value.wall_ms
+    if value.report is not None:
+        cluster_report_to_proto(value.report, message.report)
     return message
 
 
@@ -143,6 +166,8 @@ def heartbeat_from_proto(message: pb.Heartbeat) -> Heartbeat:
         message.sent_ms,
         message.durable_lsn,
         tuple(map(led_group_from_proto, message.changes)),
+        message.spare,
+        report_cursor_from_proto(message.cursor) if message.HasField("cursor") else None,
     )
 
 
@@ -160,6 +185,9 @@ def heartbeat_to_proto(value: Heartbeat, message: pb.Heartbeat | None = None) ->
     message.durable_lsn = value.durable_lsn
     for led_group in value.changes:
         led_group_to_proto(led_group, message.changes.add())
+    message.spare = value.spare
+    if value.cursor is not None:
+        report_cursor_to_proto(value.cursor, message.cursor)
     return message
 
 
@@ -333,6 +361,18 @@ def log_position_to_proto(value: LogPosition, message: pb.LogPosition) -> None:
     """Fills the message."""
     message.term = value.term
     message.end_offset = value.end
+
+
+def report_cursor_from_proto(message: pb.ReportCursor) -> ReportCursor:
+    """The inverse."""
+    return ReportCursor(message.boot_id, message.live_hash, message.leaders_end)
+
+
+def report_cursor_to_proto(value: ReportCursor, message: pb.ReportCursor) -> None:
+    """Fills the message."""
+    message.boot_id = value.boot_id
+    message.live_hash = value.live_hash
+    message.leaders_end = value.leaders_end
 
 
 def timeout_now_from_proto(message: pb.TimeoutNow) -> TimeoutNow:

@@ -115,7 +115,7 @@ class LedGroup(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., term: _Optional[int] = ..., leader_replica_id: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("boot_id", "set_version", "set_hash", "groups", "full", "sent_ms", "durable_lsn", "changes")
+    __slots__ = ("boot_id", "set_version", "set_hash", "groups", "full", "sent_ms", "durable_lsn", "changes", "spare", "cursor")
     BOOT_ID_FIELD_NUMBER: _ClassVar[int]
     SET_VERSION_FIELD_NUMBER: _ClassVar[int]
     SET_HASH_FIELD_NUMBER: _ClassVar[int]
@@ -124,6 +124,8 @@ class Heartbeat(_message.Message):
     SENT_MS_FIELD_NUMBER: _ClassVar[int]
     DURABLE_LSN_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
+    SPARE_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
     boot_id: int
     set_version: int
     set_hash: int
@@ -132,21 +134,47 @@ class Heartbeat(_message.Message):
     sent_ms: int
     durable_lsn: int
     changes: _containers.RepeatedCompositeFieldContainer[LedGroup]
-    def __init__(self, boot_id: _Optional[int] = ..., set_version: _Optional[int] = ..., set_hash: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., full: bool = ..., sent_ms: _Optional[int] = ..., durable_lsn: _Optional[int] = ..., changes: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ...) -> None: ...
+    spare: bool
+    cursor: ReportCursor
+    def __init__(self, boot_id: _Optional[int] = ..., set_version: _Optional[int] = ..., set_hash: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., full: bool = ..., sent_ms: _Optional[int] = ..., durable_lsn: _Optional[int] = ..., changes: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., spare: bool = ..., cursor: _Optional[_Union[ReportCursor, _Mapping]] = ...) -> None: ...
+
+class ReportCursor(_message.Message):
+    __slots__ = ("boot_id", "live_hash", "leaders_end")
+    BOOT_ID_FIELD_NUMBER: _ClassVar[int]
+    LIVE_HASH_FIELD_NUMBER: _ClassVar[int]
+    LEADERS_END_FIELD_NUMBER: _ClassVar[int]
+    boot_id: int
+    live_hash: int
+    leaders_end: int
+    def __init__(self, boot_id: _Optional[int] = ..., live_hash: _Optional[int] = ..., leaders_end: _Optional[int] = ...) -> None: ...
+
+class ClusterReport(_message.Message):
+    __slots__ = ("cursor", "live_node_ids", "leaders", "time_ms")
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    LIVE_NODE_IDS_FIELD_NUMBER: _ClassVar[int]
+    LEADERS_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    cursor: ReportCursor
+    live_node_ids: _containers.RepeatedScalarFieldContainer[int]
+    leaders: bytes
+    time_ms: int
+    def __init__(self, cursor: _Optional[_Union[ReportCursor, _Mapping]] = ..., live_node_ids: _Optional[_Iterable[int]] = ..., leaders: _Optional[bytes] = ..., time_ms: _Optional[int] = ...) -> None: ...
 
 class HeartbeatResponse(_message.Message):
-    __slots__ = ("boot_id", "agreed_set_version", "refused", "sent_ms", "wall_ms")
+    __slots__ = ("boot_id", "agreed_set_version", "refused", "sent_ms", "wall_ms", "report")
     BOOT_ID_FIELD_NUMBER: _ClassVar[int]
     AGREED_SET_VERSION_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
     SENT_MS_FIELD_NUMBER: _ClassVar[int]
     WALL_MS_FIELD_NUMBER: _ClassVar[int]
+    REPORT_FIELD_NUMBER: _ClassVar[int]
     boot_id: int
     agreed_set_version: int
     refused: _containers.RepeatedCompositeFieldContainer[LedGroup]
     sent_ms: int
     wall_ms: int
-    def __init__(self, boot_id: _Optional[int] = ..., agreed_set_version: _Optional[int] = ..., refused: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., sent_ms: _Optional[int] = ..., wall_ms: _Optional[int] = ...) -> None: ...
+    report: ClusterReport
+    def __init__(self, boot_id: _Optional[int] = ..., agreed_set_version: _Optional[int] = ..., refused: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., sent_ms: _Optional[int] = ..., wall_ms: _Optional[int] = ..., report: _Optional[_Union[ClusterReport, _Mapping]] = ...) -> None: ...
 
 class LeadershipProbe(_message.Message):
     __slots__ = ("group_id", "from_replica_id", "to_replica_id", "term", "context")

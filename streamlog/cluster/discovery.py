@@ -209,7 +209,7 @@ class Discovery:
         if alone:
             answers = await self._ask_controllers()
         elif all(group_id == METADATA_GROUP for group_id in self._host.groups):
-            addresses = (self._view.address_of(node_id) for node_id in self._view.other_nodes())
+            addresses = (self._view.address_of(node_id) for node_id in self._host.neighbours())
             answers = await self._ask(address for address in addresses if address is not None)
         else:
             return

@@ -10,15 +10,16 @@ Invariant: a lookup sees one state, and its result never changes. A later state 
 from __future__ import annotations
 
 from asyncio import Future, get_running_loop
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
 
-from replication.types import NodeId, Position
+from replication.types import METADATA_GROUP, GroupId, NodeId, Position
 from streamlog.cluster.metadata.hosts import host_count
 from streamlog.cluster.metadata.records import Record
 from streamlog.cluster.metadata.state import MetadataState, Node, Partition, Topic
 from streamlog.cluster.remembered_nodes import RememberedAddress
 from streamlog.model.access.policy import Policy
+from streamlog.model.cluster_version import CONTROLLER_REPORTS
 from streamlog.model.settings.address import CLIENTS
 from streamlog.model.settings.node import NodeConfig
 
@@ -147,6 +148,18 @@ class ClusterView:
         if topic is None or not 0 <= number < len(topic.partitions):
             return None
         return topic.partitions[number]
+
+    def allows_reports(self) -> bool:
+        """Return whether the cluster version lets controllers send reports to the other nodes."""
+        return self._state is not None and self._state.cluster_version >= CONTROLLER_REPORTS
+
+    def deleted_groups(self, group_ids: Iterable[GroupId]) -> list[GroupId]:
+        """Return those of the Raft groups whose topics were deleted. This visits all partitions."""
+        if (state := self._state) is None:
+            return []
+        existing = {each.group_id for topic in state.topics.values() for each in topic.partitions}
+        existing.add(METADATA_GROUP)
+        return [each for each in group_ids if each < state.next_group_id and each not in existing]
 
     async def changed(self) -> None:
         """Wait for the next change. Callers check their condition in a loop."""

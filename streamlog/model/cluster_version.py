@@ -19,7 +19,7 @@ previous release.
 | 10 | the schema registry, and ACLs on subjects (ADR 59) |
 | 11 | transactions, and ACLs on transactional ids (ADR 58) |
 | 12 | topics that validate records against the schema registry (ADR 60) |
-| 13 | restoring backups (ADR 61), and the hosts of nodes (ADR 62) |
+| 13 | backups (ADR 61), hosts (ADR 62), controller reports (ADR 63) and tiered storage (ADR 65) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -40,6 +40,7 @@ TRANSACTIONS: Final = 11
 SCHEMA_VALIDATION: Final = 12
 RESTORE: Final = 13
 HOSTS: Final = 13
+CONTROLLER_REPORTS: Final = 13
 NEWEST: Final = 13
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.

@@ -16,7 +16,7 @@ from replication.multiraft.host import MultiRaft
 from replication.multiraft.settings import ReplicationSettings
 from replication.ports import Ports, Service
 from replication.transport.identity import NodeIdentity as TransportIdentity
-from replication.types import GroupCreation
+from replication.types import GroupCreation, NodeId
 from streamlog.access.access import Access
 from streamlog.access.ports import AccessPorts
 from streamlog.backup.erasures import ErasureList
@@ -162,6 +162,9 @@ class NodeParts:
             view.addresses,
             replication_settings,
             copy_bytes_per_second=lambda: settings.now.move_bytes_per_second,
+            may_report=view.allows_reports,
+            configured_controllers=[NodeId(node_id) for node_id, _ in config.controllers],
+            deleted_groups=view.deleted_groups,
             on_failed=on_failure,
             on_claimed=claims.heard,
         )

@@ -26,6 +26,7 @@ def replication_settings(config: NodeConfig) -> ReplicationSettings:
             append_bytes_max=config.replication_message_bytes,
             inflight_bytes_max=config.replication_inflight_bytes,
             group_uncommitted_bytes_max=config.replication_uncommitted_bytes,
+            full_mesh_nodes_max=config.heartbeat_mesh_nodes,
         )
     except SettingOutOfRange as error:
         raise StreamlogError(Reason.INVALID_CONFIG, str(error)) from error

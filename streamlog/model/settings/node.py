@@ -249,8 +249,14 @@ class NodeConfig:
     # Replication.
     heartbeat_interval_ms: int = setting(
         IntegerSetting(100, 5, 10_000),
-        "How often the node sends a heartbeat to each other node. It may be at most a third of"
+        "How often the node sends heartbeats to other nodes. It may be at most a third of"
         " election.timeout.ms.",
+    )
+    heartbeat_mesh_nodes: int = setting(
+        IntegerSetting(16, 1, 10_000),
+        "The size of the largest cluster in which all nodes exchange heartbeats with each other."
+        " In a larger cluster, a node exchanges them only with the controllers and with the nodes"
+        " that it shares partitions with. Use the same value on all nodes.",
     )
     election_timeout_ms: int = setting(
         IntegerSetting(800, 20, 120_000),

@@ -660,7 +660,8 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_replication_peer_connected",
                 _G,
-                "1 while the control stream to the other node is connected.",
+                "1 while the control stream to the other node is connected. In a large cluster,"
+                " only the nodes that this node exchanges heartbeats with are listed.",
                 "If it is 0, the other node is down, is unreachable, or refuses this node. Its"
                 " log gives the reason for a refusal.",
                 NODE,
@@ -1075,7 +1076,8 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_cluster_live_nodes",
                 _G,
                 "Nodes that this node has had contact with within the failure detection time,"
-                " including itself.",
+                " including itself. In a large cluster, it relies on the controllers for the nodes"
+                " that it exchanges no heartbeats with.",
                 "If it is below streamlog_cluster_nodes, some nodes are down or unreachable.",
             ),
             MetricInfo(

@@ -253,7 +253,7 @@ def _sample_partitions(samples: Samples, parts: NodeParts, survey: Survey) -> No
             samples.number(
                 "streamlog_replication_partition_lag_records", lag, topic.name, str(number)
             )
-    for node_id in parts.cluster.view.other_nodes():
+    for node_id in sorted(parts.raft.neighbours()):
         lag = survey.lag_by_node.get(node_id, 0)
         samples.number("streamlog_replication_lag_records", lag, str(node_id))
 

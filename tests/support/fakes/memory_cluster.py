@@ -215,5 +215,8 @@ class MemoryHost:
     def live_nodes(self) -> frozenset[NodeId]:
         return frozenset(self.fabric.hosts)
 
+    def neighbours(self) -> Sequence[NodeId]:
+        return [node_id for node_id in self.fabric.hosts if node_id != self.node_id]
+
     def replica_of(self, group_id: GroupId) -> ReplicaId:
         return self.groups[group_id].creation.local_replica_id

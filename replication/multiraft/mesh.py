@@ -1,0 +1,189 @@
+"""Chooses a node's neighbours, which are the nodes to which it keeps streams and sends heartbeats.
+
+The controllers are the voters of the metadata group. A node's partners are the nodes with which it
+shares any other group.
+
+| situation of the node | its neighbours |
+|---|---|
+| The cluster has at most `full_mesh_nodes_max` nodes. | all nodes |
+| It is a controller. | all nodes |
+| A majority of the controllers sends it `reports`. | the controllers, its partners, and the nodes that need it as a neighbour |
+| It has lacked that majority for an election timeout. | all nodes, a few more with each heartbeat |
+
+Two majorities overlap, so any two nodes either share a controller or contact each other directly.
+A node judges its neighbours by their heartbeats, and all other nodes by the reports. Raft's failure
+detection never uses reports.
+
+docs/adr/0063-heartbeats-in-large-clusters.md lists the rejected alternatives.
+"""
+
+from __future__ import annotations
+
+import logging
+from bisect import bisect
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
+from typing import Final
+
+from replication.group import AddressBook
+from replication.multiraft.reports import ReportReader
+from replication.multiraft.settings import ReplicationSettings
+from replication.transport.messages import ClusterReport
+from replication.types import METADATA_GROUP, GroupId, Membership, NodeId
+
+LINGER_TIMEOUTS: Final = 5
+"""For how many election timeouts a node remains a neighbour after it was last needed."""
+CONNECT_TIMEOUTS: Final = 2
+"""For how many election timeouts a new neighbour is still judged by the reports."""
+FALLBACK_NEIGHBOURS_PER_BEAT: Final = 4
+"""How fast a node without reports adds neighbours.
+
+Hundreds of TLS handshakes at once would delay its heartbeats and cause elections.
+"""
+
+_log = logging.getLogger(__name__)
+
+
+class Mesh:
+    """Tracks this node's neighbours, and which of the other nodes are reported as live.
+
+    Its time advances with each heartbeat, and stands still while the process does not run.
+    """
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        addresses: AddressBook,
+        settings: ReplicationSettings,
+        may_report: Callable[[], bool],
+        configured_controllers: Sequence[NodeId],
+    ) -> None:
+        self.reports = ReportReader()
+        self.is_reporting = False
+        """Whether this node is a controller that sends reports."""
+        self._node_id, self._addresses = node_id, addresses
+        self._settings, self._may_report = settings, may_report
+        self._configured = configured_controllers
+        self._controllers: tuple[NodeId, ...] = ()
+        self._members: dict[GroupId, tuple[NodeId, ...]] = {}
+        self._partners: Counter[NodeId] = Counter()
+        """The number of replicas that each node has in this node's groups."""
+        self._added_ms: dict[NodeId, float] = {}
+        self._needed_ms: dict[NodeId, float] = {}
+        """When each neighbour last needed this node, or was needed by it."""
+        self._now_ms = 0.0
+        self._informed_ms = 0.0
+        """When this node last had a majority's reports, or did not need any."""
+        self._listening_since_ms = 0.0
+        self._relies_on_reports = self._is_falling_back = False
+
+    # -- queries -------------------------------------------------------------------------------
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the cluster has too many nodes for a full mesh."""
+        return len(self._addresses.nodes()) + 1 > self._settings.full_mesh_nodes_max
+
+    def neighbours(self) -> Sequence[NodeId]:
+        """Return the nodes to which this node should have streams."""
+        return list(self._added_ms) if self.is_large else self._addresses.nodes()
+
+    def is_spare(self, node_id: NodeId) -> bool:
+        """Return whether this node itself could do without a neighbour."""
+        return self._relies_on_reports and not (
+            node_id in self._partners or node_id in self._controllers or node_id in self._configured
+        )
+
+    def reports_to(self, node_id: NodeId) -> bool:
+        """Return whether the responses to a node's heartbeats should carry reports."""
+        return self.is_reporting and node_id not in self._controllers
+
+    def live_nodes(self, heard: Iterable[NodeId]) -> frozenset[NodeId]:
+        """Return this node, the nodes that it hears, and the distant nodes that controllers hear."""
+        live = frozenset([self._node_id, *heard])
+        if not self.reports.live:
+            return live
+        settled_ms = self._now_ms - CONNECT_TIMEOUTS * self._settings.election_timeout_ms
+        judged = [each for each, added_ms in self._added_ms.items() if added_ms <= settled_ms]
+        return live | self.reports.live.difference(judged)
+
+    # -- events --------------------------------------------------------------------------------
+
+    def members_changed(self, group_id: GroupId, membership: Membership) -> bool:
+        """Record the members of a local group. Return whether that has added a neighbour."""
+        if group_id == METADATA_GROUP:
+            voters = (*membership.voters, *membership.old_voters)
+            nodes = self._controllers = tuple(dict.fromkeys(voter.node_id for voter in voters))
+        else:
+            self.group_closed(group_id)
+            nodes = self._members[group_id] = tuple(r.node_id for r in membership.replicas())
+            self._partners.update(nodes)
+        before = len(self._added_ms)
+        self.keep(nodes)
+        return self.is_large and len(self._added_ms) > before
+
+    def group_closed(self, group_id: GroupId) -> None:
+        """Forget the members of a group that no longer runs on this node."""
+        for node_id in self._members.pop(group_id, ()):
+            self._partners[node_id] -= 1
+            if not self._partners[node_id]:
+                del self._partners[node_id]
+
+    def keep(self, node_ids: Iterable[NodeId]) -> None:
+        """Make these nodes neighbours for at least LINGER_TIMEOUTS. Unknown nodes are ignored."""
+        for node_id in node_ids:
+            if node_id in self._added_ms or node_id in self._addresses.nodes():
+                self._added_ms.setdefault(node_id, self._now_ms)
+                self._needed_ms[node_id] = self._now_ms
+
+    def report_received(self, node_id: NodeId, report: ClusterReport) -> None:
+        """Record the live nodes of a controller's report."""
+        self.reports.take(node_id, report, self._now_ms)
+
+    def beat(self, heard: Sequence[NodeId], *, leads_metadata: bool) -> None:
+        """Choose the neighbours for the next heartbeat. `heard` are the nodes that this one hears.
+
+        The leader of the metadata counts as a controller even while it removes itself as a voter.
+        """
+        self._now_ms += self._settings.heartbeat_interval_ms
+        timeout_ms, others = self._settings.election_timeout_ms, self._addresses.nodes()
+        recent_ms, is_large = self._now_ms - timeout_ms, self.is_large
+        is_controller = leads_metadata or self._node_id in self._controllers
+        # A controller that has just started, or was cut off, would report live nodes as dead.
+        hears_half = 2 * (len(heard) + 1) >= len(others) + 1
+        if not (is_controller and hears_half and self._may_report()):
+            self._listening_since_ms = self._now_ms
+        self.is_reporting = is_large and self._listening_since_ms <= recent_ms
+
+        if is_controller or not is_large:
+            self._informed_ms, self._relies_on_reports = self._now_ms, False
+            self.keep(others)
+        else:
+            reported_ms = self.reports.majority_reported_ms(self._controllers)
+            self._informed_ms = max(self._informed_ms, reported_ms)
+            self._relies_on_reports = reported_ms >= recent_ms
+            self.keep((*self._controllers, *self._configured, *self._partners))
+        self._set_falling_back(self._informed_ms < recent_ms)
+        if self._is_falling_back:
+            self._widen(others)  # The last reports stand for the nodes that are not reached yet.
+        else:
+            self.reports.expire(recent_ms)
+
+        known, unneeded_ms = frozenset(others), self._now_ms - LINGER_TIMEOUTS * timeout_ms
+        for node_id, needed_ms in list(self._needed_ms.items()):
+            if needed_ms < unneeded_ms or node_id not in known:
+                del self._needed_ms[node_id], self._added_ms[node_id]
+
+    def _widen(self, others: Sequence[NodeId]) -> None:
+        """Add some neighbours. Each node begins after its own id, so no node is called by all."""
+        own = bisect(others, self._node_id)
+        missing = (each for each in (*others[own:], *others[:own]) if each not in self._added_ms)
+        self.keep([*self._added_ms, *islice(missing, FALLBACK_NEIGHBOURS_PER_BEAT)])
+
+    def _set_falling_back(self, is_falling_back: bool) -> None:
+        if is_falling_back and not self._is_falling_back:
+            _log.info("full_mesh_started", extra={"controllers": list(self._controllers)})
+        elif self._is_falling_back and not is_falling_back:
+            _log.info("full_mesh_ended")
+        self._is_falling_back = is_falling_back

@@ -1,0 +1,118 @@
+"""Reports, in which the controllers of a large cluster describe the nodes that others do not hear.
+
+A report says which nodes are live, which groups have a new leader, and what the cluster time is.
+It is part of the response to a heartbeat, so it costs no message of its own. Each heartbeat has a
+cursor that says what its sender already knows, and the report contains only the rest. A controller
+therefore keeps nothing per reader, and the next report makes up for a lost one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from hashlib import blake2b
+from typing import Final
+
+from replication.multiraft.directory import FEED_ENTRY, LeaderDirectory
+from replication.transport.messages import ClusterReport, ReportCursor
+from replication.types import NodeId
+
+LEADERS_PER_REPORT: Final = 2_000
+LEADERS_PER_BEAT: Final = 100_000
+"""The budget for all reports of one heartbeat interval.
+
+All nodes read the whole feed of a restarted controller, which could otherwise fill its network link.
+"""
+LEADERS_OVER_BUDGET: Final = 100
+"""The most leaders in a report after the budget is spent. Every reader thus makes progress."""
+
+_NEVER: Final = float("-inf")
+
+
+class ReportWriter:
+    """Writes the reports of a controller."""
+
+    def __init__(self, boot_id: int, directory: LeaderDirectory) -> None:
+        self._boot_id, self._directory = boot_id, directory
+        self._live: tuple[NodeId, ...] = ()
+        self._live_hash = 0
+        self._leaders_left = 0
+
+    def beat(self, live: Iterable[NodeId]) -> None:
+        """Begin a heartbeat interval, in which these nodes are reported as live."""
+        self._leaders_left = LEADERS_PER_BEAT
+        if (ordered := tuple(sorted(live))) != self._live:
+            self._live = ordered
+            digest = blake2b(repr(ordered).encode(), digest_size=8).digest()
+            self._live_hash = int.from_bytes(digest, "little")
+
+    def write(self, cursor: ReportCursor | None, time_ms: int) -> ClusterReport:
+        """Return the report for a node that has sent this cursor."""
+        if cursor is None or cursor.boot_id != self._boot_id:
+            cursor = ReportCursor(self._boot_id, 0, 0)
+        allowed = LEADERS_PER_REPORT if self._leaders_left > 0 else LEADERS_OVER_BUDGET
+        leaders, end = self._directory.read_feed(cursor.leaders_end, allowed)
+        self._leaders_left -= len(leaders) // FEED_ENTRY.size
+        live = () if cursor.live_hash == self._live_hash else self._live
+        return ClusterReport(
+            ReportCursor(self._boot_id, self._live_hash, end), live, leaders, time_ms
+        )
+
+
+@dataclass(slots=True)
+class _Source:
+    """What one controller has reported, and when it last did."""
+
+    cursor: ReportCursor
+    live: tuple[NodeId, ...] = ()
+    reported_ms: float = _NEVER
+
+
+class ReportReader:
+    """Combines the reports that a node has received."""
+
+    def __init__(self) -> None:
+        self.live: frozenset[NodeId] = frozenset()
+        """The nodes that at least one controller reports as live."""
+        self._sources: dict[NodeId, _Source] = {}
+
+    def cursor(self, node_id: NodeId) -> ReportCursor | None:
+        """Return the cursor for the next heartbeat to a node, or None if it has never reported."""
+        source = self._sources.get(node_id)
+        return None if source is None else source.cursor
+
+    def take(self, node_id: NodeId, report: ClusterReport, now_ms: float) -> None:
+        """Record a controller's report. The caller handles its leaders and its time."""
+        cursor = report.cursor
+        source = self._sources.get(node_id)
+        if source is None:
+            source = self._sources[node_id] = _Source(ReportCursor(0, 0, 0))
+        if report.live_node_ids:
+            source.live = report.live_node_ids
+            self._combine()
+        elif cursor.live_hash != source.cursor.live_hash:
+            # The report answers an old heartbeat, and omits a list that is no longer here.
+            cursor = _without_live_nodes(cursor)
+        source.cursor = cursor
+        if source.live:
+            source.reported_ms = now_ms
+
+    def majority_reported_ms(self, controllers: Sequence[NodeId]) -> float:
+        """Return the latest time since which a majority of the controllers has reported."""
+        times = [self._sources[each].reported_ms for each in controllers if each in self._sources]
+        majority = len(controllers) // 2 + 1
+        return sorted(times)[-majority] if len(times) >= majority else _NEVER
+
+    def expire(self, before_ms: float) -> None:
+        """Discard the live nodes of the controllers that last reported before this time."""
+        for source in self._sources.values():
+            if source.live and source.reported_ms < before_ms:
+                source.live, source.cursor = (), _without_live_nodes(source.cursor)
+                self._combine()
+
+    def _combine(self) -> None:
+        self.live = frozenset().union(*(source.live for source in self._sources.values()))
+
+
+def _without_live_nodes(cursor: ReportCursor) -> ReportCursor:
+    return ReportCursor(cursor.boot_id, 0, cursor.leaders_end)

@@ -37,6 +37,7 @@ def main() -> int:
         "--compaction", action="store_true", help="only seeds with a compacted topic"
     )
     parser.add_argument("--transactions", action="store_true", help="only seeds with transactions")
+    parser.add_argument("--sparse", action="store_true", help="only seeds without a full mesh")
     one = parser.add_argument_group("one seed, maybe with less of it")
     one.add_argument("--seed", type=int, help="run it twice and print its trace")
     one.add_argument("--shrink", type=int, metavar="SEED", help="shrink a failing seed")

@@ -444,6 +444,8 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
         replication_message_bytes=64 << 10,
         groups_partitions=options.group_partitions,
     )
+    if options.sparse:
+        config = replace(config, heartbeat_mesh_nodes=1)
     if options.compaction or options.transactions:
         config = replace(
             config,

@@ -64,7 +64,11 @@ COMPACTION_FROM: Final = 2_000_000
 TRANSACTIONS_FROM: Final = 3_000_000
 """The first of the seeds that have transactions instead. One of their topics is compacted too."""
 
+SPARSE_FROM: Final = 900_000
+"""The first of the seeds whose nodes do not form a full mesh, as in a large cluster."""
+
 RANGES: Final = {
+    "sparse": range(SPARSE_FROM, QUEUES_FROM),
     "queues": range(QUEUES_FROM, COMPACTION_FROM),
     "compaction": range(COMPACTION_FROM, TRANSACTIONS_FROM),
     "transactions": range(TRANSACTIONS_FROM, 1 << 62),
@@ -285,6 +289,8 @@ class SimOptions:
     """The rack that the consumers of both protocols name."""
     slot_bits: int = 0
     """The `slot_bits` of the clients' topic. With 2, control entries often run out of slots."""
+    sparse: bool = False
+    """Whether nodes exchange heartbeats only with controllers and partners. See `checks.mesh`."""
     queues: bool = False
     """Whether the run has a queue. See `queue_clients`."""
     compaction: bool = False
@@ -348,7 +354,8 @@ class _Draw:
 def draw_options(seed: int) -> SimOptions:
     """Return the options of a seed."""
     draw = _Draw(seed)
-    nodes = draw.one("nodes", [1, 3, 3, 4, 4, 5])
+    sparse = seed in RANGES["sparse"]
+    nodes = draw.one("nodes", [7, 8, 9] if sparse else [1, 3, 3, 4, 4, 5])
     groups = draw.one("groups", [0, 0, 1, 1, 2])
     heartbeat_ms = draw.one("heartbeat", [30, 50, 100])
     closed, kafka = seed % 100 in CLOSED, seed % 100 in KAFKA
@@ -403,6 +410,8 @@ def draw_options(seed: int) -> SimOptions:
         reader_rack=draw.one("rack", ["", "rack1", f"rack{nodes}"]) if kafka else "",
         slot_bits=draw.one("slot bits", [0, 2, 12, 12]),
     )
+    if sparse:
+        return _with_sparse_mesh(draw, options)
     if seed < QUEUES_FROM:
         return options
     few = replace(options, producers=1, consumers=1, groups=0, appenders=0, faults=faults)
@@ -411,6 +420,20 @@ def draw_options(seed: int) -> SimOptions:
     if seed >= COMPACTION_FROM:
         return _with_compaction(draw, few)
     return replace(few, queues=True, records_per_producer=40, record_pause_ms=load_ms / 40)
+
+
+def _with_sparse_mesh(draw: _Draw, options: SimOptions) -> SimOptions:
+    """Faults last long enough to start a full mesh, and some pauses are long enough to end it."""
+    return replace(
+        options,
+        sparse=True,
+        controllers=3,
+        partitions=3,
+        heartbeat_interval_ms=100,
+        election_timeout_ms=500,
+        fault_pause_ms=(0.0, draw.one("sparse fault pause", [400.0, 1_500.0, 3_000.0])),
+        fault_length_ms=(20.0, draw.one("sparse fault length", [600.0, 2_000.0])),
+    )
 
 
 def _with_compaction(draw: _Draw, options: SimOptions) -> SimOptions:

@@ -39,6 +39,7 @@ from jepsen_like.sim.checks import transactions as transaction_checks
 from jepsen_like.sim.checks.coordinator_replay import CoordinatorReplay
 from jepsen_like.sim.checks.group_rest import behind, unsettled
 from jepsen_like.sim.checks.invariants import InvariantBroken, Invariants
+from jepsen_like.sim.checks.mesh import misinformed, needless_neighbours
 from jepsen_like.sim.checks.replicas import record_replicas, settled
 from jepsen_like.sim.clients.access_clients import AccessClients
 from jepsen_like.sim.clients.compaction_clients import CompactionClients, short_waits
@@ -263,6 +264,7 @@ class Simulation:
         self._have_operator("partitions move still", self.nemesis.membership.bring_to_rest)
         self._clean()
         self._read_transactions()
+        self._check_mesh()
         self._compare()
         self.invariants.settle()
 
@@ -360,6 +362,15 @@ class Simulation:
             ),
         )
         self._until("not read", STABLE_WITHIN_S, clients.reader_behind)
+
+    def _check_mesh(self) -> None:
+        """Wait until all nodes know the live nodes and the leaders without a full mesh."""
+        if self.options.sparse:
+            self._until(
+                "the mesh has not settled",
+                SETTLE_WITHIN_S,
+                lambda: needless_neighbours(self.cluster) or misinformed(self.cluster),
+            )
 
     def _clean(self) -> None:
         """Wait until the cleaners have finished, and read the replicas of the compacted topic."""

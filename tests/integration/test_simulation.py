@@ -9,7 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from jepsen_like.sim.options import COMPACTION_FROM, QUEUES_FROM, TRANSACTIONS_FROM, draw_options
+from jepsen_like.sim.options import (
+    COMPACTION_FROM,
+    QUEUES_FROM,
+    SPARSE_FROM,
+    TRANSACTIONS_FROM,
+    draw_options,
+)
 from jepsen_like.sim.runs.narrowing import Narrowing
 from jepsen_like.sim.runs.runner import Summary, digest_elsewhere, failure_of
 from jepsen_like.sim.runs.struck import add_struck, never_struck, struck_shown
@@ -131,9 +137,23 @@ def test_no_seed_breaks_a_promise_of_transactions(seed: int) -> None:
 @pytest.mark.parametrize(
     "seed",
     [
+        pytest.param(SPARSE_FROM + n, marks=() if n < 4 else pytest.mark.exhaustive)
+        for n in range(100)
+    ],
+)
+def test_no_seed_breaks_a_promise_without_a_full_mesh(seed: int) -> None:
+    """See `jepsen_like.sim.checks.mesh`."""
+    outcome = simulate(seed)
+    assert not outcome.violations, failure(outcome, SHRINK_S)
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
         1,
         75,
         89,
+        pytest.param(SPARSE_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(QUEUES_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(COMPACTION_FROM + 2, marks=pytest.mark.exhaustive),
         pytest.param(TRANSACTIONS_FROM + 9, marks=pytest.mark.exhaustive),

@@ -1,8 +1,8 @@
 """This fault restores an old copy of a data directory, such as a volume snapshot or a backup.
 
 The victim is always the one node that may be corrupted, so only a minority of each partition's
-replicas is harmed. The copy is taken while the node runs. It is restored only after every other
-node has durably recorded that the victim got further. Otherwise, a power cut of all nodes could
+replicas is harmed. The copy is taken while the node runs. It is restored only after each of its
+neighbours has durably recorded that the victim got further. Otherwise, a power cut of all nodes could
 erase that knowledge, and nobody could detect the old copy.
 """
 
@@ -29,6 +29,8 @@ class _Copy:
     disk: SimDisk
     lsn: int
     """An upper bound on the LSNs in the copy's journal."""
+    distant: frozenset[NodeId]
+    """The nodes that got no heartbeats from the victim when the copy was taken."""
 
 
 class OldCopies:
@@ -50,12 +52,15 @@ class OldCopies:
         if copy is None:
             parts = node.life.node.parts if node.life is not None and node.is_serving else None
             if parts is not None:
-                self._copy = _Copy(node.disk.crash_image(rng), parts.store.journal.last_lsn)
+                others = frozenset(parts.cluster.view.other_nodes())
+                distant = others.difference(parts.raft.neighbours())
+                image = node.disk.crash_image(rng)
+                self._copy = _Copy(image, parts.store.journal.last_lsn, distant)
             return None
         if node.retired or not all(
             _heard_lsn(other.disk, node.node_id) > copy.lsn
             for other in self._cluster.members()
-            if other is not node
+            if other is not node and other.node_id not in copy.distant
         ):
             return None
         if node.life is not None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import sys
 import time
 from collections.abc import AsyncGenerator
 
@@ -116,6 +118,21 @@ async def nodes(count: int) -> Costs:
         yield "failover", await system.fail_over(TOPIC)
 
 
+async def large_cluster(count: int) -> Costs:
+    """Count the messages of simulated nodes, in another process because they have their own loops."""
+    command = (sys.executable, "-m", "benchmarks.growth.large_cluster", str(count))
+    process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+    try:
+        output, _ = await process.communicate()
+    finally:
+        if process.returncode is None:
+            process.kill()
+    if process.returncode:
+        raise RuntimeError(f"the simulation ended with exit code {process.returncode}")
+    for cost in json.loads(output).items():
+        yield cost
+
+
 def _powers_of_ten(first: int, last: int) -> list[int]:
     return [10**power for power in range(first, last + 1)]
 
@@ -197,5 +214,22 @@ CURVES = {
             SINGLE,
             Cost("failover", FAILOVER, 0),
         ],
+    ),
+    "large-cluster": Curve(
+        "Simulated nodes",
+        [10, 30, 100, 300],
+        large_cluster,
+        [
+            Cost("rest", "ordinary node at rest [messages/s]", 0),
+            Cost("rest_bytes", "ordinary node at rest [B/s]", 0),
+            Cost("loss", "node lost, ordinary node [messages/s]", 0),
+            Cost("loss_bytes", "node lost, ordinary node [B/s]", 0),
+            Cost("elections", "node lost, elections", 0),
+            Cost("failover", "node lost, all know the new leaders [s]", 0),
+            Cost("controller", "controller at rest [messages/s]", 1),
+            Cost("controller_bytes", "controller at rest [B/s]", 1),
+            Cost("controller_loss_bytes", "node lost, controller [B/s]", 1),
+        ],
+        point_within_s=900,
     ),
 }

@@ -383,9 +383,12 @@ class SimCall:
             self.end_server(CallFailed(StatusCode.CANCELLED, CLIENT_GONE), drop=drop)
 
     def _count(self, message: bytes | None) -> None:
-        counters = self.connection.fabric.counters
-        counters.messages += 1
-        counters.bytes += len(message or b"")
+        fabric, size = self.connection.fabric, len(message or b"")
+        fabric.counters.messages += 1
+        fabric.counters.bytes += size
+        for host in self.connection.client.host, self.connection.server.host:
+            fabric.messages_of[host] += 1
+            fabric.bytes_of[host] += size
 
     def _forget_if_over(self) -> None:
         if self.client_done and self.server_done:

@@ -8,7 +8,7 @@ module decides when a side's keepalive expires.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
@@ -189,6 +189,10 @@ class Fabric:
         self.scheduler = scheduler
         self.conditions = conditions
         self.counters = NetworkCounters()
+        self.messages_of: Counter[str] = Counter()
+        """The number of messages that each host has sent or was sent."""
+        self.bytes_of: Counter[str] = Counter()
+        """The size of those messages."""
         self._latest: dict[tuple[str, str], float] = {}
         """The latest arrival time that was scheduled on each link."""
         self.rng = scheduler.random("network")

@@ -105,11 +105,10 @@ def sign(
     validity: timedelta,
 ) -> x509.Certificate:
     """Return a leaf certificate for an existing key."""
-    issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca.key.public_key())
     builder = (
         _builder(subject, key, validity, ca=False)
         .issuer_name(ca.certificate.subject)
-        .add_extension(issuer, critical=False)
+        .add_extension(_identifier_of(ca), critical=False)
         .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
     )
     if names:
@@ -133,6 +132,15 @@ def issued_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
     except (ValueError, TypeError, InvalidSignature):
         return False
     return True
+
+
+def _identifier_of(ca: CertifiedKey) -> x509.AuthorityKeyIdentifier:
+    """Return the key identifier that the CA states. Other programs derive it with other hashes."""
+    try:
+        stated = ca.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
+    except x509.ExtensionNotFound:
+        return x509.AuthorityKeyIdentifier.from_issuer_public_key(ca.key.public_key())
+    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(stated.value)
 
 
 def _builder(

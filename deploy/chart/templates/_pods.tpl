@@ -1,0 +1,56 @@
+{{/* The fields that all pods share. They meet the Pod Security Standard "restricted". */}}
+{{- define "streamlog.pod" -}}
+automountServiceAccountToken: false
+# Service links would add variables such as STREAMLOG_PORT, which look like settings.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The fields that all containers share. */}}
+{{- define "streamlog.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The variables with which a command finds the cluster. They name pods, which answer even when none is ready. */}}
+{{- define "streamlog.connection" -}}
+- name: STREAMLOG_BOOTSTRAP
+  value: {{ range list 1 2 3 }}{{ if gt . 1 }},{{ end }}{{ include "streamlog.podHost" (list $ .) }}:9092{{ end }}
+- {name: STREAMLOG_CA_FILE, value: /etc/streamlog/tls/ca.crt}
+{{- end }}
+
+{{/* The variables with which a command logs in as the administrator. */}}
+{{- define "streamlog.login" -}}
+- {name: STREAMLOG_USER, value: admin}
+- {name: STREAMLOG_PASSWORD_FILE, value: /etc/streamlog/admin/password}
+{{- end }}
+
+{{/* A volume with some keys of a Secret. The argument is (list VOLUME SECRET KEY...). */}}
+{{- define "streamlog.secretVolume" -}}
+- name: {{ first . }}
+  secret:
+    secretName: {{ index . 1 | quote }}
+    # This is 0440. streamlog refuses a secret that all users can read.
+    defaultMode: 288
+    items:
+      {{- range slice . 2 }}
+      - {key: {{ . }}, path: {{ . }}}
+      {{- end }}
+{{- end }}

@@ -1,0 +1,94 @@
+"""What Helm renders from the chart, and which values it refuses."""
+
+import json
+
+import pytest
+import yaml
+
+from tests.support.deployment.containers import ROOT
+from tests.support.deployment.kubernetes import CHART, helm
+
+BACKUP = {"enabled": True, "location": "s3://bucket/prefix", "storeSecret": "store"}
+
+
+def render(values):
+    done = helm("template", "streamlog", CHART, values=values)
+    assert done.returncode == 0, done.stderr
+    found = filter(None, yaml.safe_load_all(done.stdout))
+    return {f"{each['kind']}/{each['metadata']['name']}": each for each in found}
+
+
+def specs(objects, kind):
+    return [each["spec"] for each in objects.values() if each["kind"] == kind]
+
+
+@pytest.mark.parametrize(
+    ("values", "error"),
+    [
+        ({"image": {}}, "image.repository is required"),
+        ({"replica": 5}, "'replica' not allowed"),
+        ({"replicas": 1}, "got 1, want 3"),
+        ({"controllers": 5}, "controllers is 5"),
+        ({"nodeIds": {"1": 3}}, "Pods 1 and 3 would both have node id 3"),
+        ({"storage": {"size": "20GB"}}, "20GB"),
+        ({"settings": {"bind": "127.0.0.1:1"}}, "settings cannot contain bind"),
+        ({"settings": {"processes": 2}}, "each pod runs one node"),
+        ({"external": {"enabled": True, "hosts": ["a"]}}, "each of the 3 nodes, but it has 1"),
+        ({"external": {"enabled": True, "hosts": ["a"] * 3}}, "repeats a host"),
+        ({"external": {"hosts": ["a:9192"]}}, "a:9192"),
+        ({"tls": {"certManager": {"issuerRef": {"name": "a"}}}}, "has no effect"),
+        ({"sqs": {"enabled": True}}, "sqs.keysSecret is required"),
+        ({"backup": {"enabled": True}}, "backup.location is required"),
+        ({"backup": BACKUP | {"location": "/backups"}}, "needs backup.existingClaim"),
+        ({"backup": BACKUP | {"storeSecret": ""}}, "needs backup.storeSecret"),
+        ({"backup": BACKUP | {"keep": "30 days"}}, "30 days"),
+    ],
+)
+def test_wrong_values_are_refused(values, error):
+    done = helm("template", "streamlog", CHART, values=values)
+    assert done.returncode != 0
+    assert error in done.stderr
+
+
+def test_by_default_nothing_is_exposed_and_each_node_needs_its_own_machine():
+    objects = render({})
+    assert {each.get("type", "ClusterIP") for each in specs(objects, "Service")} == {"ClusterIP"}
+    pod = objects["StatefulSet/streamlog"]["spec"]["template"]
+    rules = pod["spec"]["affinity"]["podAntiAffinity"]
+    (rule,) = rules["requiredDuringSchedulingIgnoredDuringExecution"]
+    assert rule["topologyKey"] == "kubernetes.io/hostname"
+    assert rule["labelSelector"]["matchLabels"] == pod["metadata"]["labels"]
+
+
+@pytest.mark.parametrize("issuer", [{}, {"kind": "ClusterIssuer", "name": "company"}])
+def test_with_cert_manager_every_secret_has_a_source_and_nothing_is_random(issuer):
+    tls = {"certManager": {"enabled": True, "issuerRef": issuer}}
+    values = {"tls": tls, "admin": {"existingSecret": "mine"}}
+    objects = render(values)
+    assert objects == render(values)
+    issuers = {each["secretName"]: each["issuerRef"] for each in specs(objects, "Certificate")}
+    assert all(each == issuer or f"Issuer/{each['name']}" in objects for each in issuers.values())
+    assert issuers["streamlog-peer-ca"] == {"name": "streamlog-self-signed"}
+    assert issuers["streamlog-node-tls"] == (issuer or {"name": "streamlog-ca"})
+    for workload in specs(objects, "StatefulSet") + specs(objects, "Deployment"):
+        volumes = workload["template"]["spec"]["volumes"]
+        mounted = {each["secret"]["secretName"] for each in volumes if "secret" in each}
+        assert mounted <= {*issuers, "mine"}
+
+
+def test_monitoring_scrapes_each_node_once_and_has_the_projects_alerts_and_dashboard():
+    objects = render({"monitoring": {"serviceMonitor": True, "alerts": True, "dashboard": True}})
+    (monitor,) = specs(objects, "ServiceMonitor")
+    (service,) = (
+        each["spec"]
+        for each in objects.values()
+        if each["kind"] == "Service"
+        and monitor["selector"]["matchLabels"].items() <= each["metadata"]["labels"].items()
+    )
+    assert monitor["endpoints"][0]["port"] in [port["name"] for port in service["ports"]]
+    folder = ROOT / "deploy/monitoring"
+    assert specs(objects, "PrometheusRule") == [
+        yaml.safe_load((folder / "alerts.yaml").read_text())
+    ]
+    dashboard = objects["ConfigMap/streamlog-dashboard"]["data"]["streamlog.json"]
+    assert json.loads(dashboard) == json.loads((folder / "dashboard.json").read_text())

@@ -40,18 +40,20 @@ services:
           install -o 10001 -m 0600 admin.password $$node/* ../$$node
         done
         install -o 10001 -m 0600 admin.password ca.crt ../client
+        install -o 10001 -m 0600 ca.crt ../console
     volumes:
       - secrets:/secrets/all
       - node-1-secrets:/secrets/node-1
       - node-2-secrets:/secrets/node-2
       - node-3-secrets:/secrets/node-3
       - client-secrets:/secrets/client
+      - console-secrets:/secrets/console
 
   node-1:
     <<: *node
     environment:
       <<: *environment
-      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-1:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19091
+      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-1:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19091,host-native=grpc-tls@0.0.0.0:9192/127.0.0.1:9092
     volumes:
       - node-1-secrets:/etc/streamlog/secrets:ro
       - node-1-audit:/var/log/streamlog
@@ -60,7 +62,7 @@ services:
     <<: *node
     environment:
       <<: *environment
-      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-2:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19092
+      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-2:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19092,host-native=grpc-tls@0.0.0.0:9192/127.0.0.1:9093
     volumes:
       - node-2-secrets:/etc/streamlog/secrets:ro
       - node-2-audit:/var/log/streamlog
@@ -69,10 +71,19 @@ services:
     <<: *node
     environment:
       <<: *environment
-      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-3:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19093
+      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-3:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19093,host-native=grpc-tls@0.0.0.0:9192/127.0.0.1:9094
     volumes:
       - node-3-secrets:/etc/streamlog/secrets:ro
       - node-3-audit:/var/log/streamlog
+
+  # The console gets only the CA. Its visitors log in as users of the cluster.
+  console:
+    <<: *node
+    entrypoint: ["/opt/streamlog/bin/streamlog", "console", "--bind=0.0.0.0:8080"]
+    environment:
+      STREAMLOG_CA_FILE: /etc/streamlog/secrets/ca.crt
+    volumes:
+      - console-secrets:/etc/streamlog/secrets:ro
 
   client:
     environment:
@@ -91,3 +102,4 @@ volumes:
   node-3-secrets:
   node-3-audit:
   client-secrets:
+  console-secrets:

@@ -3,8 +3,8 @@
 #   docker compose -f deploy/compose.yaml up --build --wait
 #   docker compose -f deploy/compose.yaml run --rm client topic create rides --partitions 3
 #   docker compose -f deploy/compose.yaml down         (keeps the volumes; add --volumes to delete)
-# Clients reach the nodes by their names, within the network of the composition. Kafka's clients
-# have node-1:9094 there, and 127.0.0.1:19091 on this machine.
+# On this machine, the console is at http://127.0.0.1:8080. Native clients connect to 127.0.0.1:9092,
+# and Kafka's clients to 127.0.0.1:19091. Other containers use node-1:9092 and node-1:9094.
 name: streamlog
 
 x-node: &node
@@ -51,10 +51,11 @@ services:
       <<: *environment
       STREAMLOG_NODE_ID: "1"
       STREAMLOG_ADVERTISED: node-1:9092
-      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-1:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19091
+      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-1:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19091,host-native=grpc@0.0.0.0:9192/127.0.0.1:9092
     ports:
       - 127.0.0.1:9464:9464
       - 127.0.0.1:19091:9095
+      - 127.0.0.1:9092:9192
     volumes:
       - node-1:/var/lib/streamlog
 
@@ -65,10 +66,11 @@ services:
       <<: *environment
       STREAMLOG_NODE_ID: "2"
       STREAMLOG_ADVERTISED: node-2:9092
-      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-2:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19092
+      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-2:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19092,host-native=grpc@0.0.0.0:9192/127.0.0.1:9093
     ports:
       - 127.0.0.1:9465:9464
       - 127.0.0.1:19092:9095
+      - 127.0.0.1:9093:9192
     volumes:
       - node-2:/var/lib/streamlog
 
@@ -79,12 +81,23 @@ services:
       <<: *environment
       STREAMLOG_NODE_ID: "3"
       STREAMLOG_ADVERTISED: node-3:9092
-      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-3:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19093
+      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-3:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19093,host-native=grpc@0.0.0.0:9192/127.0.0.1:9094
     ports:
       - 127.0.0.1:9466:9464
       - 127.0.0.1:19093:9095
+      - 127.0.0.1:9094:9192
     volumes:
       - node-3:/var/lib/streamlog
+
+  console:
+    <<: *node
+    entrypoint: ["/opt/streamlog/bin/streamlog", "console", "--bind=0.0.0.0:8080", "--insecure"]
+    environment:
+      STREAMLOG_BOOTSTRAP: node-1:9092,node-2:9092,node-3:9092
+    ports:
+      - 127.0.0.1:8080:8080
+    healthcheck:
+      test: ["CMD", "/opt/streamlog/bin/python", "-Ic", "import socket; socket.create_connection(('127.0.0.1', 8080)).close()"]
 
   # The command line, for `run`.
   client:

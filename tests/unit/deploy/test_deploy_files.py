@@ -310,9 +310,9 @@ def test_the_composition_is_a_cluster(compose: Any, image: Stage) -> None:
         assert config.advertised == f"{service['hostname']}:9092" == f"{name}:9092"
         (volume,) = service["volumes"]
         assert volume == f"{name}:{image.one('VOLUME').text}"
-        (port, kafka_port), (inside, outside) = service["ports"], config.listeners
+        (port, *published), (inside, *outside) = service["ports"], config.listeners
         assert inside.advertised == inside.bind.replace(host_of(inside.bind), name)
-        assert kafka_port == f"{outside.advertised}:{port_of(outside.bind)}"
+        assert published == [f"{each.advertised}:{port_of(each.bind)}" for each in outside]
         assert port.startswith("127.0.0.1:")
         assert port.endswith(":" + config.operations_bind.rpartition(":")[2])
         assert seconds(service["stop_grace_period"]) * 1_000 > 2 * config.shutdown_handover_ms
@@ -330,8 +330,9 @@ def test_the_composition_checks_health_as_the_image_does(compose: Any, image: St
     given = dict(re.findall(r"--([a-z-]+)=(\S+)", options))
     for name, service in compose["services"].items():
         check = service["healthcheck"]
-        if not name.startswith("node-"):
+        if name == "client":
             assert set(service["depends_on"]) == set(compose["volumes"])
+        if not name.startswith("node-"):
             continue
         assert check["test"] == ["CMD", *json.loads(command)]
         for key in ("interval", "timeout", "start_period", "retries"):

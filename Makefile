@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install proto kafka-protocol pages proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
   test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults \
-  test-engines test-kafka test-queues test-sqs test-console docs pictures wheels sanitize crash-states storm fuzz bench cluster clean
+  test-engines test-kafka test-queues test-sqs test-console docs pictures wheels release sanitize crash-states storm fuzz bench cluster clean
 
 help:
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
@@ -212,6 +212,9 @@ pictures: install
 
 wheels: install  ## Build the source archive and the wheels into dist/.
 	deploy/wheels.sh $(BIN)
+
+release: install  ## Build and check all files of a release in dist/VERSION. Publishes nothing.
+	$(BIN)/python -m deploy.release
 
 # Run the compiled codec's tests under gcc's address and undefined-behaviour sanitizers.
 # In a copy: only a process that has loaded the sanitizers can import this build. CPython does not

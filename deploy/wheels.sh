@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
 # `make wheels`: into dist/ go the sources, a pure wheel, and a wheel with the compiled codec for each
-# supported Python and each processor that there is a compiler for. Argument: the folder with uv.
+# supported Python and each processor that there is a compiler for. The arguments are the folder
+# with uv and, optionally, a folder to use instead of dist/.
 set -euo pipefail
 uv=$1/uv
+out=${2:-dist}
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 # pyenv keeps interpreters that are not on the path.
 for folder in "${PYENV_ROOT:-$HOME/.pyenv}"/versions/*/bin; do PATH=$PATH:$folder; done
 
-STREAMLOG_NO_EXTENSIONS=1 "$uv" build --quiet --python "$1/python" --out-dir dist
+STREAMLOG_NO_EXTENSIONS=1 "$uv" build --quiet --python "$1/python" --out-dir "$out"
 
 for version in $(grep -oP 'Python :: \K3\.\d+' pyproject.toml); do
   if ! python=$("$uv" python find --system --no-python-downloads "$version" 2>/dev/null); then
@@ -31,7 +33,7 @@ for version in $(grep -oP 'Python :: \K3\.\d+' pyproject.toml); do
     compgen -G "$built/*_$machine.whl" >/dev/null || continue
     # auditwheel gives it the manylinux tags that the symbols it uses allow.
     "$uv" tool run --quiet --python "$1/python" --with patchelf auditwheel@6.8.2 \
-      repair --wheel-dir dist "$built"/*.whl 2>"$scratch/log" || { cat "$scratch/log" >&2; exit 1; }
+      repair --wheel-dir "$out" "$built"/*.whl 2>"$scratch/log" || { cat "$scratch/log" >&2; exit 1; }
   done
 done
-ls -1 dist
+ls -1 "$out"

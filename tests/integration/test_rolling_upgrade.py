@@ -1,6 +1,7 @@
 """Nodes of an earlier release and of today's code serve in one cluster."""
 
 import io
+import os
 import re
 import shutil
 import subprocess
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import streamlog
+from deploy.release import previous_release
 from streamlog.client import ClientError
 from streamlog.client.sync import Admin, Client, Producer
 from streamlog.model.cluster_version import DENSE_OFFSETS, NEWEST, QUEUES
@@ -37,11 +39,15 @@ def without_dense_offsets(tree: Path) -> int:
     return older
 
 
-def release_1133edc(tree: Path) -> int:
-    """Take that release from the repository's history, and return its cluster version."""
-    packed = subprocess.check_output(["git", "archive", "1133edc", *PACKAGES], cwd=SOURCE)
+def unpack(commit: str, tree: Path) -> None:
+    packed = subprocess.check_output(["git", "archive", commit, *PACKAGES], cwd=SOURCE)
     with tarfile.open(fileobj=io.BytesIO(packed)) as files:
         files.extractall(tree, filter="data")
+
+
+def release_1133edc(tree: Path) -> int:
+    """Take that release from the repository's history, and return its cluster version."""
+    unpack("1133edc", tree)
     return QUEUES
 
 
@@ -67,6 +73,10 @@ class Load:
             while not self._ended.is_set():
                 value = b"%d" % len(self.acknowledged)
                 self.acknowledged.append((producer.send("t", value).offset, value))
+
+    def until_it_advances(self) -> None:
+        count = len(self.acknowledged)
+        until(lambda: len(self.acknowledged) > count + 10, "more records are acknowledged")
 
     def end(self) -> None:
         self._ended.set()
@@ -138,3 +148,35 @@ def test_nodes_are_upgraded_one_by_one_and_back(tmp_path, earlier) -> None:
             stored = [(record.offset, record.value) for record in client.read("t")]
         assert stored == load.acknowledged
         assert stored[-1][0] > len(stored) > 100, "elections take offsets in the old topic"
+
+
+@pytest.mark.exhaustive
+def test_upgrade_from_the_previous_release(tmp_path) -> None:
+    """Every mix of old and new nodes takes writes. `make release` sets RELEASE_ENTRY to its wheel."""
+    unpack(previous_release(SOURCE), tmp_path / "old")
+    old_release = str(tmp_path / "old/streamlog/cli/entry.py")
+    with nodes(tmp_path, 3) as cluster:
+        new_release = os.environ.get("RELEASE_ENTRY", cluster[0].entry)
+        for node in cluster:
+            node.entry = old_release
+            node.start()
+        for node in cluster:
+            node.until_healthy()
+        bootstrap = ",".join(node.address for node in cluster)
+        there_and_back = [(cluster[0], new_release), (cluster[0], old_release)]
+        with Admin(bootstrap, policy=PATIENT) as admin:
+            admin.create_topic("t", partitions=1, replication_factor=3)
+            load = Load(bootstrap)
+            try:
+                for node, release in there_and_back + [(each, new_release) for each in cluster]:
+                    load.until_it_advances()
+                    restart(node, release)
+                until(
+                    lambda: admin.describe_cluster().newest_cluster_version == NEWEST, "all know it"
+                )
+                assert admin.raise_cluster_version() == NEWEST
+                load.until_it_advances()
+            finally:
+                load.end()
+        with Client(bootstrap, policy=PATIENT) as client:
+            assert [(each.offset, each.value) for each in client.read("t")] == load.acknowledged

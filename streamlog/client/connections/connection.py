@@ -33,11 +33,12 @@ from streamlog.client.transport import (
     TransportError,
 )
 from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
+from streamlog.model.version import VERSION
 from streamlog.v1.log_service_pb2 import HandshakeRequest, HandshakeResponse
 
 PROTOCOL_VERSION_MIN: Final = 1
 PROTOCOL_VERSION_MAX: Final = 1
-CLIENT_SOFTWARE: Final = "streamlog-python/0.1.0"
+CLIENT_SOFTWARE: Final = f"streamlog-python/{VERSION}"
 LOG_SERVICE: Final = "/streamlog.v1.LogService/"
 HANDSHAKE_TIMEOUT_MS: Final = 5_000
 PING_TIMEOUT_MS: Final = 500

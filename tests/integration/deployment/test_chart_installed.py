@@ -4,11 +4,13 @@ import json
 
 import pytest
 
+from tests.support.conda import program
 from tests.support.deployment.clients import produce_with_kafka
 from tests.support.deployment.containers import Container, Network, attempt
 from tests.support.deployment.kubernetes import Namespace, control_plane
 from tests.support.deployment.pods import Pods, content_of
 from tests.support.processes.node_processes import until
+from tests.support.s3_server import PACKAGE, PASSWORD, USER
 
 SMALL = {"disk.reserve.bytes": 67_108_864, "journal.file.bytes": "4MiB"}
 NODES_ONLY = {"settings": SMALL, "console": {"enabled": False}}
@@ -222,3 +224,46 @@ def test_the_data_outlives_new_volume_sizes_and_new_cas(namespace, pods):
     namespace.install(larger)
     pods.settle()
     assert pods["streamlog-1"].streamlog(READ) == "first\n"
+
+
+def start_store(namespace, network):
+    """Start MinIO in the private network, and describe it in the Secret `store`."""
+    (network.folder / "objects/bucket").mkdir(parents=True)
+    address, inside = network.add_host()
+    settings = [f"MINIO_ROOT_USER={USER}", f"MINIO_ROOT_PASSWORD={PASSWORD}"]
+    settings += [f"HOME={network.folder}", "MINIO_UPDATE=off", "MINIO_BROWSER=off"]
+    server = [program(PACKAGE, "minio"), "server", "--quiet", f"--address={address}:9000"]
+    network.spawn([*inside, "env", "-i", *settings, *server, network.folder / "objects"])
+    url = f"http://{address}:9000"
+    check = [*inside, "curl", "--fail", "--noproxy", "*", f"{url}/minio/health/cluster"]
+    until(lambda: attempt(check).returncode == 0, "MinIO is ready")
+    variables = {
+        "ENDPOINT_URL": url,
+        "ACCESS_KEY_ID": USER,
+        "SECRET_ACCESS_KEY": PASSWORD,
+        "REGION": "us-east-1",
+    }
+    options = [f"--from-literal=AWS_{name}={value}" for name, value in variables.items()]
+    namespace.kubectl("create", "secret", "generic", "store", *options)
+    return {"location": "s3://bucket/prefix", "storeSecret": "store"}
+
+
+def create_claim(namespace, network):
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}}
+    (network.folder / "claim.json").write_text(json.dumps(claim | {"spec": spec}))
+    namespace.kubectl("create", "-f", network.folder / "claim.json")
+    return {"location": "/backups", "existingClaim": "backups"}
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("prepare", [start_store, create_claim])
+def test_the_scheduled_backup_succeeds(namespace, network, pods, prepare):
+    backup = {"enabled": True} | prepare(namespace, network)
+    install_with_a_record(namespace, pods, NODES_ONLY | {"backup": backup})
+    namespace.kubectl("create", "job", "now", "--from=cronjob/streamlog-backup")
+    until(lambda: len(namespace.get("pods")["items"]) == 4, "the Job has a pod")
+    pods.settle()
+    (job,) = (pod.container for name, pod in pods.items() if name.startswith("now-"))
+    assert job.process.wait(120) == 0, job.log.read_text()
+    job.run("streamlog", "backup", "verify", backup["location"])

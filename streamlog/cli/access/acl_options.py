@@ -7,7 +7,14 @@ from typing import Annotated, Final
 import typer
 
 from streamlog.cli.completion import complete_groups, complete_topics
-from streamlog.model.access.entries import ANY, OPERATIONS, ROLE, USER, Acl, Operation, ResourceType
+from streamlog.model.access.entries import (
+    ANY,
+    OPERATIONS,
+    Acl,
+    Operation,
+    ResourceType,
+    principal_of,
+)
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 Resource = tuple[ResourceType, str]
@@ -68,14 +75,6 @@ Operations = Annotated[
 ]
 AsProducer = Annotated[bool, typer.Option("--producer", help="Shorthand for --operation write.")]
 AsConsumer = Annotated[bool, typer.Option("--consumer", help="Shorthand for --operation read.")]
-
-
-def principal_of(text: str) -> str:
-    """Return the principal as ACLs spell it, with the prefix of a user or a role."""
-    for kind in (USER, ROLE):
-        if text.lower().startswith(kind.lower()):
-            return kind + text[len(kind) :]
-    return USER + text
 
 
 def resources_of(

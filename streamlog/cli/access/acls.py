@@ -20,7 +20,6 @@ from streamlog.cli.access.acl_options import (
     Topics,
     TransactionalIds,
     acls_of,
-    principal_of,
     resources_of,
 )
 from streamlog.cli.access.changes import Force, altering, change
@@ -29,7 +28,7 @@ from streamlog.cli.command import Command, Group
 from streamlog.cli.options import DryRun
 from streamlog.cli.output import Output, OutputOption, note, show
 from streamlog.cli.target import Target
-from streamlog.model.access.entries import ANY, Acl
+from streamlog.model.access.entries import ANY, Acl, principal_of
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.text import nearest
 

@@ -85,6 +85,11 @@ def _report(made: AccessChange, secret: dict[str, str], dry_run: bool, output: O
         **secret,
     }
     say("\n".join(lines), content, output)
+    warn_of_unconfirmed(made)
+
+
+def warn_of_unconfirmed(made: AccessChange) -> None:
+    """Print a warning for each node that may still use the old rules."""
     for node in made.unconfirmed_node_ids:
         echo(
             f"warning: node {node} has not confirmed the change; if that node is running "

@@ -74,6 +74,14 @@ KAFKA_RESOURCE_TYPES: Final = (*FIRST_RESOURCE_TYPES, ResourceType.TRANSACTIONAL
 """The types that Kafka also has."""
 
 
+def principal_of(text: str) -> str:
+    """Return the principal as ACLs spell it, with the prefix of a user or a role."""
+    for kind in (USER, ROLE):
+        if text.lower().startswith(kind.lower()):
+            return kind + text[len(kind) :]
+    return USER + text
+
+
 def resource_text(resource_type: ResourceType, name: str, *, prefixed: bool = False) -> str:
     """Describe a resource for a message, such as "topic 'orders'", "all groups" or "the cluster"."""
     kind = resource_type.noun

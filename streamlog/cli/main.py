@@ -59,6 +59,8 @@ COMMANDS: Final = {
     "acl": "access.acls:COMMANDS",
     "quota": "access.quotas:COMMANDS",
     "access": "access.check:COMMANDS",
+    "apply": "cluster_file:APPLY",
+    "dump": "cluster_file:DUMP",
     "config": "node.config:CONFIG",
     "certs": "certs:CERTS",
     "profile": "profile:PROFILE",

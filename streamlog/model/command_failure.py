@@ -8,6 +8,8 @@ EXIT_FAILED = 1
 """The command was understood, but could not be carried out."""
 EXIT_USAGE = 2
 """The command line, the environment or a configuration file is wrong."""
+EXIT_DRIFT = 3
+"""The cluster differs from a file. A script can tell that from a cluster that is down."""
 EXIT_INTERRUPTED = 130
 """The user pressed Ctrl-C. As in shells, the code is 128 plus the number of SIGINT."""
 EXIT_CLOSED_PIPE = 141

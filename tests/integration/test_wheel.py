@@ -37,6 +37,7 @@ SERVER_MODULES = {
     "grpcio-reflection": "grpc_reflection",
     "prometheus-client": "prometheus_client",
     "pyjwt": "jwt",
+    "pyyaml": "yaml",
     "rich": "rich",
     "typer": "typer",
     "uvloop": "uvloop",

@@ -15,6 +15,7 @@ from streamlog.client.arguments import check_text, several, texts
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import (
     PermissionDenied,
+    QueueExists,
     QueueUnknown,
     TopicExists,
     TopicUnknown,
@@ -333,6 +334,20 @@ class QueueOperations:
         request = pb.ListQueuesRequest(prefix=prefix)
         answer = await call_queues(self._metadata, request, pb.ListQueuesResponse)
         return [_described(each) for each in answer.queues]
+
+
+async def validate_queue(
+    admin: QueueOperations, name: str, bindings: Iterable[Binding], settings: Mapping[str, str]
+) -> None:
+    """Raise ClientError unless the caller may give a new or an existing queue this definition.
+
+    Its topics need not exist yet. A node checks the definition, the permissions and the cluster
+    version before it looks for the topics and the queue.
+    """
+    definition = _definition(None, bindings, settings, None)
+    request = pb.CreateQueueRequest(queue=name, definition=definition, validate_only=True)
+    with suppress(TopicUnknown, QueueExists):
+        await call_queues(admin._metadata, request, pb.CreateQueueResponse)  # noqa: SLF001 - of this module
 
 
 def _definition(

@@ -40,6 +40,7 @@ RUN_UNTIL_STOPPED = {
     ("queue", "work"),
 }
 DESTROY = {
+    ("apply",),
     ("topic", "delete"),
     ("topic", "trim"),
     ("schema", "delete"),

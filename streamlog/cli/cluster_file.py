@@ -1,0 +1,295 @@
+"""The `streamlog apply` and `streamlog dump` commands."""
+
+from __future__ import annotations
+
+import os
+import sys
+from enum import StrEnum
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from streamlog.cli.access.changes import warn_of_unconfirmed
+from streamlog.cli.command import Command
+from streamlog.cli.confirm import confirm
+from streamlog.cli.escaping import printable
+from streamlog.cli.options import DryRun, Yes
+from streamlog.cli.output import Output, OutputOption, counted, echo, note, say
+from streamlog.cli.progress import StatusLine
+from streamlog.cli.remote import admin_of, run
+from streamlog.cli.target import Target
+from streamlog.files.small_files import UnusableFile, decode_text, read_bytes, read_stream
+from streamlog.model.command_failure import EXIT_DRIFT, EXIT_USAGE, CommandFailed
+from streamlog.model.text import first_of
+from streamlog.tools.concurrency import for_each
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin
+    from streamlog.tools.cluster_file.changes import Change, Step
+    from streamlog.tools.cluster_file.layout import Layout
+    from streamlog.tools.cluster_file.plan import Plan
+
+FILE_BYTES_MAX: Final = 16 << 20
+_SECTIONS_HELP: Final = "topics, queues, acls or quotas, separated by commas or repeated"
+
+
+class FileFormat(StrEnum):
+    """The formats that `dump` writes and `apply` reads."""
+
+    YAML = "yaml"
+    JSON = "json"
+
+
+def apply(
+    target: Target,
+    files: Annotated[
+        list[str],
+        typer.Option(
+            "--file", "-f", metavar="FILE", help="The YAML or JSON file, or - for standard input."
+        ),
+    ],
+    prune: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="SECTIONS",
+            help=f"Delete what the file does not list in these sections: {_SECTIONS_HELP}.",
+        ),
+    ] = None,
+    allow_data_loss: Annotated[
+        bool,
+        typer.Option(
+            "--allow-data-loss",
+            help="Allow changes that remove records or messages, such as a shorter retention.",
+        ),
+    ] = False,
+    check: Annotated[
+        bool,
+        typer.Option("--check", help="Only compare, and exit with code 3 if the cluster differs."),
+    ] = False,
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Make topics, queues, ACLs and quotas match a file.
+
+    The command validates the whole file, shows the changes, and asks for confirmation. A setting
+    that the file leaves out returns to its default. Nothing is deleted without --prune. If the
+    command is interrupted, run it again. 'streamlog dump' writes a file to start from.
+    """
+    from streamlog.tools.cluster_file.plan import make_plan
+
+    if (
+        len(files) > 1
+    ):  # Typer would keep the last one, and --prune would delete the others' topics.
+        raise CommandFailed(f"--file is given {len(files)} times; give one file", EXIT_USAGE)
+    source = "standard input" if files == ["-"] else files[0]
+    pruned, wanted = _sections("--prune", prune), _read(files[0], source)
+    for name in pruned:
+        if name not in wanted.sections:
+            empty = f"{name}: {'[]' if name == 'acls' else '{}'}"
+            why = f"--prune {name} needs that section in {source}; to delete all, write '{empty}'"
+            raise CommandFailed(why, EXIT_USAGE)
+
+    async def work() -> Plan:
+        async with admin_of(target) as admin:
+            plan = await make_plan(admin, wanted, pruned)
+            if not check:
+                await _validate(plan, source)
+            if output is Output.TABLE or not (yes or check or dry_run):
+                _preview(plan, err=output is Output.JSON)
+            if not (allow_data_loss or check):
+                _refuse_losses(plan, source, dry_run=dry_run)
+            if plan.steps and not (check or dry_run):
+                count = counted(len(plan.changes), "change")
+                await confirm(f"make {count} at {target.bootstrap}?", yes=yes)
+                if not yes and (await make_plan(admin, wanted, pruned)).changes != plan.changes:
+                    raise CommandFailed(
+                        "the cluster has changed since the preview, so nothing was done; run the"
+                        " command again"
+                    )
+                await _carry_out(plan)
+            return plan
+
+    plan = run(work(), target)
+    rows, only_shown = list(map(_row, plan.changes)), check or dry_run
+    text = f"{'would make' if only_shown else 'made'} {counted(len(rows), 'change')}"
+    content = {"changes": rows, "kept": plan.kept, "dry_run": only_shown}
+    say(text if rows else f"nothing to change: the cluster matches {source}", content, output)
+    if check and rows:
+        raise typer.Exit(EXIT_DRIFT)
+
+
+async def dump(
+    admin: Admin,
+    file: Annotated[
+        str,
+        typer.Option(
+            "--file", "-f", metavar="FILE", help="The file to write, or - for standard output."
+        ),
+    ] = "-",
+    overwrite: Annotated[
+        bool, typer.Option("--overwrite", help="Replace the file if it exists.")
+    ] = False,
+    only: Annotated[
+        list[str] | None,
+        typer.Option(metavar="SECTIONS", help=f"Write only these sections: {_SECTIONS_HELP}."),
+    ] = None,
+    output: Annotated[
+        FileFormat, typer.Option("--output", "-o", help="Write YAML, or JSON for programs.")
+    ] = FileFormat.YAML,
+) -> None:
+    """Write the topics, queues, ACLs and quotas to a file.
+
+    'streamlog apply' reads the file. It has the topics and queues that you may describe, and no
+    records, users or passwords.
+    """
+    from streamlog.client import PermissionDenied
+    from streamlog.tools.cluster_file.layout import GATEWAY_PREFIXES, SECTIONS, read_layout
+    from streamlog.tools.cluster_file.writing import json_text, yaml_text
+
+    try:
+        layout = await read_layout(admin, _sections("--only", only) or SECTIONS)
+    except PermissionDenied as error:
+        raise CommandFailed(f"{error}; --only topics,queues needs fewer permissions") from error
+    content = (json_text if output is FileFormat.JSON else yaml_text)(layout).encode()
+    if file == "-":
+        typer.echo(content, nl=False)
+    else:
+        _write(Path(file), content, overwrite=overwrite)
+    names = sorted({*layout.topics, *layout.queues})
+    if left_out := [name for name in names if name.startswith(GATEWAY_PREFIXES)]:
+        note(f"left out the topics and queues of the SQS gateway: {first_of(left_out)}")
+
+
+def _sections(option: str, given: list[str] | None) -> list[str]:
+    from streamlog.tools.cluster_file.layout import SECTIONS
+
+    names = [word.strip() for each in given or () for word in each.split(",")]
+    for name in names:
+        if name not in SECTIONS:
+            raise CommandFailed(f"{option} is {name!r}; give {_SECTIONS_HELP}", EXIT_USAGE)
+    return names
+
+
+def _read(file: str, source: str) -> Layout:
+    from streamlog.tools.cluster_file.parsing import parse_layout
+    from streamlog.tools.cluster_file.yaml_values import InvalidFile
+
+    try:
+        if file == "-":
+            content = read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX)
+        else:
+            content, _ = read_bytes(Path(file), bytes_max=FILE_BYTES_MAX, pipe=True)
+        return parse_layout(decode_text(content))
+    except UnusableFile as error:
+        raise CommandFailed(error.about(source), EXIT_USAGE) from error
+    except InvalidFile as error:
+        raise CommandFailed(f"{source}, {error}", EXIT_USAGE) from error
+
+
+def _write(path: Path, content: bytes, *, overwrite: bool) -> None:
+    """Write the file completely or not at all, because --prune would delete what is cut off."""
+    if path.exists() and not (overwrite and path.is_file()):
+        why = "add --overwrite to replace it" if path.is_file() else "it is not a regular file"
+        raise CommandFailed(f"{path} exists; {why}", EXIT_USAGE)
+    unfinished = Path(f"{path.resolve()}.{os.getpid()}.tmp")
+    try:
+        unfinished.write_bytes(content)
+        unfinished.replace(path.resolve())
+    except OSError as error:
+        raise CommandFailed(f"cannot write {path}: {error.strerror}") from error
+    finally:
+        unfinished.unlink(missing_ok=True)
+
+
+async def _validate(plan: Plan, source: str) -> None:
+    """Raise CommandFailed if a change is impossible, or if the cluster would refuse it."""
+    from streamlog.client import ClientError
+    from streamlog.tools.cluster_file.layout import CALLS_AT_ONCE
+
+    for change in plan.changes:
+        if change.obstacle:
+            why = f"{_place(source, change)}cannot {change}: {change.obstacle}"
+            raise CommandFailed(f"{why}; nothing was changed", EXIT_USAGE)
+
+    async def validate(step: Step) -> None:
+        try:
+            if step.validate is not None:
+                await step.validate()
+        except ClientError as error:
+            if error.retriable:
+                raise
+            place = _place(source, step.changes[0]) if len(step.changes) == 1 else ""
+            raise CommandFailed(f"{place}cannot {step}: {error}; nothing was changed") from error
+
+    await for_each(plan.steps, validate, CALLS_AT_ONCE)
+
+
+def _place(source: str, change: Change) -> str:
+    return f"{source}, line {change.line}: " if change.line else ""
+
+
+def _refuse_losses(plan: Plan, source: str, *, dry_run: bool) -> None:
+    """Stop at a change that loses data. A deletion passes, because --prune has asked for it."""
+    for change in plan.changes:
+        if change.losses and change.action != "delete":
+            why = f"{_place(source, change)}altering {change.kind} {change.name} needs"
+            why += f" --allow-data-loss, because {change.losses[0]}"
+            if not dry_run:
+                raise CommandFailed(f"{why}; nothing was changed", EXIT_USAGE)
+            note(why)
+
+
+async def _carry_out(plan: Plan) -> None:
+    from streamlog.client import AccessChange
+
+    done, total = 0, len(plan.changes)
+    try:
+        with StatusLine() as status:
+            for step in plan.steps:
+                status.show(f"change {done + 1} of {total}: {step}")
+                if isinstance(result := await step.make(), AccessChange):
+                    warn_of_unconfirmed(result)
+                done += len(step.changes)
+    finally:
+        if done < total:
+            note(
+                f"stopped after {done} of {counted(total, 'change')}, while trying to"
+                f" {plan.changes[done]}; run the command again to make the rest"
+            )
+
+
+def _preview(plan: Plan, *, err: bool) -> None:
+    for change in plan.changes:
+        lines = [str(change), *(f"  {each}" for each in change.differences)]
+        lines += (f"  LOSES DATA: {each}" for each in change.losses)
+        lines += (f"  warning: {each}" for each in change.warnings)
+        if change.obstacle:
+            lines.append(f"  not possible: {change.obstacle}")
+        echo("\n".join(map(printable, lines)), err=err)
+    for section, names in plan.kept.items():
+        note(f"keeping the {section} that the file does not list (see --prune): {first_of(names)}")
+
+
+def _row(change: Change) -> dict[str, Any]:
+    return {
+        "action": change.action,
+        "kind": change.kind,
+        "name": change.name,
+        "line": change.line or None,
+        "fields": {d.name: {"before": d.before, "after": d.after} for d in change.differences},
+        "data_loss": change.losses,
+        "warnings": change.warnings,
+        "not_possible": change.obstacle or None,
+    }
+
+
+APPLY = Command(
+    "apply",
+    apply,
+    "streamlog apply -f cluster.yaml --dry-run",
+    "streamlog apply -f cluster.yaml --prune acls,quotas --yes",
+    "streamlog apply -f cluster.yaml --check -o json",
+)
+DUMP = Command("dump", dump, "streamlog dump -f cluster.yaml", "streamlog dump --only acls -o json")

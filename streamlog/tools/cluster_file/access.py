@@ -1,0 +1,76 @@
+"""Plans the changes of ACLs and quotas, which the cluster makes atomically in groups."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from functools import partial
+from typing import Final
+
+from streamlog.client import Admin
+from streamlog.model.access.entries import ANY, OIDC, ROLE, USER, Acl, Quota
+from streamlog.model.settings.quantity import quantity_text
+from streamlog.tools.cluster_file.changes import Change, Difference, Step
+from streamlog.tools.cluster_file.layout import Layout
+
+ENTRIES_PER_CALL: Final = 1_000
+
+
+def access_steps(
+    admin: Admin, present: Layout, wanted: Layout, removed: Collection[Acl | Quota]
+) -> Iterator[Step]:
+    """Yield the steps that store the wanted entries and delete the `removed` ones.
+
+    Denials are added first and deleted last. An interruption between two steps therefore never
+    leaves a permission without a denial that limits it.
+    """
+    quotas = {each.user: each for each in present.access if isinstance(each, Quota)}
+    changes: dict[Acl | Quota, Change] = {}
+    for entry in sorted(wanted.access, key=_denies, reverse=True):
+        if entry in present.access:
+            continue
+        line, obstacle = wanted.access[entry], _unknown_user(entry, present.users)
+        if isinstance(entry, Acl):
+            changes[entry] = Change("create", "acl", str(entry), line, obstacle=obstacle)
+        else:
+            old = quotas.get(entry.user)
+            rates = list(_rate_differences(old, entry))
+            changes[entry] = Change(
+                "alter" if old else "create", "quota", entry.user, line, rates, obstacle=obstacle
+            )
+    for entry in sorted(removed, key=_denies):
+        if isinstance(entry, Acl):
+            warnings = ["other ACLs may allow what this one denied"] if entry.deny else []
+            changes[entry] = Change("delete", "acl", str(entry), warnings=warnings)
+        else:
+            changes[entry] = Change("delete", "quota", entry.user)
+    entries = list(changes)
+    for start in range(0, len(entries), ENTRIES_PER_CALL):
+        part = entries[start : start + ENTRIES_PER_CALL]
+        call = partial(
+            admin.alter_access,
+            put=[each for each in part if each in wanted.access],
+            remove=[each for each in part if each not in wanted.access],
+        )
+        yield Step([changes[each] for each in part], call, partial(call, validate_only=True))
+
+
+def _denies(entry: Acl | Quota) -> bool:
+    return isinstance(entry, Acl) and entry.deny
+
+
+def _unknown_user(entry: Acl | Quota, users: Collection[str]) -> str:
+    name = entry.user if isinstance(entry, Quota) else entry.principal.removeprefix(USER)
+    if name in users or name == ANY or name.startswith((ROLE, OIDC)):
+        return ""
+    return f"there is no user {name!r} ('streamlog user create' adds one)"
+
+
+def _rate_differences(before: Quota | None, after: Quota) -> Iterator[Difference]:
+    for name, rate in after.rates.items():
+        old = before.rates[name] if before else None
+        if rate != (old or 0):
+            yield Difference(name, old, rate, partial(_rate_text, name))
+
+
+def _rate_text(name: str, rate: int) -> str:
+    return quantity_text(rate, "bytes" if "bytes" in name else "") if rate else "unlimited"

@@ -1,0 +1,86 @@
+"""Defines the parts of a plan: the changes that the user sees, and the calls that make them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+from streamlog.model.settings.setting import Setting, readable
+
+
+@dataclass(frozen=True, slots=True)
+class Difference:
+    """One field that changes. None means that the field does not exist on that side."""
+
+    name: str
+    before: Any
+    after: Any
+    show: Callable[[Any], str] = field(default=str, compare=False)
+    """Formats either value for people."""
+
+    def __str__(self) -> str:
+        after = "(removed)" if self.after is None else self.show(self.after)
+        before = "" if self.before is None else f"{self.show(self.before)} -> "
+        return f"{self.name}: {before}{after}"
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """What happens to one topic, queue, ACL or quota."""
+
+    action: Literal["create", "alter", "delete"]
+    kind: Literal["topic", "queue", "acl", "quota"]
+    name: str
+    line: int = 0
+    """The line of the file that asks for the change, or 0 for a deletion."""
+    differences: Sequence[Difference] = ()
+    losses: Sequence[str] = ()
+    """The ways in which the change can lose records or messages."""
+    warnings: Sequence[str] = ()
+    obstacle: str = ""
+    """Why the change cannot be made, or "". It still counts as drift."""
+
+    def __str__(self) -> str:
+        return f"{self.action} {self.kind} {self.name}"
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Step:
+    """One call to the cluster, which makes all of its changes or none."""
+
+    changes: Sequence[Change]
+    make: Callable[[], Awaitable[object]]
+    validate: Callable[[], Awaitable[object]] | None = None
+    """Asks the cluster whether it would accept the call. Topics and queues have no such request
+    for their deletion.
+    """
+
+    def __str__(self) -> str:
+        return str(self.changes[0]) if len(self.changes) == 1 else "change the ACLs and quotas"
+
+
+def as_json(value: object) -> str:
+    """Format a text or a structure on one line."""
+    return json.dumps(value, ensure_ascii=False)
+
+
+def setting_differences(
+    known: Mapping[str, Setting[Any]], before: Mapping[str, str] | None, after: Mapping[str, str]
+) -> list[Difference]:
+    """Compare the effective values of settings. `before` is None for a new topic or queue."""
+
+    def difference(key: str) -> Difference:
+        setting = known[key]
+
+        def value(settings: Mapping[str, str]) -> object:
+            return setting.parse(settings[key]) if key in settings else setting.default
+
+        def show(value: object) -> str:
+            return readable(known, key, setting.format(value)) or '""'
+
+        return Difference(key, None if before is None else value(before), value(after), show)
+
+    differences = map(difference, sorted({*(before or ()), *after}))
+    return [each for each in differences if each.before != each.after]

@@ -1,0 +1,122 @@
+"""Defines a layout, which is a cluster's topics, queues, ACLs and quotas, and reads the actual one."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from streamlog.client import Admin, Binding, QueueUnknown, TopicUnknown
+from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
+from streamlog.model.access.entries import Acl, Quota, User
+from streamlog.model.internal_topics import is_internal
+from streamlog.model.redaction import REDACTED, is_secret_name, redact_urls
+from streamlog.model.settings.queue import QUEUE_SETTINGS
+from streamlog.model.settings.topic import TOPIC_SETTINGS
+from streamlog.tools.concurrency import for_each
+
+SECTIONS: Final = ("topics", "queues", "acls", "quotas")
+GATEWAY_PREFIXES: Final = ("sqs.", "sns.")
+"""The SQS gateway keeps changing state in topics and queues with these names, which a file would
+overwrite.
+"""
+CALLS_AT_ONCE: Final = 4
+"""It is low so that calls do not time out behind each other if the user has a small quota."""
+
+
+@dataclass(frozen=True, slots=True)
+class Topic:
+    """The definition of a topic. A number is 0 if the file leaves it to the cluster."""
+
+    partitions: int = 0
+    replication_factor: int = 0
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """The settings that differ from their defaults, as the cluster stores them."""
+    line: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Queue:
+    """The definition of a queue."""
+
+    bindings: tuple[Binding, ...]
+    settings: Mapping[str, str]
+    """The settings that differ from their defaults, as the cluster stores them."""
+    labels: Mapping[str, str]
+    from_end: bool = False
+    line: int = 0
+
+    @property
+    def topics(self) -> list[str]:
+        """The topics that the queue reads, and its dead-letter topic."""
+        names = [*(each.topic for each in self.bindings), self.settings.get(DEAD_LETTER_TOPIC)]
+        return list(dict.fromkeys(filter(None, names)))
+
+
+@dataclass(slots=True)
+class Layout:
+    """What a file asks for, or what a cluster has. All lines of a cluster's layout are 0."""
+
+    sections: Collection[str]
+    topics: dict[str, Topic] = field(default_factory=dict)
+    queues: dict[str, Queue] = field(default_factory=dict)
+    access: dict[Acl | Quota, int] = field(default_factory=dict)
+    """The ACLs and quotas, each with its line."""
+    users: set[str] = field(default_factory=set)
+    """The users of a cluster, which ACLs and quotas may name."""
+
+
+def section_of(entry: Acl | Quota) -> str:
+    """Return the section of the file that holds the entry."""
+    return "acls" if isinstance(entry, Acl) else "quotas"
+
+
+def redacted_label(name: str, value: str) -> tuple[str, str]:
+    """Return a queue's label as a user sees it who may not change the queue."""
+    return redact_urls(name), REDACTED if is_secret_name(name) else redact_urls(value)
+
+
+async def read_layout(
+    admin: Admin, sections: Collection[str], settings_of: Collection[str] | None = None
+) -> Layout:
+    """Read what the user may see of these sections. Raises ClientError.
+
+    `settings_of` limits the topics whose settings are read, because each takes a call. Settings
+    that only a newer release knows are left out, so that `apply` never resets them.
+    """
+    layout = Layout(sections)
+
+    async def read_topic(name: str) -> None:
+        try:
+            topic = await admin.describe_topic(name)
+        except TopicUnknown:  # It was deleted after it was listed.
+            del layout.topics[name]
+            return
+        known = (each for each in topic.config if each.key in TOPIC_SETTINGS)
+        settings = {each.key: each.value for each in known if each.overridden}
+        replicas = len(topic.partitions[0].replica_node_ids)
+        layout.topics[name] = Topic(len(topic.partitions), replicas, settings)
+
+    async def read_queue(name: str) -> None:
+        try:
+            queue = await admin.describe_queue(name)
+        except QueueUnknown:
+            return
+        settings = {key: text for key, text in queue.settings.items() if key in QUEUE_SETTINGS}
+        layout.queues[name] = Queue(queue.bindings, settings, queue.labels)
+
+    if "topics" in sections:
+        for each in await admin.list_topics():
+            if not is_internal(each.name):
+                layout.topics[each.name] = Topic(each.partition_count, each.replication_factor)
+        names = [name for name in layout.topics if settings_of is None or name in settings_of]
+        await for_each(names, read_topic, CALLS_AT_ONCE)
+    if "queues" in sections:
+        await for_each([each.name for each in await admin.list_queues()], read_queue, CALLS_AT_ONCE)
+    if "acls" in sections or "quotas" in sections:
+        for entry in await admin.describe_access():
+            if isinstance(entry, User):
+                layout.users.add(entry.name)
+            elif isinstance(entry, Acl | Quota):
+                layout.access[entry] = 0
+    return layout

@@ -1,0 +1,204 @@
+"""Reads YAML into values that know their line, without guessing their types.
+
+PyYAML's loaders turn `no` into False and `010` into 8, keep only the last of two equal keys, and
+forget the lines. This module therefore uses only PyYAML's parser. Every scalar stays text until the
+caller, who knows the field, converts it.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+import yaml
+
+from streamlog.model.redaction import redacted_start
+from streamlog.model.text import nearest
+
+DEPTH_MAX: Final = 20
+EXPANDED_CHARACTERS_MAX: Final = 32 << 20
+"""The limit on a file's size with all its aliases written out."""
+VALUE_CHARACTERS: Final = 16
+"""What each value adds to that size besides its text, so that the number of values is bounded too."""
+_PASTED: Final = re.compile(r"^[\u201c\u201d\u201e\u2018\u2019]|^[\u00a0\u200b]|[\u00a0\u200b]$")
+"""Word processors put these characters where YAML needs quotes or spaces."""
+
+_LOADER: Final = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
+_NULLS: Final = ("", "~", "null", "Null", "NULL")
+_JSON_ESCAPE: Final = re.compile(r"(\\u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2}))|\\.")
+"""An escape in JSON. The group matches a surrogate pair, which YAML's parser does not accept."""
+_CAUSES: Final = (
+    (r"^\s*```", "remove the code fence (```) around the text"),
+    (r"^\s*//", "a comment begins with #"),
+    (r"^ *\t", "indent with spaces, not with tabs"),
+    (r"\u00a0", "replace the no-break spaces with ordinary ones"),
+    (r"(^|[\s\[])\*(?!\w)", "put * in quotes, as in '*'"),
+)
+"""Patterns for the line that the parser refused and the one before it, each with its advice."""
+
+
+class InvalidFile(Exception):
+    """A file cannot be applied because of what it says in one line."""
+
+    def __init__(self, line: int, problem: str) -> None:
+        super().__init__(f"line {line}: {problem}")
+
+
+@dataclass(frozen=True, slots=True)
+class Value:
+    """A scalar, a list or a mapping. Its methods raise InvalidFile if it is of another kind."""
+
+    line: int
+    content: str | list[Value] | dict[str, Value]
+    name: str = "the file"
+    """The key under which the value stands, for error messages."""
+    is_null: bool = False
+
+    def refusal(self, allowed: str) -> InvalidFile:
+        """Return an error that names the value and says what is allowed."""
+        if isinstance(self.content, str):
+            shown = repr(redacted_start(self.content, 100)) if self.content else "empty"
+        else:
+            shown = "a list" if isinstance(self.content, list) else "a mapping"
+        return InvalidFile(self.line, f"{self.name} is {shown}; give {allowed}")
+
+    def text(self) -> str:
+        """Return a scalar as it was written."""
+        if self.is_null:
+            raise self.refusal(
+                "a value, and put it in quotes if it is empty, null or begins with #"
+            )
+        if not isinstance(self.content, str):
+            raise self.refusal("a single value")
+        return self.content
+
+    def number_text(self) -> str:
+        """Return a scalar that the caller will read as a number."""
+        if re.fullmatch("[-+]?0[0-9]+", self.text()):
+            raise self.refusal("a number without a leading zero, which some tools read as octal")
+        return self.text()
+
+    def elements(self) -> list[Value]:
+        """Return the elements of a list. A single value counts as a list of one."""
+        if isinstance(self.content, list):
+            return [replace(each, name=f"an entry of {self.name}") for each in self.content]
+        return [] if self.is_null else [self]
+
+    def mapping(self) -> dict[str, Value]:
+        """Return the entries of a mapping. A missing value counts as an empty mapping."""
+        if isinstance(self.content, dict):
+            return self.content
+        if self.is_null:
+            return {}
+        raise self.refusal("a mapping, with one 'name: value' per line")
+
+    def fields(self, *known: str, required: Sequence[str] = ()) -> dict[str, Value]:
+        """Return the entries of a mapping that may only have these keys."""
+        entries, names = self.mapping(), (*required, *known)
+        for key, value in entries.items():
+            if key not in names:
+                near = nearest(key[:100], names)
+                hint = f"did you mean {near[0]}?" if near else f"its fields are {', '.join(names)}"
+                raise InvalidFile(value.line, f"{self.name} has no field {key[:100]!r}; {hint}")
+        for key in required:
+            if key not in entries:
+                raise InvalidFile(self.line, f"{self.name} needs the field {key}")
+        return entries
+
+
+MISSING: Final = Value(1, "", is_null=True)
+"""Stands for a list or a mapping that the file leaves out."""
+
+
+def read_yaml(text: str) -> Value:
+    """Return the only document of a text. Raises InvalidFile."""
+    if re.match(r'\s*\{\s*"', text):
+        text = _JSON_ESCAPE.sub(lambda m: json.loads(f'"{m[0]}"') if m[1] else m[0], text)
+    if control := yaml.reader.Reader.NON_PRINTABLE.search(text):
+        line = text.count("\n", 0, control.start()) + 1
+        raise InvalidFile(line, f"YAML does not allow the character {control[0]!a}")
+    try:
+        return _Reader(yaml.parse(text, _LOADER)).document()
+    except yaml.MarkedYAMLError as error:
+        lines = text.rstrip("\n").split("\n")
+        index = min(error.problem_mark.line if error.problem_mark else 0, len(lines) - 1)
+        problem = f"{redacted_start(lines[index], 100)!r} is not valid YAML: {error.problem}"
+        if error.context_mark and error.context_mark.line != index:
+            problem += f" {error.context} from line {error.context_mark.line + 1}"
+        near = "\n".join(lines[max(0, index - 1) : index + 1])
+        advice = next((f"; {fix}" for form, fix in _CAUSES if re.search(f"(?m){form}", near)), "")
+        raise InvalidFile(index + 1, problem + advice) from None
+
+
+class _Reader:
+    """Builds values from the parser's events, and resolves aliases and merge keys."""
+
+    def __init__(self, events: Iterator[Any]) -> None:
+        self._events = events
+        self._characters = 0
+        self._anchors: dict[str, tuple[Value, int]] = {}
+        """Each anchor's value and expanded size. A value gets here only when it is complete, so it
+        cannot contain itself.
+        """
+
+    def document(self) -> Value:
+        found = MISSING
+        for event in self._events:
+            if isinstance(event, yaml.NodeEvent) and not (value := self._value(event, 0)).is_null:
+                if not found.is_null:
+                    raise InvalidFile(value.line, "a second document begins; remove the ---")
+                found = value
+        return found
+
+    def _value(self, event: Any, depth: int) -> Value:
+        line, before = event.start_mark.line + 1, self._characters
+        if isinstance(event, yaml.AliasEvent):
+            if event.anchor not in self._anchors:
+                raise InvalidFile(line, f"the alias *{event.anchor} has no anchor before it")
+            value, characters = self._anchors[event.anchor]
+            self._count(line, characters)
+            return value
+        if event.tag is not None:
+            raise InvalidFile(line, f"the tag {event.tag!r} is not supported; use quotes for text")
+        if depth > DEPTH_MAX:
+            raise InvalidFile(line, f"values are nested more than {DEPTH_MAX} levels deep")
+        self._count(line, VALUE_CHARACTERS + len(getattr(event, "value", "")))
+        if isinstance(event, yaml.SequenceStartEvent):
+            value = Value(line, list(self._children(depth)))
+        elif isinstance(event, yaml.MappingStartEvent):
+            value = Value(line, _entries(self._children(depth)))
+        else:
+            value = Value(line, event.value, is_null=not event.style and event.value in _NULLS)
+            if not event.style and _PASTED.search(event.value):
+                raise replace(value, name="a value").refusal("straight quotes and ordinary spaces")
+        if event.anchor is not None:
+            self._anchors[event.anchor] = value, self._characters - before
+        return value
+
+    def _children(self, depth: int) -> Iterator[Value]:
+        while not isinstance(event := next(self._events), yaml.CollectionEndEvent):
+            yield self._value(event, depth + 1)
+
+    def _count(self, line: int, characters: int) -> None:
+        self._characters += characters
+        if self._characters > EXPANDED_CHARACTERS_MAX:
+            limit = f"{EXPANDED_CHARACTERS_MAX >> 20} MiB"
+            raise InvalidFile(line, f"the values and their aliases expand to more than {limit}")
+
+
+def _entries(keys_and_values: Iterator[Value]) -> dict[str, Value]:
+    entries: dict[str, Value] = {}
+    for key, value in zip(keys_and_values, keys_and_values, strict=True):
+        if not isinstance(name := key.content, str):
+            raise replace(key, name="a key").refusal("a name")
+        if name in entries:
+            raise InvalidFile(key.line, f"{name[:100]!r} is already in line {entries[name].line}")
+        entries[name] = Value(key.line, value.content, name[:255], value.is_null)
+    if "<<" in entries and not isinstance(entries["<<"].content, str):
+        for merged in entries.pop("<<").elements():
+            for name, value in merged.mapping().items():
+                entries.setdefault(name, value)
+    return entries

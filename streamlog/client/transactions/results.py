@@ -51,7 +51,7 @@ class Results:
         if timestamp_ms is None and headers is None:
             self._outputs.append((key, value))
         else:
-            copied = None if headers is None else header_pairs(headers)
+            copied = None if headers is None else list(map(_copied, header_pairs(headers)))
             self._outputs.append((key, value, timestamp_ms, copied))
 
     def outputs(self, part: range) -> list[Sendable]:
@@ -64,6 +64,14 @@ class Results:
             return None
         inputs = self.inputs[part.start : part.stop]
         return {(each.topic, each.partition): each.offset + 1 for each in inputs}
+
+
+def _copied(header: Any) -> Any:
+    """Return an immutable copy of a header. An invalid one is left for the producer to refuse."""
+    if not isinstance(header, tuple | list) or len(header) != 2:
+        return header
+    name, value = header
+    return name, bytes(value) if isinstance(value, BYTES_LIKE) else value
 
 
 def _serialized(part: str, content: Any, serializer: Serializer) -> bytes | None:

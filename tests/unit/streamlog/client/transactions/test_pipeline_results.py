@@ -54,15 +54,17 @@ async def test_a_skip_is_not_advised_unless_the_earlier_records_are_committed(wo
         await client.pipeline("in", "out", function, group="pay").run()
 
 
+@pytest.mark.parametrize("header_type", [bytes, memoryview, lambda same: same])
 @simulated
-async def test_a_function_may_change_what_it_has_returned(world):
+async def test_a_function_may_change_what_it_has_returned(world, header_type):
     await world.feed(range(0, 8, 2))
     key, total, headers = bytearray(), {"n": 0}, {}
 
     async def function(_):
         for _ in range(2):
             total["n"] += 1
-            key[:] = headers["n"] = b"%d" % total["n"]
+            key[:] = b"%d" % total["n"]
+            headers["n"] = header_type(key)
             yield key, total, None, headers
 
     options = {"value_serializer": lambda value: json.dumps(value).encode()}

@@ -20,6 +20,7 @@ previous release.
 | 11 | transactions, and ACLs on transactional ids (ADR 58) |
 | 12 | topics that validate records against the schema registry (ADR 60) |
 | 13 | backups (ADR 61), hosts (ADR 62), controller reports (ADR 63) and tiered storage (ADR 65) |
+| 13 | fingerprints of scheduled messages that leave out the trace context |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -41,6 +42,7 @@ SCHEMA_VALIDATION: Final = 12
 RESTORE: Final = 13
 HOSTS: Final = 13
 CONTROLLER_REPORTS: Final = 13
+TRACED_SCHEDULES: Final = 13
 NEWEST: Final = 13
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.

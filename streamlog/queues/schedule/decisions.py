@@ -37,14 +37,19 @@ ROUND_BYTES: Final = 512 << 10
 Decided = Decision[ScheduleChange]
 
 
-def add(topic_id: int, entry: ScheduleEntry, state: State) -> Decided:
-    """Add a message once. Raises SCHEDULE_ID_IN_USE, SCHEDULE_FULL or OVERLOADED."""
+def add(
+    topic_id: int, entry: ScheduleEntry, state: State, *, same: tuple[int, ...] = ()
+) -> Decided:
+    """Add a message once. Raises SCHEDULE_ID_IN_USE, SCHEDULE_FULL or OVERLOADED.
+
+    `same` has further fingerprints under which this message may already be stored.
+    """
     known = state.get(topic_id, EMPTY).by_id.get(entry.id)
     if known is None:
         _check_room(state, entry.owner.user, entry.ByteSize())
         change = ScheduleChange(topic_id=topic_id, added=entry)
         return Decision((change,), pb.ScheduleResponse(created=True))
-    if known.state != CANCELLED and known.parsed().fingerprint == entry.fingerprint:
+    if known.state != CANCELLED and known.parsed().fingerprint in (entry.fingerprint, *same):
         return Decision((), pb.ScheduleResponse())
     which = "that was cancelled" if known.state == CANCELLED else "with another record or time"
     why = f"id {entry.id!r} belongs to a message {which}; choose another id"

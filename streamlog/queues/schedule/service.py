@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Awaitable, Callable
+from copy import deepcopy
 from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -16,6 +17,7 @@ from streamlog.access.owners import owner_of
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.forwarding import Forwarding
+from streamlog.model.cluster_version import TRACED_SCHEDULES
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.record_set import HEADERS_MAX
@@ -40,6 +42,8 @@ ID_BYTES_MAX: Final = 128
 HEADER_NAME_BYTES_MAX: Final = 255
 RECORD_BYTES_MAX: Final = 2 << 20
 PAGE_BYTES: Final = 1 << 20
+_TRACE_HEADERS: Final = ("traceparent", "tracestate", "baggage")
+"""W3C's headers for tracing. They differ each time that an application repeats a call."""
 
 
 class ScheduleService(Forwarding[ScheduleCoordinator]):
@@ -96,17 +100,33 @@ async def _schedule(context: _Context, asked: pb.ScheduleRequest) -> object:
     if not (0 < len(asked.id.encode()) <= ID_BYTES_MAX and asked.id.isprintable()):
         shown = asked.id[: ID_BYTES_MAX + 1]
         raise _invalid(f"id is {shown!r}; give 1 to {ID_BYTES_MAX} bytes of printable text")
+    due_ms, record = _due_ms(asked.due, at.now_ms()), _record(topic, asked)
+    whole, untraced = _fingerprints(asked)
+    state = context.topic_access.view.state
+    is_known_to_all = state is not None and state.cluster_version >= TRACED_SCHEDULES
     entry = ScheduleEntry(
         id=asked.id,
-        time_ms=_due_ms(asked.due, at.now_ms()),
+        time_ms=due_ms,
         state=PENDING,
-        record=_record(topic, asked),
-        fingerprint=zlib.crc32(asked.SerializeToString(deterministic=True)),
+        record=record,
+        fingerprint=untraced if is_known_to_all else whole,
         owner=context.caller,
     )
     which = f"the scheduled message {asked.id!r}"
     await context.topic_access.check_schemas(topic, [entry.record], which)
-    return await at.execute(partial(decisions.add, topic.topic_id, entry))
+    return await at.execute(partial(decisions.add, topic.topic_id, entry, same=(whole, untraced)))
+
+
+def _fingerprints(asked: pb.ScheduleRequest) -> tuple[int, int]:
+    """Return the checksums of the request with and without its trace context."""
+    whole = zlib.crc32(asked.SerializeToString(deterministic=True))
+    others = [each for each in asked.headers if each.name not in _TRACE_HEADERS]
+    if len(others) == len(asked.headers):
+        return whole, whole
+    untraced = deepcopy(asked)
+    untraced.ClearField("headers")
+    untraced.headers.extend(others)
+    return whole, zlib.crc32(untraced.SerializeToString(deterministic=True))
 
 
 async def _cancel(context: _Context, asked: pb.CancelScheduledRequest) -> object:

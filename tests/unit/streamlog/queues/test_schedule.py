@@ -6,7 +6,9 @@ from random import Random
 import pytest
 
 from replication.ports import CallFailed
+from streamlog.cluster import membership_rules
 from streamlog.model import sorted_items
+from streamlog.model.cluster_version import TRACED_SCHEDULES
 from streamlog.model.partitioning import default_partitioner
 from streamlog.model.sorted_items import SortedItems
 from streamlog.queues.schedule import decisions
@@ -180,6 +182,24 @@ def test_a_call_that_is_repeated_after_the_time_has_leapt_does_nothing(world, re
     assert not add(world, "a", 0)
     world.run(70)
     assert change(world, "CancelScheduled", "a") == "UNSPECIFIED"
+
+
+def test_a_repetition_may_have_another_trace_context(make_world, monkeypatch):
+    def traced(id_, parent, own=b""):
+        headers = [{"name": "own", "value": own}, {"name": "traceparent", "value": parent}]
+        return add(world, id_, headers=headers)
+
+    monkeypatch.setattr(membership_rules, "NEWEST", TRACED_SCHEDULES - 1)
+    world = make_world()
+    assert traced("old", b"1")
+    with pytest.raises(CallFailed, match="another record"):
+        traced("old", b"2")  # It is stored as a node of the previous release expects.
+    world.call("RaiseClusterVersion", world.admin, world.via)
+    assert not traced("old", b"1")
+    assert traced("new", b"1")
+    assert not traced("new", b"2")
+    with pytest.raises(CallFailed, match="another record"):
+        traced("new", b"1", b"other")
 
 
 def test_an_id_is_taken_until_it_is_forgotten(world, monkeypatch):

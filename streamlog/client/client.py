@@ -16,7 +16,6 @@ from streamlog.client.connections.cluster_metadata import (
     call_policy,
     parse_bootstrap,
 )
-from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.connections.shared_channels import SharedChannels
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, closed
@@ -35,10 +34,13 @@ from streamlog.client.records import ConsumerRecord
 from streamlog.client.security import Security
 from streamlog.client.splits import Split, checked_splits
 from streamlog.client.tables.table import Table
+from streamlog.client.tracing_option import environment_with
 from streamlog.client.transactions.pipeline import Pipeline
 from streamlog.client.transport import Environment
 
 if TYPE_CHECKING:
+    from opentelemetry.trace import TracerProvider
+
     from streamlog.client.schemas.cache import SchemaCache
     from streamlog.client.schemas.deserializer import SchemaDeserializer
     from streamlog.client.schemas.serializer import SchemaSerializer
@@ -61,6 +63,8 @@ class Client(ScheduleOperations):
         policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
         security: The TLS and login settings. By default they are read from environment variables
             such as `STREAMLOG_CA_FILE`.
+        tracing: True or a `TracerProvider` to create OpenTelemetry spans, and to pass their context
+            in record headers. It needs the extra `tracing`. It is off by default.
         environment: A replacement for the network, the clock and the random numbers, for tests and
             simulations. Applications leave it out.
 
@@ -86,9 +90,10 @@ class Client(ScheduleOperations):
         client_id: str = "",
         policy: CallPolicy | None = None,
         security: Security | None = None,
+        tracing: bool | TracerProvider | None = None,
         environment: Environment | None = None,
     ) -> None:
-        environment = environment_of(client_id, security, environment)
+        environment = environment_with(tracing, client_id, security, environment)
         check_text(client_id=client_id)
         self._channels = SharedChannels(environment.connector)
         self.settings: dict[str, Any] = {
@@ -230,7 +235,7 @@ class Client(ScheduleOperations):
 
     def _share_sending(self, queue: Queue, options: dict[str, Any]) -> None:
         """Let a `queue` send through this client, unless its `options` change how it connects."""
-        if not options.keys() & self.settings.keys():
+        if not options.keys() & {*self.settings, "tracing"}:
             queue._jobs = self._jobs  # noqa: SLF001 - this is a part of the client
 
     async def request(

@@ -42,8 +42,8 @@ from collections.abc import (
     ValuesView,
 )
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
-from contextvars import Context
+from contextlib import AbstractContextManager, contextmanager, suppress
+from contextvars import Context, copy_context
 from datetime import datetime
 from functools import partial, wraps
 from itertools import islice
@@ -395,6 +395,10 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
         """This consumer's view of its membership. Raises WrongUse if it has no `group`."""
         return self._worker.call(lambda: self._aio.membership)
 
+    @documented_as(aio_consumer.Consumer.traced)
+    def traced(self, record: ConsumerRecord) -> AbstractContextManager[None]:
+        return self._aio.traced(record)
+
     def __iter__(self) -> Iterator[ConsumerRecord]:
         """Yield records one by one, forever."""
         while True:
@@ -537,6 +541,8 @@ class Producer(_Blocking, aio=aio_producer.Producer):
         )
         if record_id is not None or expires_at_ms is not None:
             send = partial(send, record_id=record_id, expires_at_ms=expires_at_ms)
+        if self._aio._tracing is not None:  # noqa: SLF001
+            send = partial(copy_context().run, send)  # One task sends the records of all callers.
         self._handover.put(send, on_delivery)
 
     def send_many(self, topic: str, records: Iterable[Any]) -> int:
@@ -708,8 +714,9 @@ class Pipeline:
 
     def _apply(self, results: Results) -> Exception | None:
         try:
-            for record in results.inputs:
-                results.finish(record, call_plain(self._function, record))
+            with results.processing() as inputs:
+                for record in inputs:
+                    results.finish(record, call_plain(self._function, record))
         except Exception as error:
             return error
         return None
@@ -756,6 +763,10 @@ class Queue(_Blocking, aio=aio_queue.Queue):
         for each in messages:
             each.queue = self
         return messages
+
+    @documented_as(aio_queue.Queue.traced)
+    def traced(self, message: Message[Any]) -> AbstractContextManager[None]:
+        return self._aio.traced(message)
 
     def __iter__(self) -> Iterator[Message[bool]]:
         """Yield messages one by one, forever."""

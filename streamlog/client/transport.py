@@ -127,6 +127,8 @@ class Environment:
     """
     offload: Callable[[Callable[[], Any]], Awaitable[Any]] = _at_once
     """Runs work that may block, such as hashing a password, reading a file or a token function."""
+    tracing: object = None
+    """Starts OpenTelemetry spans, unless it is None. Read it with `tracing_option.tracing_of`."""
 
     def random_bytes(self, count: int) -> bytes:
         """Return random bytes, which are as hard to guess as the numbers of `random`."""

@@ -12,9 +12,10 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from math import inf
-from typing import Final, NamedTuple, Self, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, Self, TypeVar
 
 from streamlog.client.arguments import (
     OFFSET_MAX,
@@ -41,8 +42,12 @@ from streamlog.client.home import Home
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.security import Security
+from streamlog.client.tracing_option import environment_with, tracing_of
 from streamlog.client.transport import Environment
 from streamlog.v1.batch_pb2 import RecordBatch
+
+if TYPE_CHECKING:
+    from opentelemetry.trace import TracerProvider
 
 TakenT = TypeVar("TakenT")
 
@@ -126,6 +131,9 @@ class Consumer(GroupCalls):
         policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
         security: The TLS and login settings. By default they are read from environment variables
             such as `STREAMLOG_CA_FILE`.
+        tracing: True or a `TracerProvider` to create OpenTelemetry spans, and to pass their context
+            in record headers. It needs the extra `tracing`. It is off by default, unless the
+            object comes from a `Client` that has it.
         environment: A replacement for the network, the clock and the random numbers, for tests and
             simulations. Applications leave it out.
 
@@ -173,6 +181,7 @@ class Consumer(GroupCalls):
         client_id: str = "",
         policy: CallPolicy | None = None,
         security: Security | None = None,
+        tracing: bool | TracerProvider | None = None,
         environment: Environment | None = None,
     ) -> None:
         check_text(rack=rack)
@@ -212,13 +221,13 @@ class Consumer(GroupCalls):
             bootstrap,
             client_id=client_id,
             policy=policy,
-            security=security,
-            environment=environment,
+            environment=environment_with(tracing, client_id, security, environment),
         )
         environment = self._metadata.environment
         self._make_producer = partial(
             Producer, bootstrap, client_id=client_id, policy=policy, environment=environment
         )
+        self._tracing, self._group_name = tracing_of(environment), group or ""
         self._home = Home("consumer")
         lookup = OffsetLookup(LeaderCalls(self._metadata))
         self._placement = Placement(self._metadata, lookup, environment.clock, policies, on_reset)
@@ -424,6 +433,21 @@ class Consumer(GroupCalls):
                     self.take_back(record)
                     break
                 yield record
+
+    def traced(self, record: ConsumerRecord) -> AbstractContextManager[None]:
+        """Continue a record's OpenTelemetry trace inside a `with` block. `Worker` does this itself.
+
+        Args:
+            record: The record that the block processes.
+
+        Returns:
+            A context manager, which does nothing unless the consumer has `tracing`.
+        """
+        if not isinstance(record, ConsumerRecord):
+            raise TypeError(f"record is {record!r:.200}; give one ConsumerRecord")
+        if self._tracing is None:
+            return nullcontext()
+        return self._tracing.processing(record, self._group_name)
 
     async def stored_batches(self) -> AsyncIterator[StoredBatch]:
         """Yield undecoded batches forever, for programs that only forward them.

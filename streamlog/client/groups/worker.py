@@ -214,6 +214,8 @@ class Worker:
         if on_error != "stop" and not callable(on_error):
             raise ValueError(f'on_error is {on_error!r}; allowed are "stop" and a function')
         self._consumer, self._handler = consumer, handler
+        if getattr(consumer, "_tracing", None) is not None:
+            self._handler = partial(_handle_traced, consumer, handler)
         self._concurrency, self._max_in_flight = concurrency, max_in_flight
         self._key_of = key
         self._on_error = None if on_error == "stop" else on_error
@@ -595,6 +597,12 @@ class Worker:
         while not condition():
             self._changed.clear()
             await self._changed.wait()
+
+
+async def _handle_traced(consumer: Any, handler: Handler, record: ConsumerRecord) -> None:
+    with consumer.traced(record):
+        if (waits := handler(record)) is not None:
+            await waits
 
 
 def _uncommitted(shares: Iterable[_Share]) -> dict[tuple[str, int], int]:

@@ -67,12 +67,15 @@ from streamlog.client.produce.topic_writer import Partitioner, TopicWriter, too_
 from streamlog.client.produce.topic_writers import TopicWriters
 from streamlog.client.produce.unloaded_topic import YIELD_EVERY_RECORDS, UnloadedTopic
 from streamlog.client.security import Security
+from streamlog.client.tracing_option import environment_with, tracing_of
 from streamlog.client.transport import Environment
 from streamlog.client.unclosed import report_at_exit
 from streamlog.model.partitioning import default_partitioner
 from streamlog.model.time_units import USUAL_FROM_MS, USUAL_UNTIL_MS, check_timestamp
 
 if TYPE_CHECKING:
+    from opentelemetry.trace import TracerProvider
+
     from streamlog.client.transactions.session import Session
     from streamlog.client.transactions.transaction import Transaction
 
@@ -135,6 +138,9 @@ class Producer:
         policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
         security: The TLS and login settings. By default they are read from environment variables
             such as `STREAMLOG_CA_FILE`.
+        tracing: True or a `TracerProvider` to create OpenTelemetry spans, and to pass their context
+            in record headers. It needs the extra `tracing`. It is off by default, unless the
+            object comes from a `Client` that has it.
         environment: A replacement for the network, the clock and the random numbers, for tests and
             simulations. Applications leave it out.
 
@@ -179,6 +185,7 @@ class Producer:
         client_id: str = "",
         policy: CallPolicy | None = None,
         security: Security | None = None,
+        tracing: bool | TracerProvider | None = None,
         environment: Environment | None = None,
     ) -> None:
         linger_ms, retry_backoff_ms = as_ms(linger_ms), as_ms(retry_backoff_ms)
@@ -213,10 +220,10 @@ class Producer:
             bootstrap,
             client_id=client_id,
             policy=policy,
-            security=security,
-            environment=environment,
+            environment=environment_with(tracing, client_id, security, environment),
         )
         self._environment = environment = self._metadata.environment
+        self._tracing = tracing_of(environment)
         self._home = Home("producer")
         self._max_block_ms = max_block_ms
         self._key_serializer, self._value_serializer = key_serializer, value_serializer
@@ -448,6 +455,20 @@ class Producer:
             print(stored.offset)
             ```
         """
+        if self._tracing is not None and self._tracing.is_new(headers):
+            with self._tracing.sending(topic, headers) as span:
+                place = await Producer.send(
+                    self,
+                    topic,
+                    value,
+                    key=key,
+                    headers=span.headers,
+                    timestamp_ms=timestamp_ms,
+                    partition=partition,
+                    record_id=record_id,
+                    expires_at_ms=expires_at_ms,
+                )
+                return span.stored(place)
         if type(timestamp_ms) is int and not USUAL_FROM_MS <= timestamp_ms < USUAL_UNTIL_MS:
             check_timestamp(timestamp_ms, self._accumulator.clock.wall_ms())
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
@@ -527,6 +548,21 @@ class Producer:
             await producer.flush()
             ```
         """
+        if self._tracing is not None and self._tracing.is_new(headers):
+            with self._tracing.creating(topic, headers) as with_context:
+                Producer.send_nowait(
+                    self,
+                    topic,
+                    value,
+                    key=key,
+                    headers=with_context,
+                    timestamp_ms=timestamp_ms,
+                    partition=partition,
+                    record_id=record_id,
+                    expires_at_ms=expires_at_ms,
+                    on_delivery=on_delivery,
+                )
+            return
         if type(timestamp_ms) is int and not USUAL_FROM_MS <= timestamp_ms < USUAL_UNTIL_MS:
             check_timestamp(timestamp_ms, self._accumulator.clock.wall_ms())
         writer: TopicWriter | UnloadedTopic | None
@@ -591,6 +627,17 @@ class Producer:
         is_one = isinstance(records, str | BYTES_LIKE) and not self._serializes
         if is_one or not isinstance(records, Iterable | AsyncIterable):
             raise TypeError(f"records are {type(records).__name__}; give a list, or use send")
+        if self._tracing is None:
+            return await self._buffer_many(topic, records, count)
+        with self._tracing.sending(topic) as span:
+            with_context = span.records(records, lists=not self._serializes)
+            total = await self._buffer_many(topic, with_context, count)
+            span.counted(total - count)
+            return total
+
+    async def _buffer_many(
+        self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], count: int
+    ) -> int:
         writer = self._known(topic) or await self._writer_in_time(topic)
         send = writer.send_nowait
 
@@ -726,6 +773,23 @@ class Producer:
         if not 1 <= len(records) <= RECORDS_MAX:
             raise ValueError(f"{len(records)} records; a batch has 1 to {RECORDS_MAX}")
         common = [] if headers is None else header_pairs(headers)
+        append = partial(self._append_batch, topic, partition, expected_end_offset)
+        if self._tracing is None:
+            return await append(records, common)
+        with self._tracing.sending(topic, common) as span:
+            span.counted(len(records))
+            lists = not self._serializes
+            with_context = (span.record(each, lists=lists, common=common) for each in records)
+            return span.stored(await append(with_context, []))
+
+    async def _append_batch(
+        self,
+        topic: str,
+        partition: int,
+        expected_end_offset: int | None,
+        records: Iterable[Sendable],
+        common: list[tuple[str, bytes | None]],
+    ) -> RecordMetadata:
         writer = await self.writer(topic)
         clock = self._environment.clock
         batch = Batch(writer.queue_of(partition), clock.monotonic_ms(), clock.wall_ms())
@@ -733,18 +797,20 @@ class Producer:
             batch.expected_end_offset = whole_number(
                 "expected_end_offset", expected_end_offset, 0, OFFSET_MAX
             )
-        for index, record in enumerate(records):
-            try:
+        count = 0
+        try:
+            for record in records:
                 add_record(batch, self._parts(record), common)
-            except Exception as error:
-                raise name_record(error, f"record {index}; none was taken") from error.__cause__
+                count += 1
+        except Exception as error:
+            raise name_record(error, f"record {count}; none was taken") from error.__cause__
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
         deliver = partial(_deliver, future)
         batch.deliveries = [(0, batch.first_timestamp_ms, deliver)]
         batch.all_reported = True
         size_bytes = len(batch.content)
         if size_bytes > BATCH_CONTENT_BYTES_MAX:
-            raise too_large(len(records), size_bytes)
+            raise too_large(count, size_bytes)
 
         def adopt() -> None:
             self._check_open()
@@ -759,7 +825,7 @@ class Producer:
         """Load a topic's metadata, and return a writer that is bound to the topic.
 
         The writer's `send_nowait(value, key)` is the cheapest way to send single records. It takes
-        bytes and does not apply the serializers.
+        bytes, does not apply the serializers, and is not traced.
 
         Args:
             topic: The name of the topic.

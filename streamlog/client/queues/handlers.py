@@ -16,7 +16,7 @@ from contextvars import Context, ContextVar
 from dataclasses import dataclass
 from math import inf
 from types import AsyncGeneratorType, GeneratorType
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from streamlog.client.arguments import (
     Milliseconds,
@@ -38,6 +38,9 @@ from streamlog.client.queues.message import (
     log_lost_lease,
 )
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
+
+if TYPE_CHECKING:
+    from streamlog.client.tracing import Tracing
 
 CONCURRENCY_MAX: Final = 10_000
 RETRY_S: Final = 1.0
@@ -118,12 +121,14 @@ class Handlers:
         options: RunOptions,
         *,
         times_itself: bool = False,
+        tracing: Tracing | None = None,
     ) -> None:
         check_handler(handler)
         self._queue, self._handler, self._options = queue, handler, options
         self._acknowledge = acknowledge
         """It may take longer than `ack`, because no handler waits for it."""
         self._timeout_s = None if times_itself else options.time_limit_s
+        self._tracing = tracing
         self._free = options.concurrency
         self._changed = asyncio.Event()
         """Set when a handler or a task ends, or the run is stopped."""
@@ -253,7 +258,10 @@ class Handlers:
         )
         self._in_handler[task] = None
         try:
-            error = await self._failure_of(message)
+            if self._tracing is None:
+                error = await self._failure_of(message)
+            else:
+                error = await self._tracing.handle_message(self._failure_of, message)
         finally:
             del self._in_handler[task]
             timer.cancel()

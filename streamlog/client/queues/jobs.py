@@ -14,13 +14,12 @@ from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
 from streamlog.client.produce.record_encoder import Headers, headers_fields
 from streamlog.client.queues.calls import call_queues
 from streamlog.client.queues.message import ID_HEADER, Duration, duration_ms, position_id
-from streamlog.client.queues.schedule import checked_bytes, schedule_request
+from streamlog.client.queues.schedule import checked_bytes, send_later
 from streamlog.model import record_filter
 from streamlog.model.schedule import DELAY_MS_MAX
 from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
-from streamlog.v1.schedule_service_pb2 import ScheduleResponse
 
 DEFINITION_AGE_S: Final = 10.0
 """How long a queue's definition is used before it is read again."""
@@ -75,8 +74,7 @@ class Jobs:
         # Its offset is not known before it is due, so it carries its id.
         id_ = metadata.environment.random_bytes(16).hex()
         pairs.append((ID_HEADER, id_.encode()))
-        request = schedule_request(topic, value, key, pairs, delay, at, id_)
-        await call_queues(metadata, request, ScheduleResponse)
+        await send_later(metadata, topic, value, key, pairs, delay, at, id_)
         return id_
 
     async def close(self) -> None:

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from math import inf
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from streamlog.client.arguments import (
     Milliseconds,
@@ -44,6 +44,7 @@ from streamlog.client.queues.prefetcher import Prefetcher
 from streamlog.client.queues.settlements import CLOSE_S, HANDLED_RESULTS_WAIT_MS, Settlements
 from streamlog.client.security import Security
 from streamlog.client.signals import stop_on_signals
+from streamlog.client.tracing_option import environment_with, tracing_of
 from streamlog.client.transport import Environment
 from streamlog.model.settings.queue import (
     DURATION_MS_MAX,
@@ -51,6 +52,9 @@ from streamlog.model.settings.queue import (
     RECEIVE_MESSAGES_MAX,
 )
 from streamlog.v1 import queue_service_pb2 as pb
+
+if TYPE_CHECKING:
+    from opentelemetry.trace import TracerProvider
 
 Received = Message[Awaitable[bool]]
 Messages = Message[Any] | Iterable[Message[Any]]
@@ -79,6 +83,9 @@ class Queue:
         policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
         security: The TLS and login settings. By default they are read from environment variables
             such as `STREAMLOG_CA_FILE`.
+        tracing: True or a `TracerProvider` to create OpenTelemetry spans, and to pass their context
+            in record headers. It needs the extra `tracing`. It is off by default, unless the
+            object comes from a `Client` that has it.
         environment: A replacement for the network, the clock and the random numbers, for tests and
             simulations. Applications leave it out.
 
@@ -108,6 +115,7 @@ class Queue:
         client_id: str = "",
         policy: CallPolicy | None = None,
         security: Security | None = None,
+        tracing: bool | TracerProvider | None = None,
         environment: Environment | None = None,
     ) -> None:
         check_text(name=name)
@@ -119,8 +127,7 @@ class Queue:
             bootstrap,
             client_id=client_id,
             policy=policy,
-            security=security,
-            environment=environment,
+            environment=environment_with(tracing, client_id, security, environment),
         )
         self._own_jobs = Jobs(
             {
@@ -132,6 +139,7 @@ class Queue:
         )
         self._jobs = self._own_jobs
         """The sender of messages. A `Client` replaces it with one that all its queues share."""
+        self._tracing = tracing_of(self._metadata.environment)
         self._home = Home("queue")
         lease_ms = None if lease_ms is None else int(lease_ms)
         self._settlements = Settlements(
@@ -265,6 +273,19 @@ class Queue:
         self._check_open()
         return await self._prefetcher.take(count, timeout_ms)
 
+    def traced(self, message: Message[Any]) -> AbstractContextManager[None]:
+        """Continue a message's OpenTelemetry trace inside a `with` block. `run` does this itself.
+
+        Args:
+            message: The message that the block processes.
+
+        Returns:
+            A context manager, which does nothing unless the queue has `tracing`.
+        """
+        if not isinstance(message, Message):
+            raise TypeError(f"message is {message!r:.200}; give one Message")
+        return self._tracing.processing(message) if self._tracing else nullcontext()
+
     async def run(
         self,
         handler: Callable[[Received], Awaitable[object]],
@@ -327,7 +348,9 @@ class Queue:
         acknowledge = partial(
             self._settle, how=pb.DISPOSITION_ACK, results_wait_ms=HANDLED_RESULTS_WAIT_MS
         )
-        handlers = Handlers(self, handler, acknowledge, options, times_itself=times_itself)
+        handlers = Handlers(
+            self, handler, acknowledge, options, times_itself=times_itself, tracing=self._tracing
+        )
         self._handlers = handlers
         if self._is_stopped_early:
             handlers.stop()

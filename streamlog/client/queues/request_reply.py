@@ -269,6 +269,8 @@ class Server:
                 raise TypeError(f"the handler returned {type(value).__name__}; a reply is bytes")
         except Exception as error:
             log_failure(self._handler, **log_fields(request))
+            if tracing := self._queue._tracing:  # noqa: SLF001 - the queue is the server's own
+                tracing.fail_current(error)
             await self._reply(request, None, error)
             return
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from contextlib import nullcontext
 from dataclasses import dataclass
 
 from streamlog.client.arguments import (
@@ -17,6 +18,7 @@ from streamlog.client.produce import record_encoder
 from streamlog.client.queues.calls import call_queues
 from streamlog.client.queues.message import Duration, duration_ms
 from streamlog.client.records import Headers
+from streamlog.client.tracing_option import tracing_of
 from streamlog.model.schedule import DELAY_MS_MAX, PAGE_MESSAGES, PAGE_MESSAGES_MAX
 from streamlog.v1 import schedule_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
@@ -119,8 +121,7 @@ class ScheduleOperations(ABC):
         """
         if message_id is None:
             message_id = self._cluster().environment.random_bytes(16).hex()
-        request = schedule_request(topic, value, key, headers, delay, at, message_id)
-        await call_queues(self._cluster(), request, pb.ScheduleResponse)
+        await send_later(self._cluster(), topic, value, key, headers, delay, at, message_id)
         return message_id
 
     async def try_schedule(
@@ -154,8 +155,7 @@ class ScheduleOperations(ABC):
         Raises:
             ClientError: The reason is SCHEDULE_ID_IN_USE if the id belongs to a different message.
         """
-        request = schedule_request(topic, value, key, headers, delay, at, message_id)
-        return (await call_queues(self._cluster(), request, pb.ScheduleResponse)).created
+        return await send_later(self._cluster(), topic, value, key, headers, delay, at, message_id)
 
     async def list_scheduled(
         self, topic: str, *, limit: int = PAGE_MESSAGES, page_token: str = ""
@@ -223,7 +223,8 @@ class ScheduleOperations(ABC):
         return answer.state == pb.SCHEDULE_STATE_PENDING
 
 
-def schedule_request(
+async def send_later(
+    metadata: ClusterMetadata,
     topic: str,
     value: bytes | None,
     key: bytes | None,
@@ -231,17 +232,21 @@ def schedule_request(
     delay: Duration | None,
     at: TimeMs | None,
     message_id: str,
-) -> pb.ScheduleRequest:
-    """Check the arguments of `schedule`, and return its request. Raises TypeError, ValueError."""
+) -> bool:
+    """Schedule a message, and return whether it is new. Raises TypeError, ValueError, ClientError."""
     check_text(message_id=message_id)
-    return pb.ScheduleRequest(
-        topic=topic_name(topic),
-        id=message_id,
-        key=checked_bytes("key", key),
-        value=checked_bytes("value", value),
-        headers=Record.FromString(record_encoder.headers_fields(headers or ())).headers,
-        due=_due(delay, at),
-    )
+    tracing, headers = tracing_of(metadata.environment), headers or ()
+    with tracing.sending(topic, headers, "schedule") if tracing else nullcontext() as span:
+        encoded = record_encoder.headers_fields(span.headers if span else headers)
+        request = pb.ScheduleRequest(
+            topic=topic_name(topic),
+            id=message_id,
+            key=checked_bytes("key", key),
+            value=checked_bytes("value", value),
+            headers=Record.FromString(encoded).headers,
+            due=_due(delay, at),
+        )
+        return (await call_queues(metadata, request, pb.ScheduleResponse)).created
 
 
 def _due(delay: Duration | None, at: TimeMs | None) -> pb.DueTime:

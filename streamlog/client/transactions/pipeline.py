@@ -37,7 +37,8 @@ from streamlog.client.groups.options import GroupOptions, subscription
 from streamlog.client.log import LOG
 from streamlog.client.produce.producer import TRANSACTION_TIMEOUTS_MS, Producer
 from streamlog.client.records import ConsumerRecord
-from streamlog.client.transactions.results import Results
+from streamlog.client.tracing_option import tracing_of
+from streamlog.client.transactions.results import Results, TracedResults
 from streamlog.model.errors import Reason
 
 POLL_MS: Final = 200
@@ -135,6 +136,7 @@ class Pipeline:
             topics=topics.topics,
             instance_id=instance_id,
             auto_commit_ms=None,
+            tracing=False,
         )
         self._consumer_options.setdefault("session_timeout_ms", 10_000)
         self._producer_options = _merged(
@@ -142,11 +144,12 @@ class Pipeline:
             producer_options,
             transactional_id=self._name,
             transaction_timeout_ms=timeout_ms,
+            tracing=False,  # A batch mixes many traces, so each result gets its context earlier.
         )
         self._keys = self._producer_options.pop("key_serializer", None)
         self._values = self._producer_options.pop("value_serializer", None)
         check_functions(key_serializer=self._keys, value_serializer=self._values)
-        self._group = group
+        self._group, self._tracing = group, tracing_of(environment)
         self._backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, environment.random)
         self._clock, self._batch_records = environment.clock, 1
         self._stopping = asyncio.Event()
@@ -210,7 +213,7 @@ class Pipeline:
                 continue
             # The function runs before the transaction begins, so that it holds no reader up.
             records = [each for part in arrived.values() for each in part]
-            results = Results(records, self._keys, self._values)
+            results = self._results_for(records)
             began_ms = self._clock.monotonic_ms()
             failure = await transform(results)
             self._resize(len(records), self._clock.monotonic_ms() - began_ms)
@@ -229,6 +232,12 @@ class Pipeline:
                 return passing
             self._backoff.reset()
         return None
+
+    def _results_for(self, records: list[ConsumerRecord]) -> Results:
+        parts = records, self._keys, self._values
+        if self._tracing is None:
+            return Results(*parts)
+        return TracedResults(*parts, self._tracing, self._group, self._target)
 
     async def _commit(
         self, consumer: Consumer, producer: Producer, results: Results, part: range
@@ -275,18 +284,19 @@ class Pipeline:
         now_ms = self._clock.monotonic_ms
         turn_ends_ms = now_ms() + TURN_MS
         try:
-            for record in results.inputs:
-                if now_ms() > turn_ends_ms:
-                    await asyncio.sleep(0)
-                    turn_ends_ms = now_ms() + TURN_MS
-                result = self._function(record)
-                if isawaitable(result):
-                    result = await result
-                if isasyncgen(result):
-                    async for output in result:
-                        results.add(record, output)
-                    result = None
-                results.finish(record, result)
+            with results.processing() as inputs:
+                for record in inputs:
+                    if now_ms() > turn_ends_ms:
+                        await asyncio.sleep(0)
+                        turn_ends_ms = now_ms() + TURN_MS
+                    result = self._function(record)
+                    if isawaitable(result):
+                        result = await result
+                    if isasyncgen(result):
+                        async for output in result:
+                            results.add(record, output)
+                        result = None
+                    results.finish(record, result)
         except Exception as error:
             return error
         return None

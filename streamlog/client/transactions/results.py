@@ -6,12 +6,16 @@ changing it. The results stay assigned to their inputs, so any part of a batch c
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator
-from typing import Any
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, Any
 
 from streamlog.client.produce.record_encoder import BYTES_LIKE, header_pairs
 from streamlog.client.produce.record_forms import Sendable, parts_of
 from streamlog.client.records import ConsumerRecord
+
+if TYPE_CHECKING:
+    from streamlog.client.tracing import Tracing
 
 Serializer = Callable[[Any], bytes] | None
 
@@ -29,6 +33,11 @@ class Results:
     def finished(self) -> int:
         """The number of inputs whose results are complete."""
         return len(self._starts) - 1
+
+    @contextmanager
+    def processing(self) -> Iterator[Iterable[ConsumerRecord]]:
+        """Enclose the loop over the inputs, and yield them."""
+        yield self.inputs
 
     def finish(self, record: ConsumerRecord, result: object) -> None:
         """Add what the function returned for the next input. Raises as `add` does."""
@@ -64,6 +73,42 @@ class Results:
             return None
         inputs = self.inputs[part.start : part.stop]
         return {(each.topic, each.partition): each.offset + 1 for each in inputs}
+
+
+class TracedResults(Results):
+    """Results that continue the trace of their input."""
+
+    def __init__(
+        self,
+        inputs: list[ConsumerRecord],
+        keys: Serializer,
+        values: Serializer,
+        tracing: Tracing,
+        group: str,
+        target: str,
+    ) -> None:
+        super().__init__(inputs, keys, values)
+        self._tracing, self._group, self._target = tracing, group, target
+
+    @contextmanager
+    def processing(self) -> Iterator[Iterable[ConsumerRecord]]:
+        """Keep each input's span current until the next input is taken, or the block ends."""
+
+        def inputs() -> Iterator[ConsumerRecord]:
+            for record in self.inputs:
+                span.enter_context(self._tracing.processing(record, self._group))
+                yield record
+                span.close()
+
+        with ExitStack() as span:
+            yield inputs()
+
+    def add(self, record: ConsumerRecord, output: object) -> None:
+        if output is not None:
+            super().add(record, output)
+            value, key, timestamp_ms, headers = parts_of(self._outputs[-1], lists=False)
+            with self._tracing.creating(self._target, headers) as with_context:
+                self._outputs[-1] = key, value, timestamp_ms, with_context
 
 
 def _copied(header: Any) -> Any:

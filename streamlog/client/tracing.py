@@ -1,0 +1,225 @@
+"""Creates OpenTelemetry spans, and carries their context in the headers of records.
+
+Names, kinds and attributes follow OpenTelemetry's semantic conventions for messaging spans. The
+application's global propagator chooses the headers, which are W3C's by default. Nodes keep a
+record's headers through retries, schedules and dead letters, so they need no part in this.
+
+Only a client with `tracing` imports this module.
+
+Invariant: the context is attached only inside a `with` block, and never across a `yield` to the
+application, where it would leak into unrelated code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+from opentelemetry import context, propagate, trace
+from opentelemetry.trace import Link, Span, SpanKind, StatusCode
+
+from streamlog.client.errors import ClientError, NotReady
+from streamlog.client.produce.partition_queue import RecordMetadata
+from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, header_pairs
+from streamlog.client.produce.record_forms import Sendable, parts_of
+from streamlog.client.queues.message import Message, error_text
+from streamlog.client.records import ConsumerRecord
+from streamlog.model.record_set import HEADERS_MAX
+
+HEADERS_WITH_CONTEXT_MAX: Final = HEADERS_MAX - 8
+"""A record gets no context if it would then lack room for the headers of a dead letter."""
+_PARTITION: Final = "messaging.destination.partition.id"
+_OFFSET: Final = "messaging.streamlog.offset"
+
+
+class _WithContext(list[tuple[str, bytes | None]]):
+    """The headers of a record whose span has been started."""
+
+
+class Tracing:
+    """Starts the spans of one client."""
+
+    def __init__(self, provider: object, client_id: str) -> None:
+        """Use this tracer provider, or the global one if it is True. Raises TypeError."""
+        if provider is not True and not isinstance(provider, trace.TracerProvider):
+            raise TypeError(f"tracing is {provider!r}; give True, False or a TracerProvider")
+        own = provider if isinstance(provider, trace.TracerProvider) else None
+        self._tracer = trace.get_tracer("streamlog.client", tracer_provider=own)
+        self._common = {"messaging.system": "streamlog"}
+        if client_id:
+            self._common["messaging.client.id"] = client_id
+
+    @staticmethod
+    def is_new(headers: Headers | None) -> bool:
+        """Return whether these headers are the application's, and not those of a `Sending`."""
+        return type(headers) is not _WithContext
+
+    @contextmanager
+    def sending(
+        self, topic: str, headers: Headers | None = None, operation: str = "send"
+    ) -> Iterator[Sending]:
+        """Enclose a call that sends or schedules records in a span.
+
+        The span does not become the current one, because the call may start background tasks.
+        """
+        pairs = [] if headers is None else header_pairs(headers)
+        links = _links_to(_context_in(pairs)) if pairs else []
+        kind = SpanKind.CLIENT if links else SpanKind.PRODUCER
+        span = self._start(operation, "send", topic, {}, kind=kind, links=links)
+        try:
+            yield Sending(span, pairs)
+        except BaseException as error:
+            _fail(span, error)
+            raise
+        finally:
+            span.end()
+
+    @contextmanager
+    def creating(self, topic: str, headers: Headers | None) -> Iterator[Headers]:
+        """Enclose the buffering of one record in a span, and yield the headers to send."""
+        pairs = _WithContext(() if headers is None else header_pairs(headers))
+        if pairs and _links_to(_context_in(pairs)):
+            yield pairs  # Its context has been created already.
+            return
+        span = self._start("create", "create", topic, {}, kind=SpanKind.PRODUCER)
+        try:
+            yield Sending(span, pairs).headers
+        except NotReady:
+            raise  # The caller will try again. A span that never ends is not exported.
+        except BaseException as error:
+            _fail(span, error)
+            span.end()
+            raise
+        span.end()
+
+    @contextmanager
+    def processing(self, record: ConsumerRecord | Message[Any], group: str = "") -> Iterator[None]:
+        """Continue a record's trace in a span that is the current one inside the block."""
+        attributes: dict[str, Any] = {_PARTITION: str(record.partition), _OFFSET: record.offset}
+        if isinstance(record, Message):
+            attributes["messaging.destination.subscription.name"] = record.queue.name
+            attributes["messaging.message.id"] = record.id
+            attributes["messaging.streamlog.delivery_count"] = record.deliveries
+        elif group:
+            attributes["messaging.consumer.group.name"] = group
+        origin = _context_in(record.headers)
+        span = self._start(
+            "process",
+            "process",
+            record.topic,
+            attributes,
+            kind=SpanKind.CONSUMER,
+            context=origin,
+            links=_links_to(origin, context.get_current()),
+        )
+        token = context.attach(trace.set_span_in_context(span, origin))
+        try:
+            yield
+        except BaseException as error:
+            _fail(span, error)
+            raise
+        finally:
+            context.detach(token)
+            span.end()
+
+    async def handle_message(
+        self,
+        failure_of: Callable[[Message[Any]], Awaitable[BaseException | None]],
+        message: Message[Any],
+    ) -> BaseException | None:
+        """Run a queue's handler in the message's span, and return what the handler raised."""
+        with self.processing(message):
+            if (error := await failure_of(message)) is not None:
+                self.fail_current(error)
+            return error
+
+    @staticmethod
+    def fail_current(error: BaseException) -> None:
+        """Record a handler's error that does not propagate out of its `processing` block."""
+        _fail(trace.get_current_span(), error)
+
+    def _start(
+        self, operation: str, type_: str, topic: str, attributes: dict[str, Any], **options: Any
+    ) -> Span:
+        attributes |= self._common
+        attributes["messaging.operation.name"] = operation
+        attributes["messaging.operation.type"] = type_
+        attributes["messaging.destination.name"] = str(topic)
+        return self._tracer.start_span(f"{operation} {topic}", attributes=attributes, **options)
+
+
+class Sending:
+    """The span of one call that sends records, with the headers that carry its context."""
+
+    def __init__(self, span: Span, headers: Headers) -> None:
+        carrier: dict[str, str] = {}
+        propagate.inject(carrier, trace.set_span_in_context(span))
+        self._span = span
+        self._context = [(name, text.encode()) for name, text in carrier.items()]
+        self._names = carrier.keys() - {"baggage", "tracestate"}
+        """The names of the headers that identify a span."""
+        self.headers = self._added_to(headers)
+        """The call's own headers, with the context."""
+
+    def _added_to(self, headers: Headers | None) -> Headers:
+        """Return the headers with the context, unless they have one or lack the room."""
+        pairs = _WithContext(() if headers is None else header_pairs(headers))
+        own = _carrier(pairs) if pairs else {}
+        has_context = not self._names.isdisjoint(own)
+        if not has_context and len(pairs) + len(self._context) <= HEADERS_WITH_CONTEXT_MAX:
+            pairs.extend(each for each in self._context if each[0] not in own)
+        return pairs
+
+    def record(self, record: Sendable, *, lists: bool, common: Iterable[Any] = ()) -> Sendable:
+        """Return one record of a batch with the `common` headers, its own, and the context."""
+        value, key, timestamp_ms, headers = parts_of(record, lists=lists)
+        own = () if headers is None else header_pairs(headers)
+        return key, value, timestamp_ms, self._added_to([*common, *own])
+
+    def records(
+        self, records: Iterable[Sendable] | AsyncIterator[Sendable], *, lists: bool
+    ) -> Iterator[Sendable] | AsyncIterator[Sendable]:
+        """Add the context to each record as it is taken."""
+        if isinstance(records, Iterable):
+            return (self.record(each, lists=lists) for each in records)
+        return (self.record(each, lists=lists) async for each in records)
+
+    def counted(self, count: int) -> None:
+        """Record the number of records of a batch."""
+        self._span.set_attribute("messaging.batch.message_count", count)
+
+    def stored(self, place: RecordMetadata) -> RecordMetadata:
+        """Record where the first record was stored, and return that."""
+        self._span.set_attributes({_PARTITION: str(place.partition), _OFFSET: place.offset})
+        return place
+
+
+def _carrier(headers: Iterable[Any]) -> dict[str, str]:
+    """Return the headers as text. Of equal names the last counts, because Kafka's clients append."""
+    carrier = {}
+    for header in headers:
+        match header:  # The producer refuses a header of any other form, with a clear error.
+            case (str() as name, value) if isinstance(value, BYTES_LIKE):
+                carrier[name] = bytes(value).decode(errors="replace")
+    return carrier
+
+
+def _context_in(headers: Iterable[Any]) -> context.Context:
+    with suppress(Exception):  # Another producer's header must never stop a consumer.
+        return propagate.extract(_carrier(headers), context.Context())
+    return context.Context()
+
+
+def _links_to(*contexts: context.Context) -> list[Link]:
+    spans = (trace.get_current_span(each).get_span_context() for each in contexts)
+    return [Link(each) for each in spans if each.is_valid]
+
+
+def _fail(span: Span, error: BaseException) -> None:
+    if isinstance(error, GeneratorExit):
+        return
+    reason = error.reason if isinstance(error, ClientError) else ""
+    span.set_attribute("error.type", reason or type(error).__qualname__)
+    span.set_status(StatusCode.ERROR, error_text(error))
+    span.record_exception(error)

@@ -1,0 +1,34 @@
+"""Applies a client's `tracing` argument, and imports OpenTelemetry only if it is turned on."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, cast
+
+from streamlog.client.connections.real_environment import environment_of
+from streamlog.client.extras import require_extra
+from streamlog.client.security import Security
+from streamlog.client.transport import Environment
+
+if TYPE_CHECKING:
+    from streamlog.client.tracing import Tracing
+
+
+def environment_with(
+    tracing: object, client_id: str, security: Security | None, environment: Environment | None
+) -> Environment:
+    """Return a client's environment. With `tracing=None`, it keeps the tracing of its `Client`."""
+    environment = environment_of(client_id, security, environment)
+    if tracing is None:
+        return environment
+    if tracing is False:
+        return replace(environment, tracing=None)
+    require_extra("tracing", "opentelemetry", "opentelemetry.trace")
+    from streamlog.client.tracing import Tracing
+
+    return replace(environment, tracing=Tracing(tracing, client_id))
+
+
+def tracing_of(environment: Environment) -> Tracing | None:
+    """Return what starts a client's spans, or None if its tracing is off."""
+    return cast("Tracing | None", environment.tracing)

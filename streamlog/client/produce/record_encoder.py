@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
-from typing import Final
+from typing import Any, Final
 
 from streamlog.client.arguments import any_milliseconds
 from streamlog.model.errors import Reason
@@ -77,6 +77,19 @@ def header_pairs(headers: Headers) -> list[tuple[str, bytes | None]]:
     if isinstance(headers, str | BYTES_LIKE) or not isinstance(headers, Iterable):
         raise TypeError(f"headers are of type {type(headers).__name__}; {_HEADERS_WANTED}")
     return list(headers)
+
+
+def copied_headers(headers: Headers) -> list[tuple[str, bytes | None]]:
+    """Copy headers together with their values, so that the caller may reuse its buffers."""
+    return list(map(_copied, header_pairs(headers)))
+
+
+def _copied(header: Any) -> Any:
+    """Return an immutable copy of a header. An invalid one is left for the producer to refuse."""
+    if not isinstance(header, tuple | list) or len(header) != 2:
+        return header
+    name, value = header
+    return name, bytes(value) if isinstance(value, BYTES_LIKE) else value
 
 
 def reusable(headers: Headers | None) -> Headers | None:

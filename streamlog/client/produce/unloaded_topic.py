@@ -27,9 +27,9 @@ from streamlog.client.produce.partition_queue import Delivery
 from streamlog.client.produce.record_encoder import (
     Headers,
     check_timestamp,
+    copied_headers,
     encode_record,
     exact,
-    header_pairs,
     headers_fields,
     wrong_type,
 )
@@ -119,7 +119,7 @@ class UnloadedTopic:
         if not callable(on_delivery):
             check_functions(on_delivery=on_delivery)
         if headers is not None:
-            headers = header_pairs(headers)
+            headers = copied_headers(headers)
         now_ms = self._clock.wall_ms()
         timestamp_ms = now_ms if timestamp_ms is None else check_timestamp(timestamp_ms)
         if partition is not None:

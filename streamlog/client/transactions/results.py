@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 
-from streamlog.client.produce.record_encoder import BYTES_LIKE, header_pairs
+from streamlog.client.produce.record_encoder import BYTES_LIKE, copied_headers
 from streamlog.client.produce.record_forms import Sendable, parts_of
 from streamlog.client.records import ConsumerRecord
 
@@ -60,7 +60,7 @@ class Results:
         if timestamp_ms is None and headers is None:
             self._outputs.append((key, value))
         else:
-            copied = None if headers is None else list(map(_copied, header_pairs(headers)))
+            copied = None if headers is None else copied_headers(headers)
             self._outputs.append((key, value, timestamp_ms, copied))
 
     def outputs(self, part: range) -> list[Sendable]:
@@ -109,14 +109,6 @@ class TracedResults(Results):
             value, key, timestamp_ms, headers = parts_of(self._outputs[-1], lists=False)
             with self._tracing.creating(self._target, headers) as with_context:
                 self._outputs[-1] = key, value, timestamp_ms, with_context
-
-
-def _copied(header: Any) -> Any:
-    """Return an immutable copy of a header. An invalid one is left for the producer to refuse."""
-    if not isinstance(header, tuple | list) or len(header) != 2:
-        return header
-    name, value = header
-    return name, bytes(value) if isinstance(value, BYTES_LIKE) else value
 
 
 def _serialized(part: str, content: Any, serializer: Serializer) -> bytes | None:

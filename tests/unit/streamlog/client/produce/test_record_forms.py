@@ -128,3 +128,11 @@ def test_a_blocking_producer_says_the_same() -> None:
 def test_the_table_of_varints_has_what_the_function_encodes() -> None:
     """It is put together another way, because it is made with every import."""
     assert tuple(map(varint, range(RECORDS_MAX))) == VARINTS
+
+
+async def test_a_header_is_copied_while_its_topic_is_loading() -> None:
+    cluster, buffer = FakeCluster("one:1"), bytearray(b"old")
+    async with Producer("one:1", compression="none", environment=cluster.environment()) as producer:
+        producer.send_nowait(TOPIC, b"v", headers={"h": buffer})  # type: ignore[arg-type]
+        buffer[:] = b"new"
+    assert stored(cluster)[0].headers[0].value == b"old"

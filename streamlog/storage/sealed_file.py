@@ -62,11 +62,9 @@ async def create_anew(disk: Disk, path: str, *, journal: bool = False) -> File:
 async def write_sealed(disk: Disk, path: str, magic: bytes, version: int, content: bytes) -> None:
     """Replace the file at `path`, which is durable on return. Raises OSError."""
     temporary = path + _TEMPORARY_SUFFIX
-    rest = _AFTER_CRC.pack(version, len(content))
-    crc = google_crc32c.extend(google_crc32c.value(rest), content)
     file = await create_anew(disk, temporary)
     try:
-        await file.write(0, [magic + int(crc).to_bytes(4, "little") + rest])
+        await file.write(0, [_head(magic, version, content)])
         for at in range(0, len(content), _WRITE_BYTES):
             await file.write(_HEAD.size + at, [content[at : at + _WRITE_BYTES]])
         await file.sync()
@@ -86,6 +84,22 @@ async def read_sealed(disk: Disk, path: str, magic: bytes, version_max: int) -> 
         data = await file.read(0, await file.size())
     finally:
         await file.close()
+    return unseal(data, path, magic, version_max)
+
+
+def seal(magic: bytes, version: int, content: bytes) -> bytes:
+    """Return the bytes of a sealed file."""
+    return _head(magic, version, content) + content
+
+
+def _head(magic: bytes, version: int, content: bytes) -> bytes:
+    rest = _AFTER_CRC.pack(version, len(content))
+    crc = google_crc32c.extend(google_crc32c.value(rest), content)
+    return magic + int(crc).to_bytes(4, "little") + rest
+
+
+def unseal(data: bytes, path: str, magic: bytes, version_max: int) -> Sealed:
+    """Check the bytes of the sealed file at `path`. Raises DamagedFile."""
     if len(data) < _HEAD.size:
         raise DamagedFile(path, f"{len(data)} bytes, at least {_HEAD.size} expected")
     found_magic, crc, version, length = _HEAD.unpack_from(data)

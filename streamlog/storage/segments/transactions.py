@@ -175,4 +175,4 @@ def _without_records(header: BatchHeader) -> bytes:
         payload_checksum=0,
     )
     draft.payload_checksum = payload_crc32c(draft, b"")
-    return draft.frame(header.base_offset, header.term)
+    return draft.frame(header.positions()[0], header.term, slot_bits=header.slot_bits)

@@ -9,12 +9,15 @@ import asyncio
 import os
 import tempfile
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from streamlog.model.object_store import ObjectExists, ObjectMissing, StoredObject, StoreFailed
+
+THREADS: Final = 16
 
 _ResultT = TypeVar("_ResultT")
 
@@ -28,6 +31,8 @@ class FolderStore:
 
     def __init__(self, root: Path) -> None:
         self._root, self.location = root, str(root)
+        # A network file system that hangs must not use up the threads that resolve host names.
+        self._threads = ThreadPoolExecutor(THREADS, "streamlog-folder")
 
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
         await self._run("write", name, partial(_write, content=content, exclusive=exclusive))
@@ -55,7 +60,9 @@ class FolderStore:
 
     async def _run(self, verb: str, name: str, work: Callable[[Path], _ResultT]) -> _ResultT:
         try:
-            return await asyncio.to_thread(work, self._root / name)
+            return await asyncio.get_running_loop().run_in_executor(
+                self._threads, work, self._root / name
+            )
         except OSError as error:
             kinds = {
                 ("read", FileNotFoundError): ObjectMissing,

@@ -235,6 +235,22 @@ _WARNINGS: Final = (
         "operators/troubleshooting#the-cleaner-falls-behind",
     ),
     Alert(
+        "ObjectStoreFailing",
+        "streamlog_tier_failing_replicas > 0",
+        5,
+        "{instance} cannot use the object store for {topic}.",
+        "Run `streamlog doctor`, which shows the cause. The disks fill up meanwhile.",
+        "operators/tiered-storage#when-the-store-fails",
+    ),
+    Alert(
+        "UploadsBehind",
+        "streamlog_tier_due_seconds > 1800 unless streamlog_tier_failing_replicas > 0",
+        0,
+        "The uploads of {topic} on {instance} have been behind for more than 30 minutes.",
+        "Check the load of the object store, and the network to it.",
+        "operators/tiered-storage#when-the-store-fails",
+    ),
+    Alert(
         "CompactionBlocksReaders",
         "streamlog_cleaner_unreadable_replicas > 0",
         10,

@@ -122,6 +122,11 @@ GRAPHS: Final = {
         Panel("Records removed", _rate("streamlog_cleaner_removed_records_total"), unit="ops"),
         Panel("Failing replicas", "sum by (instance) (streamlog_cleaner_failing_replicas)"),
     ),
+    "Tiered storage": (
+        _top("In the store", "sum by (topic) (streamlog_tier_remote_bytes)", "topic", "bytes"),
+        _top("To upload", "sum by (topic) (streamlog_tier_due_bytes)", "topic", "bytes"),
+        Panel("Read from the store", _rate("streamlog_tier_read_bytes_total"), unit="Bps"),
+    ),
     "Nodes": (
         Panel("CPU, share of one core", _rate("process_cpu_seconds_total"), unit="percentunit"),
         Panel("Memory", "process_resident_memory_bytes", unit="bytes"),

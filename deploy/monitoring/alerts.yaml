@@ -158,6 +158,20 @@ groups:
         annotations:
           summary: 'A cleaning of {{ $labels.topic }} on {{ $labels.instance }} has been due for more than 30 minutes.'
           description: 'Raise cleaner.bytes.per.second or cleaner.memory.bytes. `streamlog doctor` says which.'
+      - alert: StreamlogObjectStoreFailing
+        expr: 'streamlog_tier_failing_replicas > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot use the object store for {{ $labels.topic }}.'
+          description: 'Run `streamlog doctor`, which shows the cause. The disks fill up meanwhile.'
+      - alert: StreamlogUploadsBehind
+        expr: 'streamlog_tier_due_seconds > 1800 unless streamlog_tier_failing_replicas > 0'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The uploads of {{ $labels.topic }} on {{ $labels.instance }} have been behind for more than 30 minutes.'
+          description: 'Check the load of the object store, and the network to it.'
       - alert: StreamlogCompactionBlocksReaders
         expr: 'streamlog_cleaner_unreadable_replicas > 0'
         for: 10m

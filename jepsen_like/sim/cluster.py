@@ -22,6 +22,7 @@ from jepsen_like.sim.ports.disk import UNLIMITED_BYTES, DiskFaults, SimDisk
 from jepsen_like.sim.ports.fabric import Fabric
 from jepsen_like.sim.ports.loop import SimLoop
 from jepsen_like.sim.ports.network import SimNetwork
+from jepsen_like.sim.ports.object_store import SimObjectStore
 from jepsen_like.sim.ports.scheduler import Scheduler
 from jepsen_like.sim.trace import Trace
 from replication.errors import DirectoryOutdated, ReplicationError
@@ -84,7 +85,7 @@ class NodeLike(Protocol):
         ...
 
 
-BuildNode = Callable[[NodeConfig, Ports, AccessPorts], NodeLike]
+BuildNode = Callable[[NodeConfig, Ports, AccessPorts, SimObjectStore | None], NodeLike]
 
 
 @dataclass(slots=True)
@@ -111,6 +112,7 @@ class SimNode:
         self.node_id, self.config, self.disk = node_id, config, disk
         self.host = f"node{node_id}"
         self.access = AccessPorts()
+        self.store: SimObjectStore | None = None
         self.lives = 0
         self.life: Life | None = None
         self.paused = False
@@ -166,6 +168,7 @@ class SimCluster:
         self._options = options
         self._build_node = build_node
         self._rng = scheduler.random("cluster")
+        self.store = SimObjectStore(scheduler) if options.tiered else None
         fabric.on_handler_error = self._handler_failed
         for number in range(1, options.nodes + 1):
             node_id = NodeId(number)
@@ -174,6 +177,7 @@ class SimCluster:
                 scheduler.random(f"disk {number}"), latency=options.disk(), faults=faults
             )
             self.nodes[node_id] = SimNode(node_id, node_config(options, number), disk)
+            self.nodes[node_id].store = self.store
 
     @property
     def addresses(self) -> list[str]:
@@ -211,7 +215,7 @@ class SimCluster:
         clock = SimClock(loop, node.wall_offset_ms)
         rng = self._scheduler.random(f"{name} life {node.lives}")
         ports = Ports(clock=clock, disk=node.disk, network=network, random=rng)
-        built = self._build_node(node.config, ports, node.access)
+        built = self._build_node(node.config, ports, node.access, node.store)
         task = loop.create_task(built.start())
         node.life = life = Life(node.lives, loop, network, clock, built, task)
         watched = WatchedProcess(
@@ -443,6 +447,7 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
         retention_check_ms=RETENTION_CHECK_MS,
         replication_message_bytes=64 << 10,
         groups_partitions=options.group_partitions,
+        remote_storage_location="sim://store" if options.tiered else "",
     )
     if options.sparse:
         config = replace(config, heartbeat_mesh_nodes=1)

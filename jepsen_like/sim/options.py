@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 from jepsen_like.access.policy import CHANGES
 from jepsen_like.sim.ports.disk import DiskLatency
 from jepsen_like.sim.ports.fabric import NetworkConditions
+from jepsen_like.sim.ports.object_store import STORE_FAULTS
 
 T = TypeVar("T")
 
@@ -67,11 +68,26 @@ TRANSACTIONS_FROM: Final = 3_000_000
 SPARSE_FROM: Final = 900_000
 """The first of the seeds whose nodes do not form a full mesh, as in a large cluster."""
 
+TIERED_FROM: Final = 4_000_000
+"""The first of the seeds with an object store. They run the other workloads on tiered topics."""
+
+TIERED_COUNTED: Final = (
+    *STORE_FAULTS,
+    "objects expired",
+    "erasure took several steps",
+    "erasure checked in the store",
+    "aborted records left out",
+    "history moved",
+    "copy leads a tier",
+)
+"""The counters of the situations that those seeds must reach."""
+
 RANGES: Final = {
     "sparse": range(SPARSE_FROM, QUEUES_FROM),
     "queues": range(QUEUES_FROM, COMPACTION_FROM),
     "compaction": range(COMPACTION_FROM, TRANSACTIONS_FROM),
-    "transactions": range(TRANSACTIONS_FROM, 1 << 62),
+    "transactions": range(TRANSACTIONS_FROM, TIERED_FROM),
+    "tiered": range(TIERED_FROM, 1 << 62),
 }
 """The seeds of each workload that has its own, by the name of its option."""
 
@@ -213,6 +229,7 @@ COUNTED_LATER: Final = (
     "delete group",
     "add partitions",
     "interrupt copy",
+    *STORE_FAULTS,
     TRANSACTION_FAULT,
     *OPERATORS,
 )
@@ -297,6 +314,8 @@ class SimOptions:
     """Whether the run has a compacted topic, and Kafka listeners. See `compaction_clients`."""
     transactions: bool = False
     """Whether the run has transactions, and Kafka listeners. See `transaction_clients`."""
+    tiered: tuple[tuple[str, str], ...] = ()
+    """The settings that make the topics tiered, if the run has an object store."""
     epoch_max: int = 0
     aborted_to_clean: int = 0
     """These replace the nodes' limits of the same names, unless they are 0."""
@@ -415,6 +434,10 @@ def draw_options(seed: int) -> SimOptions:
     if seed < QUEUES_FROM:
         return options
     few = replace(options, producers=1, consumers=1, groups=0, appenders=0, faults=faults)
+    if seed >= TIERED_FROM:
+        keyed = _with_compaction(draw, few)
+        workloads = [keyed, keyed, _with_transactions(draw, keyed), options]
+        return _with_tiers(draw, workloads[seed % len(workloads)])
     if seed >= TRANSACTIONS_FROM:
         return _with_transactions(draw, _with_compaction(draw, few))
     if seed >= COMPACTION_FROM:
@@ -458,6 +481,18 @@ def _with_compaction(draw: _Draw, options: SimOptions) -> SimOptions:
         drift=draw.one("small drift", [0.0, 0.0, 0.01]),
         cleaner_keys=draw.one("cleaner memory", [54, 1 << 20]),
         cleaner_bytes_per_second=draw.one("cleaner rate", [256 << 10, 64 << 20, 64 << 20]),
+    )
+
+
+def _with_tiers(draw: _Draw, options: SimOptions) -> SimOptions:
+    """About a third of the strikes hit the store."""
+    count = max(1, len(options.faults) // 2)
+    limit = draw.one("local retention", [("bytes", "0"), ("bytes", "20000"), ("ms", "300")])
+    return replace(
+        options,
+        faults=(*options.faults, *draw.source("store faults").choices(STORE_FAULTS, k=count)),
+        segment_bytes=16 << 10,
+        tiered=(("remote.storage.enable", "true"), (f"local.retention.{limit[0]}", limit[1])),
     )
 
 

@@ -13,6 +13,7 @@
 | commit | The consumer groups have committed all acknowledged records, and their members have left. |
 | drain | A reader has read every partition to its end. |
 | rest | No replica is moving between nodes. |
+| tier | If there is an object store, nothing waits to be moved or erased, and it holds no garbage. |
 | clean | If there is a compacted topic, every cleaner has finished, and every replica is read. |
 | settle | Replicas have the same committed end, and each coordinator's state matches its log. |
 
@@ -41,6 +42,7 @@ from jepsen_like.sim.checks.group_rest import behind, unsettled
 from jepsen_like.sim.checks.invariants import InvariantBroken, Invariants
 from jepsen_like.sim.checks.mesh import misinformed, needless_neighbours
 from jepsen_like.sim.checks.replicas import record_replicas, settled
+from jepsen_like.sim.checks.tiers import Tiers, small_tiers
 from jepsen_like.sim.clients.access_clients import AccessClients
 from jepsen_like.sim.clients.compaction_clients import CompactionClients, short_waits
 from jepsen_like.sim.clients.contention import Contention, Judgement
@@ -58,6 +60,7 @@ from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.options import (
     COMPACTION_COUNTED,
     ROT,
+    TIERED_COUNTED,
     TRANSACTION_TOPICS,
     TRANSACTIONS_COUNTED,
     SimOptions,
@@ -190,6 +193,10 @@ class Simulation:
         if options.transactions:
             self.transactions = TransactionClients(self.cluster, self.workload)
             compacted = self.transactions.replicas.table
+        store = self.cluster.store
+        self.tiers = Tiers(self.scheduler, self.cluster, store) if store else None
+        if self.tiers and self.compaction:
+            self.compaction.replicas.on_erased = self.tiers.erased
         self.nemesis = Nemesis(
             self.scheduler,
             self.fabric,
@@ -262,6 +269,8 @@ class Simulation:
             self._complete("drain", contended, DRAIN_WITHIN_S)
         self._repair()
         self._have_operator("partitions move still", self.nemesis.membership.bring_to_rest)
+        if self.tiers:
+            self._until("not tiered", CLEANED_WITHIN_S, self.tiers.unfinished)
         self._clean()
         self._read_transactions()
         self._check_mesh()
@@ -529,6 +538,7 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
     log = TraceLog(simulation.trace)
     with (
         _logging_to(log),
+        small_tiers() if simulation.tiers else nullcontext(),
         short_waits() if simulation.compaction else nullcontext(),
         small_limits(simulation.options) if simulation.transactions else nullcontext(),
     ):
@@ -551,6 +561,10 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
         if who not in rotten or event not in EXPLAINED_BY_ROT
     )
     _conclude(outcome, simulation)
+    if simulation.tiers is not None:
+        outcome.violations.extend(simulation.tiers.violations)
+        outcome.strikes |= {name: simulation.tiers.counts[name] for name in TIERED_COUNTED}
+        outcome.counts["objects written"] = simulation.tiers.counts["put"]
     if simulation.compaction is not None:
         _conclude_compaction(outcome, simulation.compaction, simulation.invariants)
     if simulation.transactions is not None:

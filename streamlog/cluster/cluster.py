@@ -125,7 +125,9 @@ class Cluster:
             random=random,
             claims=claims or Claims(),
         )
-        self._executor = Executor(identity, view, group_host, self._local)
+        self._executor = Executor(
+            identity, view, group_host, self._local, has_store=bool(config.remote_storage_location)
+        )
         self._forwarding = Forwarding(
             config,
             view=view,

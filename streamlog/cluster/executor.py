@@ -21,11 +21,13 @@ from replication.types import (
 from streamlog.cluster.calls import decoded, not_leader, to_call_failed, to_streamlog_error
 from streamlog.cluster.local_state import LocalStateFile
 from streamlog.cluster.membership_rules import Identity, check_caller, check_heard_process
+from streamlog.cluster.metadata.checks import check_without_store
 from streamlog.cluster.metadata.machine import ProducerIdBlock
 from streamlog.cluster.metadata.nodes import ClusterVersion
 from streamlog.cluster.metadata.records import (
     AccessChanged,
     AddPartitions,
+    AlterTopic,
     Command,
     CreateTopic,
     ReassignPartitions,
@@ -82,7 +84,10 @@ class Executor:
         view: ClusterView,
         host: GroupHost,
         local: LocalStateFile,
+        *,
+        has_store: bool,
     ) -> None:
+        self._has_store = has_store
         self._identity, self._view, self._host, self._local = identity, view, host, local
         self._runtime: MetadataRuntime | None = None
 
@@ -104,6 +109,8 @@ class Executor:
         runtime, bootstrap_record = self._runtime, self._local.state.bootstrap_record
         if runtime is None or bootstrap_record is None or not self.leads:
             raise self._not_leader()
+        if isinstance(command, CreateTopic | AlterTopic) and not self._has_store:
+            check_without_store(command.overrides, self._identity.node_id)
         match command:
             case RegisterNode():
                 known = self._view.node(command.node_id)

@@ -205,7 +205,7 @@ async def _fetch_from_nobody(start: Position, end: Position) -> Copy:
 
 def _needs_copy(group: ReplicatedGroup, damaged: DamagedRange, *, waited: bool) -> bool:
     orders = cast("GroupLog", group.log).orders
-    if group.creation.freed_by_snapshots or (orders and orders[-1].rewrite_below):
+    if group.creation.freed_by_snapshots or (orders and orders[-1].owns_start):
         return True
     return damaged.start < group.start and (waited or group.start < damaged.end)
 

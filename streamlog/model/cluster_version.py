@@ -43,6 +43,7 @@ RESTORE: Final = 13
 HOSTS: Final = 13
 CONTROLLER_REPORTS: Final = 13
 TRACED_SCHEDULES: Final = 13
+TIERED_STORAGE: Final = 13
 NEWEST: Final = 13
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.

@@ -42,6 +42,7 @@ from streamlog.access.ports import AccessPorts
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.scrub import FIRST_WITHIN_MS
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.object_store import ObjectStore
 from streamlog.model.settings.address import CLIENTS, ListenerConfig
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
@@ -101,7 +102,13 @@ class _Joined(Exception):
 class Node:
     """One node of a cluster. An instance can be started only once."""
 
-    def __init__(self, config: NodeConfig, ports: Ports, access: AccessPorts | None = None) -> None:
+    def __init__(
+        self,
+        config: NodeConfig,
+        ports: Ports,
+        access: AccessPorts | None = None,
+        object_store: ObjectStore | None = None,
+    ) -> None:
         """Validate the settings without doing any I/O. Raises StreamlogError(INVALID_CONFIG)."""
         self.settings = LiveSettings(config)
         """The current settings. Some can change while the node runs."""
@@ -121,6 +128,7 @@ class Node:
         self._replication_settings = replication_settings(config)
         self._store_settings = store_settings(config)
         self._access_ports = access or AccessPorts()
+        self._object_store = object_store
         self._boot_id = ports.random.getrandbits(64) or 1
         self._health = Health(PUBLIC_SERVICES)
         self._parts: NodeParts | None = None
@@ -262,6 +270,7 @@ class Node:
             self._ports,
             identity,
             access_ports=self._access_ports,
+            object_store=self._object_store,
             replication_settings=self._replication_settings,
             store_settings=self._store_settings,
             boot_id=self._boot_id,
@@ -419,6 +428,11 @@ async def _metadata_known(parts: NodeParts) -> None:
         await view.changed()
 
 
-def build_node(config: NodeConfig, ports: Ports, access: AccessPorts | None = None) -> Node:
+def build_node(
+    config: NodeConfig,
+    ports: Ports,
+    access: AccessPorts | None = None,
+    object_store: ObjectStore | None = None,
+) -> Node:
     """Create a node with these settings and ports. Nothing runs until `start` is called."""
-    return Node(config, ports, access)
+    return Node(config, ports, access, object_store)

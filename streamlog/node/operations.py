@@ -135,7 +135,12 @@ async def _survey_of(node: Node) -> Survey | None:
     if parts is None or node.phase is Phase.STARTING:
         return None
     return await take_survey(
-        parts.raft, parts.cluster, _id_of(node), parts.data.cleaning_of, parts.clock.wall_ms()
+        parts.raft,
+        parts.cluster,
+        _id_of(node),
+        parts.data.cleaning_of,
+        parts.data.tiering.status,
+        parts.clock.wall_ms(),
     )
 
 

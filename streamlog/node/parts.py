@@ -26,6 +26,7 @@ from streamlog.cluster.metadata_replica import KIND as METADATA_KIND
 from streamlog.cluster.problems import NodeProblems, report_clock
 from streamlog.cluster.view import ClusterView
 from streamlog.groups.groups import Groups
+from streamlog.model.object_store import ObjectStore
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import SECOND_MS, UNLIMITED, TopicConfig
@@ -40,6 +41,8 @@ from streamlog.storage.identity import NodeIdentity
 from streamlog.storage.segments.segment_resources import SegmentResources, SegmentSettings
 from streamlog.storage.store import NodeStore
 from streamlog.storage.store_settings import StoreSettings
+from streamlog.storage.tier.cache import RemoteCache
+from streamlog.storage.tier.folder import TierStore
 from streamlog.transactions.transactions import Transactions
 
 DISTINCT_SETTINGS_MAX: Final = 1_000
@@ -76,6 +79,7 @@ class NodeParts:
         identity: NodeIdentity,
         *,
         access_ports: AccessPorts,
+        object_store: ObjectStore | None,
         replication_settings: ReplicationSettings,
         store_settings: StoreSettings,
         boot_id: int,
@@ -92,6 +96,7 @@ class NodeParts:
             ports: The clock, disk, network, randomness and worker.
             identity: The identity of the data directory.
             access_ports: The additional I/O of access control.
+            object_store: The store of tiered topics, if the node has one.
             replication_settings: The settings of the Raft groups.
             store_settings: The settings of the logs on disk.
             boot_id: 64 random bits that change at each start of the process.
@@ -132,8 +137,10 @@ class NodeParts:
                 age_ms = min(age_ms, max(settings.max_compaction_lag_ms, SECOND_MS))
             return segment_settings(settings.segment_bytes, age_ms)
 
+        tier_store = TierStore(object_store, identity.cluster_id, clock, ports.worker)
+        remote = RemoteCache(tier_store, config.remote_cache_bytes)
         resources = SegmentResources.create(
-            ports.disk, clock, open_files_max=config.open_files, worker=ports.worker
+            ports.disk, clock, open_files_max=config.open_files, worker=ports.worker, remote=remote
         )
         store = NodeStore(
             ports.disk,
@@ -189,7 +196,7 @@ class NodeParts:
         access = Access(
             settings, cluster, clock, ports.random, ports.worker, access_ports, on_failure
         )
-        data = DataPlane(settings, ports, clock, cluster, raft, counters, resources.ordered)
+        data = DataPlane(settings, ports, clock, cluster, raft, counters, resources.ordered, remote)
         queues = Queues(settings, ports, clock, cluster, raft, codec, data)
         transactions = Transactions(settings, cluster, raft, codec, clock, data, consumer_groups)
         registry = Registry(settings, cluster, raft, codec, clock, ports.worker)

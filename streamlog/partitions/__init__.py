@@ -9,5 +9,5 @@
 - `offsets` looks up offsets, and `per_partition` runs requests about many partitions.
 - `racks` redirects readers to followers, which learn their leader's position from `watermarks`.
 - `leaders` finds the leader to report to clients, and `leader_calls` calls it.
-- `retention` deletes old segments.
+- `retention` deletes old segments, and `tiering` moves them to the object store.
 """

@@ -25,9 +25,12 @@ from streamlog.partitions.partitions import Partitions
 from streamlog.partitions.racks import Racks
 from streamlog.partitions.record_ids import RecordIds
 from streamlog.partitions.retention import Retention
+from streamlog.partitions.tiering.replica import Shared
+from streamlog.partitions.tiering.service import Tiering
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.handlers import Handlers
 from streamlog.storage.segments.orders import OrderedLogs
+from streamlog.storage.tier.cache import RemoteCache
 
 _LOG = logging.getLogger(__name__)
 
@@ -47,6 +50,7 @@ class DataPlane:
         raft: GroupHost,
         counters: TrafficCounters,
         ordered: OrderedLogs,
+        remote: RemoteCache,
     ) -> None:
         config, view = settings.now, cluster.view
         self._settings, self._cluster, self._clock = settings, cluster, clock
@@ -64,7 +68,10 @@ class DataPlane:
             config.node_id, view, raft, self.partitions, ports.network, log_task_failure
         )
         self.racks = Racks(config.node_id, view, raft, self.leader_calls, self._tasks)
-        self.retention = Retention(cluster, raft, self.partitions, clock)
+        self.remote = remote
+        shared = Shared(remote.store, settings, clock, ports.random)
+        self.tiering = Tiering(shared, view, raft, self.partitions, self._tasks)
+        self.retention = Retention(cluster, raft, self.partitions, clock, self.tiering)
         self.cleaner = Cleaner(settings, view, raft, ordered, clock, ports.random)
         settings.on_change(self._resize_budgets)
 
@@ -84,17 +91,19 @@ class DataPlane:
         return cleaning_status(group, topic.config, self.cleaner, self.retention, now_ms)
 
     def start(self) -> None:
-        """Start retention and the cleaner. The node must know its metadata."""
+        """Start retention, the cleaner and tiering. The node must know its metadata."""
         self._cluster.on_replicas_changed(self.partitions.drop_removed)
         self._tasks.start(
             run_rounds(self.retention.round, lambda: self._settings.now.retention_check_ms),
             "retention",
         )
         self._tasks.start(self.cleaner.run(), "cleaner")
+        self.tiering.start()
 
     async def stop(self) -> None:
         """Stop the background work, and fail the open calls to other nodes."""
         await self._tasks.stop()
+        await self.remote.stop()
         await self.leader_calls.stop()
 
     def _resize_budgets(self, now: NodeConfig) -> None:

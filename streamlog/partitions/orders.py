@@ -3,7 +3,7 @@
 `streamlog/storage/segments/orders` defines the orders. `retention` decides when to give one, and
 `cleaner` carries them out on each replica.
 
-Invariant: once a partition has a history, its start moves by an order before its Raft log's start
+Invariant: once a partition has a history or a tier, its start moves by an order before its Raft log's start
 does. Raft ignores a start below that of a replica's own log, so a replica would otherwise keep
 deleted records in its history.
 """
@@ -13,14 +13,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import cast
+from typing import Final, cast
 
 from replication.errors import LogCorrupt, NotLeader, OffsetOutOfRange
 from replication.group import ReplicatedGroup
 from replication.types import Offset, Position
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.entry_codec import order_draft
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.orders import Erasure, Order
+from streamlog.storage.segments.orders import Erasure, Order, unerased_in_tier
+
+UNERASED_KEYS_MAX: Final = 10_000
+"""The most keys of one partition that may wait to be erased in the object store. Their digests are
+part of the log's state until then."""
 
 
 def has_holes(group: ReplicatedGroup) -> bool:
@@ -28,7 +33,9 @@ def has_holes(group: ReplicatedGroup) -> bool:
     log = cast("GroupLog", group.log)
     table = None if log.needs_install else log.records.transactions
     end = max(log.orders[-1].rewrite_below if log.orders else 0, table.aborted_end if table else 0)
-    return group.creation.offset_at(Position(end)) > start_offset(group)
+    tier = log.orders[-1].tier if log.orders else None
+    holes_end = max(group.creation.offset_at(Position(end)), tier.holes_end if tier else 0)
+    return holes_end > start_offset(group)
 
 
 def start_offset(group: ReplicatedGroup) -> Offset:
@@ -62,7 +69,7 @@ class Orders:
         group, log = self._group, self._log
         offset = group.creation.offset_at(position)
         async with self._lock:
-            if log.records.last_order.rewrite_below:
+            if log.records.last_order.owns_start:
                 await self._order_start(position)
             try:
                 await group.move_log_start(position)
@@ -86,9 +93,19 @@ class Orders:
         `salt` is random. Return the order's position, which `StoredRecords.has_erased` takes.
         """
         erasure = Erasure.of(keys, salt)
-        order = await self.give(
-            lambda last: replace(last, rewrite_below=last.position, erasure=erasure)
-        )
+
+        def plan(last: Order) -> Order:
+            waiting = (each.erasure for each in unerased_in_tier(self._log.orders))
+            count = sum(len(each.digests) for each in waiting if each)
+            if count + len(keys) > UNERASED_KEYS_MAX:
+                why = (
+                    f"{count} keys still wait to be erased in the object store, and the limit is"
+                    f" {UNERASED_KEYS_MAX}; `streamlog doctor` shows whether the store fails"
+                )
+                raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
+            return replace(last, rewrite_below=last.position, erasure=erasure)
+
+        order = await self.give(plan)
         assert order is not None
         return order.position
 
@@ -106,7 +123,7 @@ class Orders:
     async def _give(self, plan: Callable[[Order], Order | None]) -> Order | None:
         group, log = self._group, self._log
         term, last = group.term, log.records.last_order
-        if not last.rewrite_below:
+        if not last.owns_start:
             # So far the Raft log has determined the start. A caller may have left a move behind.
             start = max([group.start, *(start for _, start in log.log_starts)])
             if (offset := group.creation.offset_at(start)) > last.start:

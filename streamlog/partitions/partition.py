@@ -4,7 +4,7 @@
 |---|---|
 | append | `append` checks a batch and has it proposed. Its result is due after the commit. |
 | read | `read_nowait` and `read` return stored batches up to `readable_end`, and for committed readers up to `held_at`. |
-| wait for more | `watch` |
+| wait for more | `watch`, `waits_for_store` |
 | look up | `first_offset`, `last_offset`, `offset_for_timestamp`, `newest_record`, `record_at` |
 | bounds without control entries | `data_start`, `data_end` |
 | remove records | `trim`, `orders` |
@@ -16,7 +16,7 @@ uncommitted entries. Their outcome may reach the client only when everything it 
 committed in the leader's term. So every result, even a refusal, comes with a future to wait for.
 
 This is where the positions of the Raft log become offsets. Batches are returned as they are stored,
-in the log or in its history of cleaned records.
+in the log, in its history of cleaned records, or in the object store.
 A control batch is included only if it takes an offset, and readers skip it. Counts of records include
 only users' records (`Run.records`).
 
@@ -37,6 +37,7 @@ import asyncio
 import heapq
 from asyncio import Future
 from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple, cast
 
 from replication.errors import LeadershipLost, LogCorrupt, NotLeader, OffsetOutOfRange
@@ -64,6 +65,8 @@ from streamlog.storage.validation import TIMESTAMP_MS_MAX
 UNCOMMITTED_BATCHES_PER_PRODUCER = 5
 BARRIER_TIMEOUT_S = 5.0
 """The longest wait for a majority to confirm the leader."""
+LAG_TIMEOUT_S = 1.0
+"""The longest time for which `record_at` waits for the object store."""
 
 
 class Run(NamedTuple):
@@ -269,6 +272,17 @@ class Partition:
             or (bool(log.orders) and log.orders[-1].position >= group.commit_end)
         )
 
+    def waits_for_store(self, offset: Offset) -> bool:
+        """Return whether the batch at a readable offset has yet to come from the object store.
+
+        If so, it is requested, and the watchers are called when they should ask again. A reader asks
+        before it takes anything that other readers need. Raises what `TierReader` raises.
+        """
+        if not self.log.orders:
+            return False
+        records = self.log.records
+        return offset < records.remote_end and not records.remote.is_loaded(offset, self.notify)
+
     def read_nowait(
         self, offset: Offset, max_bytes: int, *, uncommitted: bool = False
     ) -> bytes | None:
@@ -394,10 +408,18 @@ class Partition:
         """Return the offset and timestamp of the first record from `offset` on, or None.
 
         No majority confirms the result, because lag is looked up often and may be slightly stale.
+        If the object store is slow or fails, the result is the offset itself with the tier's latest
+        timestamp, so that lag stays visible.
         Raises OFFSET_NOT_AVAILABLE.
         """
         self._check_established()
         at, end = max(offset, self.start), self.readable_end
+        tier = self.log.orders[-1].tier if self.log.orders else None
+        if tier is not None and at < self.log.records.remote_end:
+            with suppress(TimeoutError, StreamlogError):
+                async with asyncio.timeout(LAG_TIMEOUT_S):
+                    return await self._find(at)
+            return at, max(tier.max_timestamp_ms, 0)
         return await self._find(at) if at < end else None
 
     async def _find(

@@ -131,7 +131,11 @@ class RecordIds:
             await self._load(partition, index)
             while self._is_current(partition, index):
                 await self._round(partition, index)
-        except (ReplicationError, OSError) as error:  # The next id reloads the index.
+        except (
+            ReplicationError,
+            StreamlogError,
+            OSError,
+        ) as error:  # The next id reloads the index.
             if isinstance(error, LogCorrupt | OSError):
                 index.refusal = to_streamlog_error(error)
             await asyncio.sleep(ROUND_MS / 1_000)
@@ -150,11 +154,13 @@ class RecordIds:
         records, end_offset = partition.log.records, partition.creation.offset_at(end)
         records.check_whole()
         async with self._reads:
-            first = await records.find(partition.start, end, index.since_ms)
+            # Records stay out of the object store for as long as their ids count.
+            start = max(partition.start, records.last_order.tier_end)
+            first = await records.find(start, end, index.since_ms)
         at = first[0] if first else end_offset
         while at < end_offset:
             async with self._reads:
-                frames = await records.read(max(at, partition.start), end, READ_BYTES)
+                frames = await records.read_local(max(at, partition.start), end, READ_BYTES)
                 batches, at = await self._worker.run(
                     partial(_stored_ids, frames, end_offset, holder)
                 )

@@ -31,6 +31,7 @@ from streamlog.partitions import transactions
 from streamlog.partitions.cleaning_plan import cleanable_end, next_order, without_aborted
 from streamlog.partitions.orders import start_offset
 from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.tiering.service import Tiering
 from streamlog.storage.group.cleaning import is_due
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.orders import Order
@@ -65,6 +66,8 @@ class Obstacle(StrEnum):
     """The node's metadata may be stale, and with it the topic's settings."""
     CLOCK = "clock"
     """The time is uncertain."""
+    TIER = "tier"
+    """Records are in the object store. Their keys would come back if a tombstone were removed."""
 
 
 class Postponement(NamedTuple):
@@ -78,8 +81,14 @@ class Retention:
     """Applies retention to the partitions that have a replica on this node."""
 
     def __init__(
-        self, cluster: Cluster, host: GroupHost, partitions: Partitions, clock: ClusterClock
+        self,
+        cluster: Cluster,
+        host: GroupHost,
+        partitions: Partitions,
+        clock: ClusterClock,
+        tiering: Tiering,
     ) -> None:
+        self._tiering = tiering
         self._cluster, self._view = cluster, cluster.view
         self._host, self._partitions, self._clock = host, partitions, clock
         self.removed_offsets = 0
@@ -133,6 +142,7 @@ class Retention:
         extents = await log.records.extents(policy, now_ms)
         if not extents or not group.established or config.restore_in_progress:
             return
+        extents = [*self._tiering.extents(group, now_ms), *extents]
         start = min(Position(retained_from(extents, 0, policy, now_ms)), group.commit_end)
         if start > max(group.start, log.start.end) or (
             group.creation.offset_at(start) > start_offset(group)
@@ -183,6 +193,9 @@ class Retention:
         creation, config, term = group.creation, topic.config, group.term
         records = cast("GroupLog", group.log).records
         if is_due(records, last := records.last_order):
+            return
+        if config.compacts and last.tier_end > last.start:
+            self._postpone(group, Obstacle.TIER)
             return
 
         def plan(extents: list[SegmentExtent], held: int | None, base: Order) -> Order | None:

@@ -370,7 +370,7 @@ def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadRes
         )
         for epoch in range(recovery_epoch_of(log.end.term))
     ]
-    size_bytes = 0 if frames else log.size_bytes
+    size_bytes = 0 if frames else log.size_bytes + log.remote_bytes
     return ReadResponse(
         start=partition.start,
         end=end,
@@ -392,7 +392,10 @@ async def _until_readable(partition: Partition, request: ReadRequest) -> bool:
     partition.watch(wake)
     try:
         while partition.leads:
-            if partition.has_more(Offset(request.offset)):
+            offset = Offset(request.offset)
+            if partition.has_more(offset) and not (
+                partition.log.orders and partition.waits_for_store(offset)
+            ):
                 return True
             is_news = request.HasField("known_start") and partition.start > request.known_start
             if is_news and partition.group.established:

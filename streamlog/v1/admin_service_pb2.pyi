@@ -204,7 +204,7 @@ class DescribeReplicasRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., damage_only: bool = ...) -> None: ...
 
 class ReplicaDescription(_message.Message):
-    __slots__ = ("topic", "partition", "role", "start_offset", "end_offset", "committed_end_offset", "size_bytes", "segment_count", "end_term", "lost", "dense_offsets", "has_holes", "cleaning", "transactions")
+    __slots__ = ("topic", "partition", "role", "start_offset", "end_offset", "committed_end_offset", "size_bytes", "segment_count", "end_term", "lost", "dense_offsets", "has_holes", "cleaning", "transactions", "tier")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -219,6 +219,7 @@ class ReplicaDescription(_message.Message):
     HAS_HOLES_FIELD_NUMBER: _ClassVar[int]
     CLEANING_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
+    TIER_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     role: ReplicaRole
@@ -233,7 +234,32 @@ class ReplicaDescription(_message.Message):
     has_holes: bool
     cleaning: ReplicaCleaning
     transactions: ReplicaTransactions
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., role: _Optional[_Union[ReplicaRole, str]] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., segment_count: _Optional[int] = ..., end_term: _Optional[int] = ..., lost: bool = ..., dense_offsets: bool = ..., has_holes: bool = ..., cleaning: _Optional[_Union[ReplicaCleaning, _Mapping]] = ..., transactions: _Optional[_Union[ReplicaTransactions, _Mapping]] = ...) -> None: ...
+    tier: ReplicaTier
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., role: _Optional[_Union[ReplicaRole, str]] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., committed_end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., segment_count: _Optional[int] = ..., end_term: _Optional[int] = ..., lost: bool = ..., dense_offsets: bool = ..., has_holes: bool = ..., cleaning: _Optional[_Union[ReplicaCleaning, _Mapping]] = ..., transactions: _Optional[_Union[ReplicaTransactions, _Mapping]] = ..., tier: _Optional[_Union[ReplicaTier, _Mapping]] = ...) -> None: ...
+
+class ReplicaTier(_message.Message):
+    __slots__ = ("local_start_offset", "remote_end_offset", "remote_bytes", "object_count", "due_bytes", "due_ms", "pending_erasures", "failure", "failing_ms", "slow_request_ms")
+    LOCAL_START_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    REMOTE_END_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    REMOTE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    OBJECT_COUNT_FIELD_NUMBER: _ClassVar[int]
+    DUE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DUE_MS_FIELD_NUMBER: _ClassVar[int]
+    PENDING_ERASURES_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
+    FAILING_MS_FIELD_NUMBER: _ClassVar[int]
+    SLOW_REQUEST_MS_FIELD_NUMBER: _ClassVar[int]
+    local_start_offset: int
+    remote_end_offset: int
+    remote_bytes: int
+    object_count: int
+    due_bytes: int
+    due_ms: int
+    pending_erasures: int
+    failure: str
+    failing_ms: int
+    slow_request_ms: int
+    def __init__(self, local_start_offset: _Optional[int] = ..., remote_end_offset: _Optional[int] = ..., remote_bytes: _Optional[int] = ..., object_count: _Optional[int] = ..., due_bytes: _Optional[int] = ..., due_ms: _Optional[int] = ..., pending_erasures: _Optional[int] = ..., failure: _Optional[str] = ..., failing_ms: _Optional[int] = ..., slow_request_ms: _Optional[int] = ...) -> None: ...
 
 class ReplicaTransactions(_message.Message):
     __slots__ = ("open_count", "oldest_id", "oldest_offset", "oldest_open_ms", "aborted_count", "aborted_limit")

@@ -428,16 +428,18 @@ class DescribeErasureRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., orders: _Optional[_Iterable[_Union[ErasureOrdered, _Mapping]]] = ..., finish: bool = ...) -> None: ...
 
 class ReplicaErasure(_message.Message):
-    __slots__ = ("partition", "state", "before_offset", "waits_for_transaction")
+    __slots__ = ("partition", "state", "before_offset", "waits_for_transaction", "waits_for_store")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     BEFORE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FOR_STORE_FIELD_NUMBER: _ClassVar[int]
     partition: int
     state: ErasureState
     before_offset: int
     waits_for_transaction: bool
-    def __init__(self, partition: _Optional[int] = ..., state: _Optional[_Union[ErasureState, str]] = ..., before_offset: _Optional[int] = ..., waits_for_transaction: bool = ...) -> None: ...
+    waits_for_store: bool
+    def __init__(self, partition: _Optional[int] = ..., state: _Optional[_Union[ErasureState, str]] = ..., before_offset: _Optional[int] = ..., waits_for_transaction: bool = ..., waits_for_store: bool = ...) -> None: ...
 
 class DescribeErasureResponse(_message.Message):
     __slots__ = ("node_id", "replicas", "journal_purged", "journal_waiting_for", "deleting_replicas", "unknown_directories", "disk_full", "known_node_ids")

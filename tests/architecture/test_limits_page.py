@@ -25,6 +25,8 @@ from streamlog.model.access import tokens
 from streamlog.model.settings import address, node, queue, topic
 from streamlog.partitions import cleaner, cleaning_plan, record_ids
 from streamlog.partitions import transactions as partition_transactions
+from streamlog.partitions.orders import UNERASED_KEYS_MAX
+from streamlog.partitions.tiering.change import OBJECTS_MAX
 from streamlog.protocols.kafka import connection as kafka_connection
 from streamlog.protocols.kafka import service as kafka_service
 from streamlog.protocols.native import access as access_service
@@ -44,6 +46,7 @@ from streamlog.schemas.protobuf import grammar, linking
 from streamlog.schemas.protobuf import tokens as proto_tokens
 from streamlog.storage.group import cleaning
 from streamlog.storage.segments import log_state
+from streamlog.storage.tier.cache import LOADS_MAX
 from streamlog.tools.outbox import table
 from streamlog.tools.record_formats import input_lines
 from streamlog.transactions import machine as transaction_machine
@@ -117,6 +120,9 @@ CONSTANTS = {
     "Scheduled messages per coordinator": decisions.PENDING_MAX,
     "Size of the scheduled messages": decisions.PENDING_BYTES_MAX,
     "Messages sent or cancelled": decisions.ENDED_MAX,
+    "Objects per partition": OBJECTS_MAX,
+    "Blocks that a node reads": LOADS_MAX,
+    "Keys per partition that wait": UNERASED_KEYS_MAX,
     "Files of cleaned records": cleaning.FILES_MAX,
     "Time that a replica has": cleaning_plan.GRACE_MS_MAX,
     "Time that a leader keeps": cleaner.FOLLOWER_WAIT_MS,

@@ -13,6 +13,7 @@ from jepsen_like.sim.options import (
     COMPACTION_FROM,
     QUEUES_FROM,
     SPARSE_FROM,
+    TIERED_FROM,
     TRANSACTIONS_FROM,
     draw_options,
 )
@@ -150,6 +151,20 @@ def test_no_seed_breaks_a_promise_without_a_full_mesh(seed: int) -> None:
 @pytest.mark.parametrize(
     "seed",
     [
+        pytest.param(TIERED_FROM + n, marks=() if n < 4 else pytest.mark.exhaustive)
+        for n in range(100)
+    ],
+)
+def test_no_seed_breaks_a_promise_of_tiered_storage(seed: int) -> None:
+    """See `jepsen_like.sim.checks.tiers`."""
+    outcome = simulate(seed)
+    assert not outcome.violations, failure(outcome, SHRINK_S)
+    assert outcome.counts["objects written"]
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
         1,
         75,
         89,
@@ -157,6 +172,7 @@ def test_no_seed_breaks_a_promise_without_a_full_mesh(seed: int) -> None:
         pytest.param(QUEUES_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(COMPACTION_FROM + 2, marks=pytest.mark.exhaustive),
         pytest.param(TRANSACTIONS_FROM + 9, marks=pytest.mark.exhaustive),
+        pytest.param(TIERED_FROM, marks=pytest.mark.exhaustive),
     ],
 )
 def test_a_seed_replays_bit_for_bit(seed: int) -> None:

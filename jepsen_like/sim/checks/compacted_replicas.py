@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, cast
 
 from jepsen_like.sim.checks.compaction import Erased, Evidence, Read, Stored
@@ -79,6 +79,8 @@ class CompactedReplicas:
         self.sent_s: dict[bytes, float] = {}
         """When each record was sent, by the name in its header."""
         self.keys_to_erase: dict[bytes, None] = {}
+        self.on_erased: Callable[[int, int, bytes, int], None] = lambda *_: None
+        """Called with the topic id, partition, key and end offset of each completed erasure."""
         self.inside_batches: dict[int, set[int]] = defaultdict(set)
         """The offsets that are not the first of their batch, by partition."""
         self._scheduler, self._cluster, self._counts = scheduler, cluster, counts
@@ -182,6 +184,7 @@ class CompactedReplicas:
         for index, at in enumerate(self._erasure_positions[number]):
             if at == position:
                 erasures[index] = erasures[index]._replace(done_s=self._scheduler.now)
+                self.on_erased(self.topic_id, number, *erasures[index][:2])
 
     def unfinished(self, number: int) -> str | None:
         """Describe the cleaning that a partition still waits for, or return None."""
@@ -227,7 +230,7 @@ class CompactedReplicas:
         while offset < end:
             frames = await partition.read(offset, READ_BYTES_MAX)
             for at, header in iterate_frames(frames):
-                records += (each for each in _records(header, frames, at) if each.offset >= start)
+                records += (each for each in _records(header, frames, at) if each.offset >= offset)
                 offset = Offset(header.end_offset)
         name = f"node {node.node_id}"
         return Read(name, began_s, self._scheduler.now, start, end, tuple(records))

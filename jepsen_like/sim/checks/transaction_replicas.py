@@ -133,7 +133,9 @@ class TransactionReplicas:
                     records += (
                         (header.base_offset + each.offset_delta, name_of(each.value))
                         for each in records_of(header, header.payload(frames, at))
+                        if header.base_offset + each.offset_delta >= offset
                     )
                 offset = Offset(header.end_offset)
-        kept = tuple(each for each in records if each[0] >= start)
-        return Read(f"node {node.node_id}", self._scheduler.now, place, start, offset, kept)
+        return Read(
+            f"node {node.node_id}", self._scheduler.now, place, start, offset, tuple(records)
+        )

@@ -41,7 +41,7 @@ BURSTS_PER_RECORD: Final = 4
 LONG_MS: Final = 7 * 86_400_000
 OBSERVE_EVERY_S: Final = 0.05
 MERGE: Final = "delete"
-"""The policy under which `merge.batches`, which is always on, takes effect."""
+"""The policy under which `merge.batches`, which is usually on, takes effect."""
 POLICIES: Final = (
     *3 * [("compact",)],
     ("compact,delete",),
@@ -50,6 +50,8 @@ POLICIES: Final = (
     ("compact", MERGE, "compact,delete"),
 )
 """The policies between which a seed's operator switches. The topic begins with the first."""
+TIERED_POLICIES: Final = (*3 * [(MERGE,)], (MERGE, MERGE, "compact"), ("compact", MERGE, MERGE))
+"""The same if there is an object store. The topic is tiered whenever it is not compacted."""
 
 
 def short_waits() -> AbstractContextManager[object]:
@@ -81,7 +83,7 @@ class CompactionClients:
         self._receipts: list[str] = []
         self._is_calm = False
         self._keys, self._tombstones = rng.choice([4, 30, 150]), rng.choice([0.05, 0.3])
-        self._policies = rng.choice(POLICIES)
+        self._policies = rng.choice(TIERED_POLICIES if self._options.tiered else POLICIES)
         self._max_lag_ms = rng.choice([1_500, 1_500, LONG_MS])
         self._policy = Policy(
             retention_s=rng.choice([3, 6]),
@@ -226,13 +228,15 @@ class CompactionClients:
             deletes_from_s=min(old.deletes_from_s, now_s if "delete" in policy else inf),
         )
         self._workload.trace.add("operator", f"requests the policy {policy}")
-        return {"cleanup.policy": policy}
+        if tiered := dict(self._options.tiered):
+            tiered["remote.storage.enable"] = str(policy == MERGE).lower()
+        return {"cleanup.policy": policy, **tiered}
 
     async def _create(self) -> None:
         options, policy = self._options, self._policy
         settings = {
             **self._requesting(self._policies[0]),
-            "merge.batches": "true",
+            "merge.batches": self._rng.choice(["true", "false"]) if options.tiered else "true",
             "segment.bytes": 16 << 10,
             "retention.ms": round(1_000 * policy.retention_s),
             "delete.retention.ms": round(1_000 * policy.delete_retention_s),
@@ -312,10 +316,10 @@ class CompactionClients:
                     return  # A retired node keeps its files.
 
     async def _calm_settings(self) -> None:
-        """End retention, and have everything compacted unless the topic only merges."""
+        """End retention, and have everything compacted unless the topic only merges or is tiered."""
         await self._operating
         config = {"retention.ms": str(LONG_MS)}
-        if self._policies != (MERGE,):
+        if self._policies != (MERGE,) and not self._options.tiered:
             config |= {**self._requesting("compact"), "max.compaction.lag.ms": "1500"}
             has_wrong_time = self._policy.clocks_jump or "wrong clock" in self._options.faults
             for number in range(self._options.partitions):

@@ -164,7 +164,9 @@ class TransactionClients:
     async def _create(self) -> None:
         options = self._options
         plain = {"segment.bytes": str(16 << 10), "message.timestamp.type": options.timestamps}
+        plain |= dict(options.tiered)
         compacted = {
+            **({"remote.storage.enable": "false"} if options.tiered else {}),
             "cleanup.policy": "compact",
             "max.compaction.lag.ms": "1000",
             "min.cleanable.dirty.ratio": "0.01",

@@ -141,7 +141,7 @@ class Workload:
 
     async def _create_topic(self, client: Client) -> None:
         options = self.options
-        config = {"message.timestamp.type": options.timestamps}
+        config = {"message.timestamp.type": options.timestamps, **dict(options.tiered)}
         if options.segment_bytes:
             config["segment.bytes"] = str(options.segment_bytes)
         if options.retention_bytes:

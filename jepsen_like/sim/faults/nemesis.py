@@ -11,6 +11,7 @@
 | consumer groups | `group_faults` |
 | absent replicas of a compacted topic | `compaction_faults` |
 | leaders that lose a transaction's entries | `transaction_faults` |
+| the object store | `store_faults` |
 
 A *strike* is one occurrence of a fault. Each fault is a function that strikes and returns a
 function that heals it. Strikes overlap freely. At the end, all are healed and the nodes are
@@ -44,6 +45,7 @@ from jepsen_like.sim.faults.network_faults import NetworkFaults
 from jepsen_like.sim.faults.old_copies import OldCopies
 from jepsen_like.sim.faults.process_faults import ProcessFaults
 from jepsen_like.sim.faults.rot import Rot
+from jepsen_like.sim.faults.store_faults import store_faults
 from jepsen_like.sim.faults.transaction_faults import TransactionFaults
 from jepsen_like.sim.options import COUNTED_LATER, STRUCK, SimOptions
 from jepsen_like.sim.ports.fabric import Fabric
@@ -95,6 +97,7 @@ class Nemesis:
             **self.rot.faults(),
             **OldCopies(cluster, invariants, self.rot.node, trace).faults(),
             **self.membership.faults(),
+            **(store_faults(cluster.store) if cluster.store else {}),
             **(groups(self._fired) if groups is not None else {}),
             **(self._compaction.faults() if self._compaction else {}),
         }

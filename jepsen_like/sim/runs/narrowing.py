@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from jepsen_like.sim.options import COMPACTION_FAULTS, FAULTS, TRANSACTION_FAULT, SimOptions
+from jepsen_like.sim.ports.object_store import STORE_FAULTS
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +85,10 @@ def hyphened(fault: str) -> str:
 
 def faults_named(text: str) -> tuple[str, ...]:
     """Parse a comma-separated list of faults. Raises ValueError for an unknown name."""
-    by_name = {hyphened(fault): fault for fault in (*FAULTS, *COMPACTION_FAULTS, TRANSACTION_FAULT)}
+    by_name = {
+        hyphened(fault): fault
+        for fault in (*FAULTS, *COMPACTION_FAULTS, TRANSACTION_FAULT, *STORE_FAULTS)
+    }
     names = [name for name in text.split(",") if name]
     unknown = [name for name in names if name not in by_name]
     if unknown:

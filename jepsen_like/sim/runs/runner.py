@@ -30,6 +30,7 @@ from jepsen_like.sim.options import (
     GROUP_FAULTS,
     QUEUES_FROM,
     RANGES,
+    TIERED_COUNTED,
     TRANSACTIONS_COUNTED,
     SimOptions,
     draw_options,
@@ -135,12 +136,14 @@ class Totals:
     """Whether a seed without a queue has run. Only such seeds have consumer groups."""
     compaction_seeds: int = 0
     transaction_seeds: int = 0
+    tiered_seeds: int = 0
 
     def add(self, summary: Summary) -> None:
         """Add the result of one seed."""
         self.may_have_groups |= summary.seed < QUEUES_FROM
         self.compaction_seeds += summary.seed in RANGES["compaction"]
         self.transaction_seeds += summary.seed in RANGES["transactions"]
+        self.tiered_seeds += summary.seed in RANGES["tiered"]
         self.seeds += 1
         self.strikes.update(summary.strikes)
         self.counts.update(summary.counts)
@@ -161,6 +164,8 @@ class Totals:
             never += never_struck(self.strikes, COMPACTION_COUNTED)
         if self.transaction_seeds >= COVERAGE_SEEDS:
             never += never_struck(self.strikes, TRANSACTIONS_COUNTED)
+        if self.tiered_seeds >= COVERAGE_SEEDS:
+            never += never_struck(self.strikes, TIERED_COUNTED)
         return [name for name in never if name not in impossible]
 
     @property
@@ -177,6 +182,8 @@ class Totals:
             lines.append(f"compaction: {struck_shown(self.strikes, COMPACTION_COUNTED)}")
         if self.transaction_seeds:
             lines.append(f"transactions: {struck_shown(self.strikes, TRANSACTIONS_COUNTED)}")
+        if self.tiered_seeds:
+            lines.append(f"tiered: {struck_shown(self.strikes, TIERED_COUNTED)}")
         if self.never_struck:
             lines.append(f"NEVER TRIED: {', '.join(self.never_struck)}")
         return "\n".join(lines)

@@ -20,6 +20,7 @@ _ORDER_WORDS: Final = {
     "required_below": "serve readers only once compacted below {}",
     "tombstones_below": "remove tombstones below {}",
     "erased_keys": "erase keys: {}",
+    "in_store_below": "the object store has the records below {}",
 }
 
 
@@ -84,7 +85,9 @@ def _text(line: dict[str, Any]) -> str:
             text += ", number {serial} of {transactional_id}"
         return f"{head}\n    transaction: {printable(text.format_map(event))}"
     if order is not None:
-        steps = (words.format(order[name]) for name, words in _ORDER_WORDS.items() if order[name])
+        steps = (
+            words.format(order[name]) for name, words in _ORDER_WORDS.items() if order.get(name)
+        )
         return f"{head}\n    order: {', '.join(steps)}"
     if values is None:
         return head

@@ -31,7 +31,7 @@ from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS
 from streamlog.model.text import records_text
 from streamlog.tools.doctor.cleaning import holders_of, is_held, remarks, state_of
-from streamlog.tools.doctor.replicas import by_partition, counts_records, in_sync
+from streamlog.tools.doctor.replicas import by_partition, counts_records, in_sync, remote_size_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ReplicaDescription, TopicDescription
@@ -84,7 +84,8 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     upper bounds.
 
     For a topic that is compacted or otherwise cleaned, a further table shows how far each replica
-    is, and what delays it.
+    is, and what delays it. For a tiered topic, a table shows what is in the object store. All other
+    sizes count only the nodes' disks.
     """
     from streamlog.client import PermissionDenied
 
@@ -130,6 +131,7 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
         parts[-1] += _HOLES if "compact" in policy else _REWRITTEN
     queues = await answer_of(admin.list_queues()) if is_held(stored) else None
     parts += _cleaning_text(stored, holders_of(topic, queues or ()))
+    parts += _tier_text(stored)
     parts.append(table(settings, ["setting", "value", "from"]))
     if policy == "compact":
         parts.append(NO_RETENTION)
@@ -151,6 +153,11 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
                 | asdict(r.cleaning)
                 for r in stored
                 if r.cleaning
+            ],
+            "tiers": [
+                {"partition": r.partition, "node": r.node_id} | asdict(r.tier)
+                for r in stored
+                if r.tier
             ],
             "settings": settings,
             **holds_field(holds),
@@ -194,6 +201,30 @@ def _cleaning_text(replicas: list[ReplicaDescription], holders: list[str]) -> li
         if (found := remarks(cleaning, holders))
     ]
     return ["\n".join([table(rows), *lines])] if rows else []
+
+
+def _tier_text(replicas: list[ReplicaDescription]) -> list[str]:
+    """Return the table of the tiered replicas with their failures, or nothing if there are none."""
+    tiered = [(each, each.tier) for each in replicas if each.tier]
+    rows = [
+        {
+            "partition": replica.partition,
+            "node": replica.node_id,
+            "on_disk_from": tier.local_start_offset,
+            "in_store_below": tier.remote_end_offset,
+            "objects": tier.object_count,
+            "in_store_bytes": tier.remote_bytes,
+            "to_upload_bytes": tier.due_bytes or None,
+        }
+        for replica, tier in tiered
+    ]
+    total = (
+        f"{size_text(remote_size_of(replicas) or 0)} in the object store, shared by all replicas"
+    )
+    failures = [
+        f"partition {r.partition}, node {r.node_id}: {t.failure}" for r, t in tiered if t.failure
+    ]
+    return ["\n".join([table(rows), total, *failures])] if rows else []
 
 
 def _setting_rows(topic: TopicDescription) -> list[dict[str, Any]]:

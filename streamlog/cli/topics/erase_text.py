@@ -145,6 +145,11 @@ def _next_steps(report: ErasureReport) -> list[str]:
             "The erasure waits for the transactions that were open when it was ordered. Let them"
             " end, or find them with 'streamlog transaction list' and abort them."
         )
+    if "remote" in states:
+        steps.append(
+            "The leaders are reading and rewriting the topic's records in the object store. Run"
+            " 'streamlog doctor' to see whether the store is failing."
+        )
     if "damaged" in states:
         steps.append("Run 'streamlog doctor' if a damaged replica is not replaced soon.")
     if "recovered" in states:

@@ -249,6 +249,38 @@ class NodeDescription:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicaTier:
+    """A partition's records in the object store, as one replica knows them.
+
+    All replicas of the partition share these objects.
+
+    Attributes:
+        local_start_offset: The first offset that the replica reads from its own disk.
+        remote_end_offset: The offset below which the store has all retained records.
+        remote_bytes: The total size of the objects.
+        object_count: The number of objects.
+        due_bytes: The size of the segments that wait to be uploaded. Only the leader has any.
+        due_ms: For how long some segments have been waiting, or 0.
+        pending_erasures: The number of erasures that are not carried out in the objects yet.
+        failure: Why the replica cannot use the store, or "" if it can.
+        failing_ms: For how long it has been failing, or 0.
+        slow_request_ms: How long a request of the node to the store has taken, if one has taken ten
+            seconds or more within the last minute. Otherwise it is 0.
+    """
+
+    local_start_offset: int
+    remote_end_offset: int
+    remote_bytes: int
+    object_count: int
+    due_bytes: int
+    due_ms: int
+    pending_erasures: int
+    failure: str
+    failing_ms: int
+    slow_request_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaCleaning:
     """How far a node's cleaner has come with one replica.
 
@@ -267,7 +299,8 @@ class ReplicaCleaning:
         refuses_readers: Whether the replica refuses readers of its older records until it has
             compacted further.
         postponed_by: Why the leader orders no cleaning: "queue" if a queue with `hold.retention`
-            still needs the records, "coordinator" if a coordinator of queues does not answer,
+            still needs the records, "tier" if the partition still has records in the object store,
+            "coordinator" if a coordinator of queues does not answer,
             "metadata" if the node's metadata may be stale, or "clock" if the time is uncertain. It
             is "" otherwise, and on followers.
         postponed_ms: How long the leader has been unable to give an order, or 0.
@@ -335,6 +368,8 @@ class ReplicaDescription:
         cleaning: How far it is cleaned. It is None unless the topic is compacted, merges its
             batches or has been cleaned before, and while the replica is lost.
         transactions: Its transactions. It is None if it has never had one, and while it is lost.
+        tier: The partition's records in the object store, which `size_bytes` does not include. It
+            is None unless the topic is tiered or still has records there.
     """
 
     node_id: int
@@ -352,6 +387,7 @@ class ReplicaDescription:
     has_holes: bool = False
     cleaning: ReplicaCleaning | None = None
     transactions: ReplicaTransactions | None = None
+    tier: ReplicaTier | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -816,6 +852,7 @@ class Admin(
                 node_id=answer.node_id,
                 role=_ROLES.get(replica.role, "unknown"),
                 segments=replica.segment_count,
+                tier=view(ReplicaTier, replica.tier) if replica.HasField("tier") else None,
                 cleaning=view(ReplicaCleaning, replica.cleaning)
                 if replica.HasField("cleaning")
                 else None,

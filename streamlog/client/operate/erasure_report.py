@@ -29,6 +29,7 @@ NOT_COVERED: Final = (
     "Backups, file system snapshots, exports and other clusters.",
     "Whatever consumers have already received, including their tables and databases.",
     "Disk blocks that the file system has freed but not overwritten, swap, and process memory.",
+    "Deleted objects that an object store keeps, for example because its bucket has versioning.",
     "The disks of nodes that were removed from the cluster.",
     (
         "A one-way fingerprint of each key (salted SHA-256), which stays in the nodes' files. It"
@@ -58,7 +59,8 @@ class ReplicaErasure:
             "missing" and "damaged" pass by themselves. "away" means that the node did not answer.
             "recovered" means that a forced recovery may have lost the order, so the keys must be
             erased again. "waiting" means that a transaction is still open that began before the
-            erasure was ordered.
+            erasure was ordered. "remote" means that its files are done, but that the object store
+            may still have the records.
         before_offset: The offset below which the keys are erased in this partition, or None if no
             replica of it has answered.
     """
@@ -174,7 +176,7 @@ def _replicas(
     offsets: dict[int, int] = {}
     for node_id, answer in answers.items():
         for replica in () if isinstance(answer, str) else answer.replicas:
-            state = _STATES.get(replica.state, "unknown")
+            state = "remote" if replica.waits_for_store else _STATES.get(replica.state, "unknown")
             states[replica.partition, node_id] = (
                 "waiting" if replica.waits_for_transaction else state
             )

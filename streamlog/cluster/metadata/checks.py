@@ -5,13 +5,21 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from streamlog.model.cluster_version import COMPACTION, RESTORE, SCHEMA_VALIDATION, version_needed
+from streamlog.model.cluster_version import (
+    COMPACTION,
+    RESTORE,
+    SCHEMA_VALIDATION,
+    TIERED_STORAGE,
+    version_needed,
+)
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.kafka_topic import (
     CLEANER_SETTINGS,
     DECLARED,
+    DERIVED_SETTINGS,
+    TIER_SETTINGS,
     check_declaration,
-    cleaner_overrides,
+    derived_overrides,
     is_declaration,
 )
 from streamlog.model.settings.setting import readable, unknown_key
@@ -20,6 +28,7 @@ from streamlog.model.settings.topic import (
     MAX_LAG,
     MIN_LAG,
     POLICY,
+    REMOTE_STORAGE,
     RESTORE_ID,
     RESTORE_IN_PROGRESS,
     TOPIC_SETTINGS,
@@ -42,6 +51,7 @@ RACK_CHARACTERS_MAX = 255
 _NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 _VERSIONS_NEEDED = {
     POLICY: COMPACTION,
+    REMOTE_STORAGE: TIERED_STORAGE,
     "merge.batches": COMPACTION,
     KEY_VALIDATION: SCHEMA_VALIDATION,
     VALUE_VALIDATION: SCHEMA_VALIDATION,
@@ -124,7 +134,7 @@ def changed_overrides(
     merged = {key: value for key, value in before if key not in unset}
     merged.update(set_)
     changed = {*set_, *unset}
-    for name in CLEANER_SETTINGS:
+    for name in DERIVED_SETTINGS:
         # The latest change wins, whether a Kafka client or a native one made it.
         if name in changed and DECLARED + name not in changed:
             merged.pop(DECLARED + name, None)
@@ -132,14 +142,35 @@ def changed_overrides(
             merged.pop(name, None)
     if cluster_version >= COMPACTION:
         # Declarations from before this version take effect here, so no later than compaction does.
-        merged |= cleaner_overrides(merged)
+        merged |= derived_overrides(merged, CLEANER_SETTINGS)
+    tiering = TIER_SETTINGS if cluster_version >= TIERED_STORAGE else [REMOTE_STORAGE]
+    merged |= derived_overrides(merged, tiering)
     config = TopicConfig.from_stored(merged)
     if config.compacts or {MIN_LAG, MAX_LAG} & {key.removeprefix(DECLARED) for key in changed}:
         TopicConfig.from_overrides({key: merged[key] for key in merged.keys() & {MIN_LAG, MAX_LAG}})
     _check_version(config, cluster_version)
+    if config.remote_storage_enable and config.compacts:
+        why = (
+            f"a topic cannot have both {REMOTE_STORAGE}=true and {POLICY}={config.cleanup_policy},"
+            f" because records in the object store are not compacted; use {POLICY}=delete"
+        )
+        raise StreamlogError(Reason.INVALID_CONFIG, why, {"key": REMOTE_STORAGE, "value": "true"})
     kept = {key: value for key, value in merged.items() if key not in TOPIC_SETTINGS}
     kept.update(config.overrides())
     return tuple(sorted(kept.items())), config
+
+
+def check_without_store(overrides: Mapping[str, str], node_id: int) -> None:
+    """Raise INVALID_CONFIG if a request to a node without an object store makes a topic tiered."""
+    for key in (REMOTE_STORAGE, DECLARED + REMOTE_STORAGE):
+        if key in overrides and TOPIC_SETTINGS[REMOTE_STORAGE].parse(overrides[key]):
+            why = (
+                f"{REMOTE_STORAGE}=true needs an object store, and node {node_id} has none; set"
+                " remote.storage.location on every node first"
+            )
+            raise StreamlogError(
+                Reason.INVALID_CONFIG, why, {"key": REMOTE_STORAGE, "value": "true"}
+            )
 
 
 def _check_version(config: TopicConfig, cluster_version: int) -> None:

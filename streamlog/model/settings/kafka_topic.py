@@ -4,14 +4,14 @@ Each of Kafka's settings is of one of three kinds:
 
 - It has a native counterpart, and is translated.
 - It tunes a mechanism that does not exist here, and has no effect.
-- It asks for behaviour that a topic cannot have, such as tiered storage, and is refused.
+- It asks for behaviour that a topic cannot have, such as unclean elections, and is refused.
 
 A topic also stores each accepted value as it was declared, under the key `kafka.NAME`. DescribeConfigs
 reports that value, so tools that compare a topic with its declaration find no drift (ADR 45).
 
-The cleaner's four settings are a special case, because earlier releases accepted them without
-effect. They travel only as declarations, which every metadata leader accepts, and the leader
-derives the native settings with `cleaner_overrides`.
+The settings of the cleaner and of tiered storage are a special case, because earlier releases
+accepted them without effect. They travel only as declarations, which every metadata leader accepts, and the leader
+derives the native settings with `derived_overrides`.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from streamlog.model.settings.topic import (
     MAX_LAG,
     MIN_LAG,
     POLICY,
+    REMOTE_STORAGE,
     RESTORE_SETTINGS,
     TOPIC_SETTINGS,
     UNLIMITED,
@@ -91,10 +92,17 @@ CLEANER_SETTINGS: Final[Mapping[str, Setting[Any]]] = {
     MIN_LAG: IntegerSetting(0, 0, _LONG_MAX),
 }
 """The settings that tune compaction, with Kafka's ranges. Their native keys equal Kafka's names."""
+TIER_SETTINGS: Final[Mapping[str, Setting[Any]]] = {
+    "local.retention.bytes": IntegerSetting(-2, -2, _LONG_MAX),
+    "local.retention.ms": IntegerSetting(-2, -2, _LONG_MAX),
+    REMOTE_STORAGE: BooleanSetting(False),
+}
+"""The same for tiered storage."""
+DERIVED_SETTINGS: Final = {**CLEANER_SETTINGS, **TIER_SETTINGS}
 KEYS: Final = {
     _RENAMED.get(key, key): key
     for key in TOPIC_SETTINGS
-    if key not in _NATIVE_ONLY and key not in CLEANER_SETTINGS
+    if key not in _NATIVE_ONLY and key not in DERIVED_SETTINGS
 }
 """The native keys of the other settings that have one, by Kafka's names."""
 _WORDS: Final = {"create": "CreateTime", "append": "LogAppendTime", "none": "uncompressed"}
@@ -121,15 +129,12 @@ _WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
     "follower.replication.throttled.replicas": _REPLICAS,
     "index.interval.bytes": IntegerSetting(4_096, 0, _INT_MAX),
     "leader.replication.throttled.replicas": _REPLICAS,
-    "local.retention.bytes": IntegerSetting(-2, -2, _LONG_MAX),
-    "local.retention.ms": IntegerSetting(-2, -2, _LONG_MAX),
     "message.downconversion.enable": BooleanSetting(True),
     "message.format.version": _PatternSetting("3.0-IV1", r"\d[-.\w]{2,30}", "a Kafka version"),
     _MIN_IN_SYNC: IntegerSetting(1, 1, _INT_MAX),
     "preallocate": BooleanSetting(False),
     "remote.log.copy.disable": BooleanSetting(False),
     "remote.log.delete.on.disable": BooleanSetting(False),
-    "remote.storage.enable": BooleanSetting(False),
     "segment.index.bytes": IntegerSetting(10_485_760, 4, _INT_MAX),
     "segment.jitter.ms": IntegerSetting(0, 0, _LONG_MAX),
     "unclean.leader.election.enable": BooleanSetting(False),
@@ -138,7 +143,6 @@ _WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
 ranges.
 """
 _NEVER_TRUE: Final = {
-    "remote.storage.enable": "tiered storage is not supported, so all records stay on the nodes' disks",
     "unclean.leader.election.enable": (
         "it is not supported, because a replica that lacks acknowledged records is never elected"
     ),
@@ -147,7 +151,7 @@ _ALWAYS_MET: Final = (_MIN_IN_SYNC, "flush.messages", "flush.ms")
 """Every accepted value of these holds, because a majority fsyncs each write."""
 _REMOVED_IN_KAFKA_4: Final = ("message.downconversion.enable", "message.format.version")
 """These are reported only if they were declared, because a tool could not copy them to Kafka 4."""
-NAMES: Final = (*KEYS, *CLEANER_SETTINGS, *_WITHOUT_EFFECT, _DIFFERENCE)
+NAMES: Final = (*KEYS, *DERIVED_SETTINGS, *_WITHOUT_EFFECT, _DIFFERENCE)
 
 
 def keys_of(name: str) -> tuple[str, ...]:
@@ -181,10 +185,10 @@ def declarations(values: Mapping[str, str | None]) -> dict[str, str]:
     return {DECLARED + name: _parsed(name, text)[0] for name, text in values.items()}
 
 
-def cleaner_overrides(overrides: Mapping[str, str]) -> dict[str, str]:
-    """Return the native overrides for the cleaner's settings that are declared in `overrides`."""
+def derived_overrides(overrides: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
+    """Return the native overrides for those of the named settings that are declared in `overrides`."""
     native = {}
-    for name in CLEANER_SETTINGS:
+    for name in names:
         if (text := overrides.get(DECLARED + name)) is not None:
             setting = TOPIC_SETTINGS[name]
             if isinstance(setting, IntegerSetting) and int(text) > setting.maximum:
@@ -218,10 +222,14 @@ def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
         name: _default_of(name) for name in _WITHOUT_EFFECT if name not in _REMOVED_IN_KAFKA_4
     }
     values[_MIN_IN_SYNC] = str(replication_factor // 2 + 1)
-    for name in (*KEYS, *CLEANER_SETTINGS):
+    for name in (*KEYS, *DERIVED_SETTINGS):
         text = config.value_text(KEYS.get(name, name))
         is_endless = name.endswith((".max.ms", MAX_LAG)) and text == str(UNLIMITED)
         values[name] = str(_LONG_MAX) if is_endless else _WORDS.get(text, text)
+    if not config.remote_storage_enable:  # The local limits are not in force.
+        values |= {name: each.format(each.default) for name, each in TIER_SETTINGS.items()}
+    for name in TIER_SETTINGS:  # Kafka refuses -1 unless the whole retention is unlimited too.
+        values[name] = "-2" if values[name] == str(UNLIMITED) else values[name]
     return dict(sorted(values.items()))
 
 
@@ -255,7 +263,7 @@ def _parsed(name: str, given: str | None) -> tuple[str, str]:
     if given is None:
         raise refusal(name, "null", "give a value, or leave the setting out")
     text = given.strip()
-    known = TOPIC_SETTINGS[keys[0]] if keys else CLEANER_SETTINGS.get(name) or _WITHOUT_EFFECT[name]
+    known = TOPIC_SETTINGS[keys[0]] if keys else DERIVED_SETTINGS.get(name) or _WITHOUT_EFFECT[name]
     setting = replace(known, key=name)
     if not keys:
         if (value := setting.parse(text)) is True and name in _NEVER_TRUE:

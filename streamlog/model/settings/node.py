@@ -508,6 +508,18 @@ class NodeConfig:
         " partition. The memory is in use only during a pass.",
         live=True,
     )
+    remote_storage_location: str = setting(
+        TextSetting(""),
+        "The object store for topics with remote.storage.enable. It is s3://BUCKET/PREFIX, or the"
+        " absolute path of a folder that all nodes share. Give every node the same store. The"
+        " credentials and the endpoint of S3 come from the AWS_* environment variables.",
+    )
+    remote_cache_bytes: int = setting(
+        IntegerSetting(96 * MIB, 64 * MIB, 16 * GIB),
+        "The most memory for data that was read from the object store. It is in use only while"
+        " somebody reads such data. Raise it if more than about 20 partitions of this node are read"
+        " from the store at once.",
+    )
     scrub_interval_ms: int = setting(
         IntegerSetting(86_400_000, 0, 31_536_000_000),
         "The time between rounds of scrubbing. In each round the node reads all its logs,"

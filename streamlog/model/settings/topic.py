@@ -36,6 +36,7 @@ RESTORE_ID: Final = "restore.id"
 RESTORE_IN_PROGRESS: Final = "restore.in.progress"
 RESTORE_SETTINGS: Final = (RESTORE_ID, RESTORE_IN_PROGRESS)
 """These hold the state of a restore, so tools that copy or declare settings leave them out."""
+REMOTE_STORAGE: Final = "remote.storage.enable"
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +52,14 @@ class _PolicySetting(ChoiceSetting):
         if policy not in self.choices:
             raise refusal(self.key, text, self.allowed)
         return policy
+
+
+@dataclass(frozen=True, slots=True)
+class _LocalLimitSetting(IntegerSetting):
+    """A limit of the local retention. Kafka's -2 means "the whole retention", which is no limit."""
+
+    def parse(self, text: str) -> int:
+        return UNLIMITED if text == "-2" else IntegerSetting.parse(self, text)
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,6 +182,22 @@ class TopicConfig:
         BooleanSetting(False),
         "Whether `streamlog backup restore` has yet to finish the topic. Until then, the topic refuses"
         " producers, and neither retention nor compaction removes any of its records.",
+    )
+    remote_storage_enable: bool = setting(
+        BooleanSetting(False),
+        "Whether segments that are beyond the local retention move to the object store, which the"
+        " nodes' remote.storage.location names. They stay readable there until retention.ms or"
+        " retention.bytes deletes them, even if you turn this off. A compacted topic cannot have it.",
+    )
+    local_retention_ms: int = setting(
+        _LocalLimitSetting(DAY_MS, 0, 100 * YEAR_MS, unlimited=UNLIMITED),
+        "How long records stay on the nodes' disks if remote.storage.enable is set. A segment moves"
+        " to the object store when all its records are older than this.",
+    )
+    local_retention_bytes: int = setting(
+        _LocalLimitSetting(UNLIMITED, 0, 2**62, unlimited=UNLIMITED),
+        "How much data each partition keeps on the nodes' disks if remote.storage.enable is set."
+        " Older segments move to the object store. Allow for two more segments on each disk.",
     )
 
     def __post_init__(self) -> None:

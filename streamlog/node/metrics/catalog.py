@@ -523,6 +523,67 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
         ),
     ),
     (
+        "Tiered storage",
+        (
+            MetricInfo(
+                "streamlog_tier_written_bytes_total",
+                _C,
+                "Bytes that this node wrote to the object store.",
+                "Over time, its rate should match what producers send to the tiered partitions"
+                " that the node leads.",
+            ),
+            MetricInfo(
+                "streamlog_tier_read_bytes_total",
+                _C,
+                "Bytes that this node read from the object store. Each upload is read back once.",
+                "If it grows much faster than uploads and consumers explain, raise"
+                " remote.cache.bytes.",
+            ),
+            MetricInfo(
+                "streamlog_tier_failed_requests_total",
+                _C,
+                "Requests to the object store that failed, timed out or returned damaged bytes.",
+                "If it keeps growing, run `streamlog doctor`.",
+            ),
+            MetricInfo(
+                "streamlog_tier_cache_bytes",
+                _G,
+                "The memory that holds data from the object store.",
+                "It stays near remote.cache.bytes while old records are read, and drops to 0"
+                " afterwards.",
+            ),
+            MetricInfo(
+                "streamlog_tier_remote_bytes",
+                _G,
+                "The size of the objects of the partitions that this node leads, by topic.",
+                "Sum it over all nodes to get a topic's size in the object store.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_tier_due_bytes",
+                _G,
+                "The size of the segments that this node has yet to upload, by topic.",
+                "Every replica keeps this much on its disk beyond the local retention.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_tier_due_seconds",
+                _G,
+                "The longest time for which a partition that this node leads has had segments to"
+                " upload, by topic.",
+                "If it keeps growing, the store is slower than the producers, or it is failing.",
+                TOPIC,
+            ),
+            MetricInfo(
+                "streamlog_tier_failing_replicas",
+                _G,
+                "Replicas on this node that cannot use the object store, by topic.",
+                "`streamlog doctor` shows the cause.",
+                TOPIC,
+            ),
+        ),
+    ),
+    (
         "Compaction",
         (
             MetricInfo(

@@ -102,6 +102,7 @@ def sample_member(
     _sample_damage(samples, parts)
     _sample_use(samples, view, survey)
     _sample_cleaning(samples, parts, survey)
+    _sample_tiers(samples, parts, survey)
     _sample_partitions(samples, parts, survey)
     _sample_replication(samples, parts)
     _sample_groups(samples, parts, config, monotonic_ms)
@@ -225,6 +226,25 @@ def _sample_cleaning(samples: Samples, parts: NodeParts, survey: Survey) -> None
             ("streamlog_cleaner_failing_replicas", sum(bool(r.failure) for r in replicas)),
             ("streamlog_cleaner_unreadable_replicas", sum(r.refuses_readers for r in replicas)),
             ("streamlog_cleaner_postponed_seconds", max(r.postponed_ms for r in replicas) / 1_000),
+        ):
+            samples.number(name, value, topic.name)
+
+
+def _sample_tiers(samples: Samples, parts: NodeParts, survey: Survey) -> None:
+    cache = parts.data.remote
+    samples.number("streamlog_tier_written_bytes_total", cache.store.written_bytes)
+    samples.number("streamlog_tier_read_bytes_total", cache.store.read_bytes)
+    samples.number("streamlog_tier_failed_requests_total", cache.store.failures)
+    samples.number("streamlog_tier_cache_bytes", cache.used_bytes)
+    for topic_id, replicas in survey.tiers_by_topic.items():
+        if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
+            continue
+        led = [tier for tier, leads in replicas if leads]
+        for name, value in (
+            ("streamlog_tier_remote_bytes", sum(each.remote_bytes for each in led)),
+            ("streamlog_tier_due_bytes", sum(each.due_bytes for each in led)),
+            ("streamlog_tier_due_seconds", max((each.due_ms for each in led), default=0) / 1_000),
+            ("streamlog_tier_failing_replicas", sum(bool(each.failure) for each, _ in replicas)),
         ):
             samples.number(name, value, topic.name)
 

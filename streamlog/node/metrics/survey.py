@@ -23,6 +23,7 @@ from replication.types import METADATA_GROUP, NodeId, Position
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.membership_steps import LAG_MAX
 from streamlog.partitions.cleaning_status import CleaningStatus
+from streamlog.partitions.tiering.service import TierStatus
 from streamlog.partitions.transaction_status import TransactionStatus, transaction_status
 from streamlog.storage.group.group_log import GroupLog
 
@@ -80,6 +81,8 @@ class Survey:
     metadata_use: Use = field(default_factory=Use)
     cleaning_by_topic: dict[int, list[CleaningStatus]] = field(default_factory=dict)
     """The cleaning of each replica, for the topics that are cleaned."""
+    tiers_by_topic: dict[int, list[tuple[TierStatus, bool]]] = field(default_factory=dict)
+    """The tier of each tiered replica, and whether that replica leads."""
     transactions_by_topic: dict[int, list[TransactionStatus]] = field(default_factory=dict)
     """The transactions of each partition that this node leads, if it has ever had any."""
 
@@ -94,6 +97,7 @@ async def take_survey(
     cluster: Cluster,
     node_id: NodeId,
     cleaning_of: Callable[[Group], CleaningStatus | None],
+    tier_of: Callable[[Group], TierStatus | None],
     wall_ms: int,
 ) -> Survey:
     """Survey every replica on this node."""
@@ -110,6 +114,9 @@ async def take_survey(
         _measure(group, survey.use_by_topic.setdefault(group.creation.topic_id, Use()))
         if (cleaning := cleaning_of(group)) is not None:
             survey.cleaning_by_topic.setdefault(group.creation.topic_id, []).append(cleaning)
+        if (tier := tier_of(group)) is not None:
+            tiers = survey.tiers_by_topic.setdefault(group.creation.topic_id, [])
+            tiers.append((tier, group.role is Role.LEADER))
         if group.role is Role.LEADER and (status := transaction_status(group, wall_ms)):
             survey.transactions_by_topic.setdefault(group.creation.topic_id, []).append(status)
         if group_id not in lost:

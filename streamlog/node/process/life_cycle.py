@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import os
 import random
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
@@ -22,6 +23,7 @@ from streamlog.adapters.grpc.options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX
 from streamlog.adapters.http.operations_server import OperationsServer
 from streamlog.adapters.identity.access import access_ports
 from streamlog.adapters.network import NodeNetwork
+from streamlog.adapters.object_stores.location import open_store
 from streamlog.adapters.process import (
     on_reload_signal,
     open_connections,
@@ -32,8 +34,9 @@ from streamlog.adapters.secret_file import unusable
 from streamlog.adapters.tls.certificates import Certificates
 from streamlog.adapters.worker import ThreadWorker
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.hosts import split_address
+from streamlog.model.object_store import ObjectStore
 from streamlog.model.settings.address import port_of
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.security import missing_to_be_secured
@@ -90,6 +93,7 @@ async def _serve(
     disk = RealDisk(data_directory)
     try:
         _check_audit_file(config.audit_file, data_directory)
+        object_store = _object_store(config.remote_storage_location, data_directory)
         network = NodeNetwork(
             config,
             message_bytes_max=max(MESSAGE_BYTES_MAX, config.message_bytes),
@@ -99,7 +103,7 @@ async def _serve(
         # Nonces and keys are drawn from it, too.
         ports = Ports(RealClock(), disk, network, random.SystemRandom(), ThreadWorker())
         async with access_ports(config) as access:
-            node = build_node(config, ports, access)
+            node = build_node(config, ports, access, object_store)
             node.problems.security = certificates.describe
             network.trust.is_removed = partial(_is_removed, node)
             if reread is not None:
@@ -139,6 +143,26 @@ def _check_audit_file(path: str, data_directory: Path) -> None:
     if path and Path(path).resolve().is_relative_to(data_directory.resolve()):
         why = f"is inside the data directory {data_directory}; choose a path outside it"
         raise unusable("audit.file", path, why)
+
+
+def _object_store(location: str, data_directory: Path) -> ObjectStore | None:
+    """Open the store of tiered topics without contacting it, so that a node starts while it is away."""
+    if not location:
+        return None
+    key = "remote.storage.location"
+    try:
+        store = open_store(location, os.environ)
+    except ValueError as error:
+        raise StreamlogError(Reason.INVALID_CONFIG, f"{key}: {error}") from None
+    if not location.startswith(("s3://", "/", "file:///")):
+        raise unusable(
+            key, location, "is a relative path; give an absolute one, or s3://BUCKET/PREFIX"
+        )
+    folder = Path(store.location)
+    if folder.is_absolute() and folder.is_relative_to(data_directory.absolute()):
+        why = f"is inside the data directory {data_directory}; choose a folder that all nodes share"
+        raise unusable(key, location, why)
+    return store
 
 
 def _is_removed(node: Node, node_id: int) -> bool:

@@ -102,6 +102,7 @@ class NativeApi:
                 problems,
                 data.cleaning_of,
                 clock,
+                data.tiering.status,
             ),
             RecoveryService(settings, metadata, view, raft),
             self._history,

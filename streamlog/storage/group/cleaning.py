@@ -76,25 +76,30 @@ class _Source(NamedTuple):
 
 def is_due(records: StoredRecords, order: Order) -> bool:
     """Return whether the order asks for a pass on this replica."""
+    return records.cleaned_end < order.rewrite_below or is_compaction_due(records, order)
+
+
+def is_compaction_due(records: StoredRecords, order: Order) -> bool:
+    """Return whether this replica has yet to remove old values or tombstones for the order."""
     history = records.history
     tombstone = history.first_tombstone
-    return (
-        records.cleaned_end < order.rewrite_below
-        or max(history.manifest.compacted, order.start) < order.compact_below
-        or (tombstone is not None and tombstone < order.tombstones_below)
+    return max(history.manifest.compacted, order.start) < order.compact_below or (
+        tombstone is not None and tombstone < order.tombstones_below
     )
 
 
 async def drop_deleted(records: StoredRecords, order: Order) -> None:
-    """Remove the history's files that lie below the order's start, or that nothing lists.
+    """Remove the history's files that are deleted or in the tier, or that nothing lists.
 
     Raises LogCorrupt if records are lost, because the unlisted files may then be their last trace.
     """
     records.check_whole()
     history = records.history
-    if history.files and history.files[0].info.end <= order.start:
-        kept = [file for file in history.files if file.info.end > order.start]
-        await history.commit(replace(history.manifest, start=order.start), kept)
+    first = max(order.start, records.released, records.remote_end)
+    if history.files and history.files[0].info.end <= first:
+        kept = [file for file in history.files if file.info.end > first]
+        start = max(order.start, history.manifest.start)
+        await history.commit(replace(history.manifest, start=start), kept)
     await history.remove_unlisted()
     if not history.closed and not any(file.directory.is_damaged for file in history.files):
         damage = records.segments.directory.resources.damage
@@ -121,7 +126,8 @@ class CleaningPass:
         self._records, self._history, self._order = records, records.history, order
         self._settings, self._host, self._pace = settings, host, pace
         self._worker = host.segment_logs.resources.worker
-        self._start = max(order.start, self._history.manifest.start)
+        self._deleted_below = max(order.start, self._history.manifest.start)
+        self._start = max(self._deleted_below, records.remote_end)
         self._transactions = transactions
         self._read_bytes = READ_BYTES
         self.removed = 0
@@ -149,8 +155,8 @@ class CleaningPass:
             if not await self._is_unchanged(group, rules, mapped):
                 await self._replace(group, await self._rewrite(group, rules))
         end = max(end, history.manifest.end)
-        manifest = replace(history.manifest, start=self._start, end=end, compacted=mapped)
-        await history.commit(manifest, history.files)
+        manifest = replace(history.manifest, start=self._deleted_below, end=end, compacted=mapped)
+        await history.commit(manifest, self._files)
 
     async def _map_keys(self) -> tuple[KeyMap | None, Offset]:
         """Return the map, and the offset below which the pass compacts."""
@@ -170,7 +176,7 @@ class CleaningPass:
 
     async def _sources(self, end: Offset) -> list[_Source]:
         sources = []
-        for file in self._history.files:
+        for file in self._files:
             info = file.info
             times_ms = info.created_at_ms, info.max_timestamp_ms
             sources.append(_Source(info.base, info.end, info.size_bytes, *times_ms, file))
@@ -184,6 +190,11 @@ class CleaningPass:
                 sources.append(_Source(base, stop, segment.size, *times_ms, None))
                 base = stop
         return sources
+
+    @property
+    def _files(self) -> list[HistoryFile]:
+        """The history's files, except those that went to the tier just before the pass began."""
+        return [file for file in self._history.files if file.info.end > self._start]
 
     @property
     def _file_bytes(self) -> int:
@@ -248,16 +259,18 @@ class CleaningPass:
 
     async def _replace(self, group: Sequence[_Source], new: Sequence[HistoryFile]) -> None:
         history, base, end = self._history, group[0].base, group[-1].end
-        before = [file for file in history.files if file.info.end <= base]
+        before = [file for file in self._files if file.info.end <= base]
         after = [file for file in history.files if file.info.base >= end]
         position = max(history.manifest.end, self._records.creation.first_position(end))
-        manifest = replace(history.manifest, start=self._start, end=position)
+        manifest = replace(history.manifest, start=self._deleted_below, end=position)
         await history.commit(manifest, [*before, *new, *after])
         await history.remove_unlisted()
 
     async def _read(self, offset: Offset, end: Offset) -> bytes:
         position = self._records.creation.first_position(end)
-        frames = await self._records.read(offset, position, self._read_bytes, self._transactions)
+        frames = await self._records.read_local(
+            offset, position, self._read_bytes, self._transactions
+        )
         cost, self._read_bytes = cost_bytes(frames), READ_BYTES
         if cost == len(frames):  # Of compressed frames, one call could not handle more.
             allowed_bytes = self._settings.bytes_per_second // READS_PER_SECOND

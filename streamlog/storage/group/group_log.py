@@ -34,6 +34,7 @@ from replication.types import (
     HardState,
     LogPosition,
     Membership,
+    Offset,
     Position,
     Term,
     WriteSequence,
@@ -232,6 +233,12 @@ class GroupLog:
         """The total size of all segments, including those of the history."""
         records = self._records
         return records.segments.size_bytes + records.history.size_bytes if records else 0
+
+    @property
+    def remote_bytes(self) -> int:
+        """The total size of the partition's objects in the object store."""
+        tier = self.orders[-1].tier if self.orders else None
+        return tier.size_bytes if tier else 0
 
     @property
     def segment_count(self) -> int:
@@ -450,6 +457,22 @@ class GroupLog:
     def release_cleaned(self) -> None:
         """Move the log's start to the end of its history."""
         self.log_start_committed(self.records.history.manifest.end)
+
+    async def release_tiered(self, order: Order, end: Offset) -> None:
+        """Drop the whole files below an offset, which a committed order has in its tier.
+
+        A checkpoint must cover the order first. Otherwise a crash could leave a log that lacks the
+        records and does not know where they are. Raises StorageFailed.
+        """
+        records, offset_at = self.records, self._creation.offset_at
+        if end > records.released and self._start.checkpointed_end <= order.position:
+            await self._host.checkpoint_now()
+        if records is self._records and self._start.checkpointed_end > order.position:
+            records.released = max(records.released, end)
+            bases = (Position(each.base) for each in records.segments.segments)
+            moved = (base for base in bases if offset_at(base) <= end and base <= order.position)
+            self.log_start_committed(max(moved, default=Position(0)))
+            self._note_orders()  # The cleaner removes the files of the history.
 
     # For the store.
 

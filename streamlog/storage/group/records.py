@@ -1,4 +1,4 @@
-"""Presents a partition's history and its Raft log as one sequence of records, by offset.
+"""Presents a partition's tier, history and Raft log as one sequence of records, by offset.
 
 An offset below the history's end is read from the history, and any other from the Raft log. The Raft
 log may still hold the same range for followers that lag, but no reader gets it from there.
@@ -7,12 +7,18 @@ Without a history, the partition begins where its Raft log does, or where an ord
 inside the first batch. With one, each replica moves the start of its Raft log by itself, so only the
 orders say where the partition begins.
 
+The same holds with a tier in the object store. An offset is read from there only once this replica
+has dropped its own copy.
+
 Invariant: a replica whose history does not reach its Raft log serves nothing, and sends no copy.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Sequence
+from dataclasses import replace
+from functools import cached_property
 
 from replication.errors import LogCorrupt, OffsetOutOfRange
 from replication.types import GroupCreation, Offset, Position
@@ -26,6 +32,7 @@ from streamlog.storage.segments.retention import RetentionPolicy, SegmentExtent
 from streamlog.storage.segments.segment_log import SegmentLog
 from streamlog.storage.segments.time_lookup import find_record, find_timestamp
 from streamlog.storage.segments.transactions import Transactions
+from streamlog.storage.tier.reader import TierReader
 
 
 class StoredRecords:
@@ -40,6 +47,14 @@ class StoredRecords:
         self.orders: Sequence[Order] = segments.state.orders
         """The log's orders, committed or not. The sequence follows the log."""
         self._start = start
+        self.released = Offset(0)
+        """The offset below which this replica has decided to leave the records to the tier."""
+
+    @cached_property
+    def remote(self) -> TierReader:
+        """The reader of the offsets below `remote_end`."""
+        cache = self.segments.directory.resources.remote
+        return TierReader(cache, self.creation, self.segments, lambda: self.cleaned_end)
 
     # Bounds.
 
@@ -51,11 +66,11 @@ class StoredRecords:
     def start(self, raft_start: Position, commit_end: Position) -> tuple[Offset, Offset | None]:
         """Return the first retained offset, and its `Order.data_start` if an order has set it."""
         order = committed_order(self.orders, commit_end)
-        if not self.last_order.rewrite_below:
+        if not self.last_order.owns_start:
             start = self.creation.offset_at(raft_start)
             return (order.start, order.data_start) if order.start > start else (start, None)
-        if not order.rewrite_below:  # After a restart, a replica has yet to learn the commit.
-            order = next(each for each in self.orders if each.rewrite_below)
+        if not order.owns_start:  # After a restart, a replica has yet to learn the commit.
+            order = next(each for each in self.orders if each.owns_start)
         start = self.history.manifest.start
         return (order.start, order.data_start) if order.start >= start else (start, start)
 
@@ -63,6 +78,20 @@ class StoredRecords:
     def cleaned_end(self) -> Position:
         """The position below which the Raft log has nothing left to clean."""
         return max(self.history.manifest.end, self._start.wanted.end)
+
+    @property
+    def local_start(self) -> Offset:
+        """The offset from which the history and the Raft log have the records without a gap."""
+        history, end = self.history, self.cleaned_end
+        files, offset = history.files, self.creation.offset_at(end)
+        is_joined = files and history.manifest.end == end and files[-1].info.end == offset
+        return files[0].info.base if is_joined else offset
+
+    @property
+    def remote_end(self) -> Offset:
+        """The offset below which this replica reads from the object store."""
+        tier = self.last_order.tier
+        return min(tier.end, self.local_start) if tier else Offset(0)
 
     @property
     def has_compacted_required(self) -> bool:
@@ -85,7 +114,7 @@ class StoredRecords:
         """Report it and raise LogCorrupt if retained records are in neither part."""
         order, history = self.last_order, self.history
         raft_start = self.creation.offset_at(self._start.wanted.end)
-        if order.rewrite_below and max(order.start, history.end_offset) < raft_start:
+        if order.owns_start and max(order.needed_from, history.end_offset) < raft_start:
             group_id, directory = self.creation.group_id, self.segments.directory
             detail = f"has no records from offset {history.end_offset} to {raft_start}"
             if not directory.closed:
@@ -111,7 +140,7 @@ class StoredRecords:
         return is_rewritten and not has_older_files and not self._start.is_moving
 
     async def extents(self, policy: RetentionPolicy, now_ms: int) -> list[SegmentExtent]:
-        """Describe the files that readers use, by positions, as `SegmentLog.extents` does."""
+        """Describe the files above the tier, by positions, as `SegmentLog.extents` does."""
         if not (raw := await self.segments.extents(policy, now_ms)):
             return []
         manifest, position = self.history.manifest, self.creation.first_position
@@ -121,7 +150,14 @@ class StoredRecords:
             )
             for file in manifest.files
         ]
-        return [*cleaned, *(each for each in raw[:-1] if each.end > manifest.end), raw[-1]]
+        closed = [*cleaned, *(each for each in raw[:-1] if each.end > manifest.end)]
+        if not (moved := self.last_order.tier_end):
+            return [*closed, raw[-1]]
+        ends = [self.creation.offset_at(Position(each.end)) for each in closed]
+        first, *others = *closed[bisect_right(ends, moved) :], raw[-1]
+        if self.local_start < moved and moved not in ends:
+            first = replace(first, size_bytes=0)  # The tier has a part of it, which counts there.
+        return [first, *others]
 
     # Reading. Control entries that take no offset are left out.
 
@@ -148,7 +184,9 @@ class StoredRecords:
     def read_nowait(
         self, offset: Offset, end: Position, max_bytes: int, hiding: Transactions | None = None
     ) -> bytes | None:
-        """Read like `read`, or return None if that would have to wait for the disk."""
+        """Read like `read`, or return None if that would have to wait."""
+        if self.orders and offset < self.remote_end:
+            return self.remote.read_nowait(offset, max_bytes)
         if offset < self.history.end_offset:
             self._check_retained(offset)
             file = self.history.file_of(offset)
@@ -162,8 +200,21 @@ class StoredRecords:
         """Return frames up to about `max_bytes`, beginning with the one that holds the offset.
 
         `end` bounds what is read from the Raft log, and the batches that `hiding` has as aborted lose
-        their records. The history has only committed records. Raises LogCorrupt, OffsetOutOfRange or OSError.
+        their records. The history and the tier have only committed records. Raises LogCorrupt,
+        OffsetOutOfRange, OSError, or what `TierReader` raises.
         """
+        if not self.orders or offset >= self.remote_end:
+            try:
+                return await self.read_local(offset, end, max_bytes, hiding)
+            except OffsetOutOfRange:
+                if offset >= self.remote_end:  # Otherwise it has just moved to the tier.
+                    raise
+        return await self.remote.read(offset, max_bytes)
+
+    async def read_local(
+        self, offset: Offset, end: Position, max_bytes: int, hiding: Transactions | None = None
+    ) -> bytes:
+        """Read like `read`, but never from the object store."""
         history = self.history
         if offset >= history.end_offset:
             try:
@@ -186,8 +237,26 @@ class StoredRecords:
         """Return the offset and timestamp of the first record from `offset` on, or None.
 
         With `timestamp_ms`, only records at or after that time count, and the result may lie above
-        `end`. Raises LogCorrupt.
+        `end`. Raises LogCorrupt, or what `TierReader` raises.
         """
+        while True:
+            if offset < (remote_end := self.remote_end):
+                if found := await self.remote.find(offset, remote_end, timestamp_ms):
+                    return found
+                offset = remote_end
+                continue
+            try:
+                found = await self._find_local(offset, end, timestamp_ms)
+            except OffsetOutOfRange:
+                if offset >= self.remote_end:
+                    raise
+            else:
+                if offset >= self.remote_end:  # Otherwise the search may have missed what moved.
+                    return found
+
+    async def _find_local(
+        self, offset: Offset, end: Position, timestamp_ms: int | None
+    ) -> tuple[Offset, int] | None:
         history = self.history
         while True:
             cleaned_end = history.end_offset
@@ -216,14 +285,17 @@ class StoredRecords:
 
     async def copy_history(self) -> OutgoingHistory | None:
         """Implement replication.log.ReplicaLog.copy_history."""
-        if not self.last_order.rewrite_below:
+        if not self.last_order.owns_start:
             return None
         self.check_whole()
         # Without the order that led to the history, the receiver would not know that it has one.
         start, cleaned = self.segments.position_at(self.cleaned_end), self.history.manifest.end
         ordered = next(each.position for each in self.orders if each.rewrite_below >= cleaned)
         end_min = max(start.end, Position(ordered + 1)) if cleaned else start.end
-        copy = OutgoingHistory(self.history, start, end_min)
+        local_start = Offset(0)
+        if (moved := self._order_of_local_start()) is not None:
+            local_start, end_min = self.local_start, max(end_min, Position(moved.position + 1))
+        copy = OutgoingHistory(self.history, start, end_min, local_start)
         try:
             state, end = await self.segments.state_at(copy.start.end)
         except BaseException:
@@ -234,6 +306,13 @@ class StoredRecords:
         assert frozen is not None
         copy.log_state = frozen.serialize()
         return copy
+
+    def _order_of_local_start(self) -> Order | None:
+        """Return the order with a tier that has allowed this replica's files to begin where they do."""
+        tiered, start = [each for each in self.orders if each.tier], self.local_start
+        if not tiered or tiered[0].start >= start:
+            return None
+        return next((each for each in tiered if each.needed_from >= start), None)
 
 
 async def _find(

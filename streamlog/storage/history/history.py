@@ -57,11 +57,15 @@ class Manifest:
     end: Position = Position(0)
     compacted: Offset = Offset(0)
     files: tuple[FileInfo, ...] = ()
+    local_start: Offset = Offset(0)
 
     def encode(self) -> bytes:
         """Return the serialized HistoryManifest."""
         message = storage_pb2.HistoryManifest(
-            start_offset=self.start, end_position=self.end, compacted_offset=self.compacted
+            start_offset=self.start,
+            end_position=self.end,
+            compacted_offset=self.compacted,
+            local_start_offset=self.local_start,
         )
         for file in self.files:
             message.files.add(
@@ -94,7 +98,13 @@ class Manifest:
             for file in message.files
         )
         start, compacted = Offset(message.start_offset), Offset(message.compacted_offset)
-        return cls(start, Position(message.end_position), compacted, files)
+        return cls(
+            start,
+            Position(message.end_position),
+            compacted,
+            files,
+            Offset(message.local_start_offset),
+        )
 
 
 _EMPTY: Final = Manifest()

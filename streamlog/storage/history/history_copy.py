@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 
 from google.protobuf.message import DecodeError
 
@@ -19,17 +20,19 @@ from replication.types import LogPosition, Offset, Position
 from streamlog.model.batch import iterate_frames
 from streamlog.storage.history.history import History, Manifest
 from streamlog.storage.history.history_file import FileWriter, HistoryFile
-from streamlog.storage.segments.orders import Order
+from streamlog.storage.segments.orders import NO_ORDER, Order
 
 
 class OutgoingHistory:
     """Implements replication.log.HistoryCopy, for the history as it is when this is created."""
 
-    def __init__(self, history: History, start: LogPosition, end_min: Position) -> None:
+    def __init__(
+        self, history: History, start: LogPosition, end_min: Position, local_start: Offset
+    ) -> None:
         self.start, self.end_min = start, end_min
         self.log_state = b""
         """The creator sets this, after the files are safe from removal."""
-        self.manifest = history.manifest.encode()
+        self.manifest = replace(history.manifest, local_start=local_start).encode()
         self._history = history
         self._unsent = list(reversed(history.files))
         self._offset = history.files[0].info.base if history.files else Offset(0)
@@ -86,8 +89,9 @@ class IncomingHistory:
             self._writer = None
 
     def is_ordered_by(self, orders: Sequence[Order]) -> bool:
-        """Return whether a log with these orders knows that it has this history."""
-        return (orders[-1].rewrite_below if orders else 0) >= self._manifest.end
+        """Return whether a log with these orders knows that it has this history, and its tier."""
+        last, manifest = orders[-1] if orders else NO_ORDER, self._manifest
+        return last.rewrite_below >= manifest.end and last.needed_from >= manifest.local_start
 
     def check_complete(self) -> None:
         """Raise LogCorrupt unless all files have arrived."""
@@ -98,7 +102,7 @@ class IncomingHistory:
         """Make the history durable. Raises LogCorrupt or StorageFailed."""
         self.check_complete()
         if self._manifest.end:
-            await self.history.commit(self._manifest, self._files)
+            await self.history.commit(replace(self._manifest, local_start=Offset(0)), self._files)
 
     def _mismatch(self, detail: str) -> LogCorrupt:
         return LogCorrupt(

@@ -37,13 +37,13 @@ from replication.errors import invariant
 from streamlog.model.batch import CONTROL, HAS_PRODUCER, BatchHeader
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
-from streamlog.storage.segments.orders import Order
+from streamlog.storage.segments.orders import Order, unerased_in_tier
 from streamlog.storage.segments.transactions import NO_TRANSACTIONS, Transactions
 from streamlog.v1 import batch_pb2
 
-STATE_VERSION: Final = 3
+STATE_VERSION: Final = 4
 """A state is written in the oldest version that can hold it, so that earlier releases can read it.
-Version 2 added orders, and version 3 transactions."""
+Version 2 added orders, version 3 transactions, and version 4 tiers."""
 PRODUCER_BATCHES_MAX: Final = 5
 PRODUCERS_MAX: Final = 2_000
 """The number of idempotent producers that a log remembers."""
@@ -116,8 +116,9 @@ class FrozenLogState:
 
     def serialize(self) -> bytes:
         """Return a deterministically serialized LogStateSnapshot."""
+        version = 3 if self.transactions else 2 if self.orders else 1
         message = batch_pb2.LogStateSnapshot(
-            format_version=STATE_VERSION if self.transactions else 2 if self.orders else 1,
+            format_version=STATE_VERSION if self.orders and self.orders[-1].tier else version,
             cleaning_orders=[order.encode() for order in self.orders],
             end_offset=self.end_offset,
             data_end_offset=self.data_end,
@@ -299,7 +300,10 @@ class LogState:
     def forget_below(self, start: int) -> None:
         """Forget the terms, orders and aborted transactions that ended before the new start."""
         self.forget_aborted_below(start)
-        del self.orders[: max(0, self._orders_below(start) - 1)]
+        if below := self.orders[: self._orders_below(start)]:
+            # The object store may have yet to carry out an erasure that has left the log.
+            kept = [each for each in unerased_in_tier(below) if each is not below[-1]]
+            self.orders[: len(below) - 1] = kept
         first = max(0, bisect_right(self._term_starts, start - 1) - 1)
         del self._terms[:first], self._term_starts[:first]
 

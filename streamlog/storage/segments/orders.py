@@ -50,6 +50,61 @@ class Erasure:
         return hashlib.sha256(self.salt + key).digest() in self.digests
 
 
+class Stamp(NamedTuple):
+    """Identifies one attempt to change a tier. It is part of the name of all that the attempt writes."""
+
+    term: int
+    serial: int
+    attempt: int
+
+
+@dataclass(frozen=True, slots=True)
+class Tier:
+    """A partition's records in the object store. `Tier` in storage.proto describes the fields."""
+
+    stamp: Stamp
+    end: Offset = Offset(0)
+    size_bytes: int = 0
+    object_count: int = 0
+    max_timestamp_ms: int = 0
+    holes_end: Offset = Offset(0)
+    created_at: Position = Position(0)
+    erased_through: Position = Position(0)
+    erasing_through: Position = Position(0)
+    erasing_from: Offset = Offset(0)
+
+    def to_proto(self) -> storage_pb2.Tier:
+        """Return the stored form."""
+        return storage_pb2.Tier(
+            **self.stamp._asdict(),
+            end_offset=self.end,
+            size_bytes=self.size_bytes,
+            object_count=self.object_count,
+            max_timestamp_ms=self.max_timestamp_ms,
+            holes_end_offset=self.holes_end,
+            created_at=self.created_at,
+            erased_through=self.erased_through,
+            erasing_through=self.erasing_through,
+            erasing_from_offset=self.erasing_from,
+        )
+
+    @classmethod
+    def from_proto(cls, message: storage_pb2.Tier) -> Tier:
+        """Read the stored form."""
+        return cls(
+            Stamp(message.term, message.serial, message.attempt),
+            Offset(message.end_offset),
+            message.size_bytes,
+            message.object_count,
+            message.max_timestamp_ms,
+            Offset(message.holes_end_offset),
+            Position(message.created_at),
+            Position(message.erased_through),
+            Position(message.erasing_through),
+            Offset(message.erasing_from_offset),
+        )
+
+
 @dataclass(frozen=True, slots=True)
 class Order:
     """One cleaning order. `CleaningOrder` in storage.proto describes the fields."""
@@ -63,6 +118,22 @@ class Order:
     tombstones_below: Offset = Offset(0)
     marks: tuple[Mark, ...] = ()
     erasure: Erasure | None = None
+    tier: Tier | None = None
+
+    @property
+    def owns_start(self) -> bool:
+        """Whether records may lie below the Raft log, so that only orders say where they start."""
+        return self.rewrite_below > 0 or self.tier is not None
+
+    @property
+    def tier_end(self) -> Offset:
+        """The offset below which the object store has all retained records."""
+        return self.tier.end if self.tier else Offset(0)
+
+    @property
+    def needed_from(self) -> Offset:
+        """The offset from which every replica must have the records on its disk."""
+        return max(self.start, self.tier_end)
 
     def encode(self) -> bytes:
         """Return the serialized CleaningOrder."""
@@ -77,6 +148,7 @@ class Order:
             marks=[storage_pb2.CleaningMark(offset=at, since_ms=ms) for at, ms in self.marks],
             erasure_salt=self.erasure.salt if self.erasure else b"",
             erased_digests=sorted(self.erasure.digests) if self.erasure else (),
+            tier=self.tier.to_proto() if self.tier else None,
         ).SerializeToString()
 
     @classmethod
@@ -94,6 +166,7 @@ class Order:
             Offset(message.tombstones_below),
             tuple(Mark(Offset(mark.offset), mark.since_ms) for mark in message.marks),
             Erasure(message.erasure_salt, digests) if digests else None,
+            Tier.from_proto(message.tier) if message.HasField("tier") else None,
         )
 
 
@@ -134,6 +207,13 @@ def committed_order(orders: Sequence[Order], commit_end: Position) -> Order:
         if order.position < commit_end:
             return order
     return NO_ORDER
+
+
+def unerased_in_tier(orders: Sequence[Order]) -> list[Order]:
+    """Return the erasures that, according to the last order, are not carried out in the store yet."""
+    if not orders or (tier := orders[-1].tier) is None:
+        return []
+    return [o for o in orders if o.erasure and o.tier and o.position > tier.erased_through]
 
 
 class OrderedLogs:

@@ -13,6 +13,8 @@ from streamlog.storage.segments.file_cache import OPEN_FILES_MAX, FileCache
 from streamlog.storage.segments.log_tail import TAIL_BYTES_MAX, TailMemory
 from streamlog.storage.segments.orders import OrderedLogs
 from streamlog.storage.segments.segment_index import SegmentIndex
+from streamlog.storage.tier.cache import RemoteCache
+from streamlog.storage.tier.folder import TierStore
 
 INDEX_BYTES_MAX: Final = 32 * 1024 * 1024
 """Default memory of a node for the indexes of sealed segments."""
@@ -87,6 +89,7 @@ class SegmentResources:
     damage: DamageReports
     ordered: OrderedLogs
     worker: Worker
+    remote: RemoteCache
 
     @staticmethod
     def create(
@@ -97,6 +100,7 @@ class SegmentResources:
         tail_bytes_max: int = TAIL_BYTES_MAX,
         index_bytes_max: int = INDEX_BYTES_MAX,
         worker: Worker | None = None,
+        remote: RemoteCache | None = None,
     ) -> SegmentResources:
         """Create the shared resources with the node's limits."""
         return SegmentResources(
@@ -108,4 +112,5 @@ class SegmentResources:
             DamageReports(),
             OrderedLogs(),
             worker or Worker(),
+            remote or RemoteCache(TierStore(None, 0, clock, Worker()), 0),
         )

@@ -82,6 +82,20 @@ async def find_record(
     return None
 
 
+async def find_in_frames(
+    log: SegmentLog, frames: bytes, offset: Offset, timestamp_ms: int | None
+) -> tuple[Offset, int] | None:
+    """Do what `find_record` does, from an offset on, in frames that have left the log."""
+    for at, header in iterate_frames(frames):
+        is_early = timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms
+        if header.control or not header.record_count or is_early or header.end_offset <= offset:
+            continue
+        first, payload = Offset(max(offset, header.base_offset)), header.payload(frames, at)
+        if found := await _find_in_batch(log, header, payload, first, timestamp_ms):
+            return found
+    return None
+
+
 async def _find_in_batch(
     log: SegmentLog, header: BatchHeader, payload: bytes, first: Offset, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:

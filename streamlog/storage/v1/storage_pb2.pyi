@@ -181,7 +181,7 @@ class Checkpoint(_message.Message):
     def __init__(self, generation: _Optional[int] = ..., begin_lsn: _Optional[int] = ..., first_file_sequence: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupCheckpoint, _Mapping]]] = ..., deleted_groups: _Optional[_Iterable[int]] = ..., clean_stop: bool = ..., first_file_lsn: _Optional[int] = ..., directory_id_high: _Optional[int] = ..., directory_id_low: _Optional[int] = ..., released_below_sequence: _Optional[int] = ..., heard: _Optional[_Iterable[_Union[HeardJournal, _Mapping]]] = ..., outdated_lsn: _Optional[int] = ..., journal_has_gaps: bool = ...) -> None: ...
 
 class CleaningOrder(_message.Message):
-    __slots__ = ("position", "start_offset", "data_start_offset", "rewrite_below", "compact_below", "required_below", "tombstones_below", "marks", "erasure_salt", "erased_digests")
+    __slots__ = ("position", "start_offset", "data_start_offset", "rewrite_below", "compact_below", "required_below", "tombstones_below", "marks", "erasure_salt", "erased_digests", "tier")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     DATA_START_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -192,6 +192,7 @@ class CleaningOrder(_message.Message):
     MARKS_FIELD_NUMBER: _ClassVar[int]
     ERASURE_SALT_FIELD_NUMBER: _ClassVar[int]
     ERASED_DIGESTS_FIELD_NUMBER: _ClassVar[int]
+    TIER_FIELD_NUMBER: _ClassVar[int]
     position: int
     start_offset: int
     data_start_offset: int
@@ -202,7 +203,36 @@ class CleaningOrder(_message.Message):
     marks: _containers.RepeatedCompositeFieldContainer[CleaningMark]
     erasure_salt: bytes
     erased_digests: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, position: _Optional[int] = ..., start_offset: _Optional[int] = ..., data_start_offset: _Optional[int] = ..., rewrite_below: _Optional[int] = ..., compact_below: _Optional[int] = ..., required_below: _Optional[int] = ..., tombstones_below: _Optional[int] = ..., marks: _Optional[_Iterable[_Union[CleaningMark, _Mapping]]] = ..., erasure_salt: _Optional[bytes] = ..., erased_digests: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    tier: Tier
+    def __init__(self, position: _Optional[int] = ..., start_offset: _Optional[int] = ..., data_start_offset: _Optional[int] = ..., rewrite_below: _Optional[int] = ..., compact_below: _Optional[int] = ..., required_below: _Optional[int] = ..., tombstones_below: _Optional[int] = ..., marks: _Optional[_Iterable[_Union[CleaningMark, _Mapping]]] = ..., erasure_salt: _Optional[bytes] = ..., erased_digests: _Optional[_Iterable[bytes]] = ..., tier: _Optional[_Union[Tier, _Mapping]] = ...) -> None: ...
+
+class Tier(_message.Message):
+    __slots__ = ("term", "serial", "attempt", "end_offset", "size_bytes", "object_count", "max_timestamp_ms", "holes_end_offset", "created_at", "erased_through", "erasing_through", "erasing_from_offset")
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    END_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    OBJECT_COUNT_FIELD_NUMBER: _ClassVar[int]
+    MAX_TIMESTAMP_MS_FIELD_NUMBER: _ClassVar[int]
+    HOLES_END_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    CREATED_AT_FIELD_NUMBER: _ClassVar[int]
+    ERASED_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    ERASING_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    ERASING_FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    term: int
+    serial: int
+    attempt: int
+    end_offset: int
+    size_bytes: int
+    object_count: int
+    max_timestamp_ms: int
+    holes_end_offset: int
+    created_at: int
+    erased_through: int
+    erasing_through: int
+    erasing_from_offset: int
+    def __init__(self, term: _Optional[int] = ..., serial: _Optional[int] = ..., attempt: _Optional[int] = ..., end_offset: _Optional[int] = ..., size_bytes: _Optional[int] = ..., object_count: _Optional[int] = ..., max_timestamp_ms: _Optional[int] = ..., holes_end_offset: _Optional[int] = ..., created_at: _Optional[int] = ..., erased_through: _Optional[int] = ..., erasing_through: _Optional[int] = ..., erasing_from_offset: _Optional[int] = ...) -> None: ...
 
 class CleaningMark(_message.Message):
     __slots__ = ("offset", "since_ms")
@@ -213,16 +243,18 @@ class CleaningMark(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., since_ms: _Optional[int] = ...) -> None: ...
 
 class HistoryManifest(_message.Message):
-    __slots__ = ("start_offset", "end_position", "compacted_offset", "files")
+    __slots__ = ("start_offset", "end_position", "compacted_offset", "files", "local_start_offset")
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     END_POSITION_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_OFFSET_FIELD_NUMBER: _ClassVar[int]
     FILES_FIELD_NUMBER: _ClassVar[int]
+    LOCAL_START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     start_offset: int
     end_position: int
     compacted_offset: int
     files: _containers.RepeatedCompositeFieldContainer[HistoryFile]
-    def __init__(self, start_offset: _Optional[int] = ..., end_position: _Optional[int] = ..., compacted_offset: _Optional[int] = ..., files: _Optional[_Iterable[_Union[HistoryFile, _Mapping]]] = ...) -> None: ...
+    local_start_offset: int
+    def __init__(self, start_offset: _Optional[int] = ..., end_position: _Optional[int] = ..., compacted_offset: _Optional[int] = ..., files: _Optional[_Iterable[_Union[HistoryFile, _Mapping]]] = ..., local_start_offset: _Optional[int] = ...) -> None: ...
 
 class HistoryFile(_message.Message):
     __slots__ = ("serial", "base_offset", "end_offset", "size_bytes", "created_at_ms", "max_timestamp_ms", "first_tombstone_offset")

@@ -31,6 +31,8 @@ class Stored:
     """Whether `offsets` is the number of records, and not only an upper bound."""
     replicas: int = 0
     leaders: int = 0
+    remote_bytes: int = 0
+    """The size of the objects of tiered partitions, each counted at its leader."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +98,7 @@ async def _storage(admin: Admin) -> Storage:
                 stored.replicas += 1
                 if replica.role == "leader":
                     stored.leaders += 1
+                    stored.remote_bytes += replica.tier.remote_bytes if replica.tier else 0
                     # Without dense offsets, offset 0 is a control batch in every partition.
                     first = max(0 if replica.dense_offsets else 1, replica.start_offset)
                     stored.is_exact &= counts_records([replica])

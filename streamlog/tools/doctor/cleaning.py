@@ -20,6 +20,7 @@ _POSTPONEMENTS: Final = {
     "coordinator": "a coordinator of queues does not answer",
     "metadata": "the leader's copy of the metadata may be stale",
     "clock": "the time is uncertain",
+    "tier": "the partition still has records in the object store",
 }
 
 

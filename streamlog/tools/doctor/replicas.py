@@ -56,3 +56,10 @@ def under_replicated(topics: Iterable[TopicListing], stored: Replicas) -> list[t
         for number in range(topic.partition_count)
         if len(in_sync(stored.get((topic.name, number), ()))) < topic.replication_factor
     ]
+
+
+def remote_size_of(replicas: Iterable[ReplicaDescription]) -> int | None:
+    """Return the size of the partitions' objects, each counted once, or None if none is tiered."""
+    newest_last = sorted(replicas, key=lambda each: each.committed_end_offset)
+    sizes = {(r.topic, r.partition): r.tier.remote_bytes for r in newest_last if r.tier}
+    return sum(sizes.values()) if sizes else None

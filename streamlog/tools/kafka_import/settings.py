@@ -10,8 +10,9 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.kafka_topic import (
     CLEANER_SETTINGS,
     KEYS,
-    cleaner_overrides,
+    TIER_SETTINGS,
     declarations,
+    derived_overrides,
     from_kafka,
     is_ignored,
 )
@@ -70,9 +71,14 @@ def carried(
     for name, text in sorted(values.items()):
         if name == POLICY or name in CLEANER_SETTINGS:
             if name in changed and compacts:
-                compaction |= cleaner_overrides(declarations({name: text}))
+                compaction |= derived_overrides(declarations({name: text}), CLEANER_SETTINGS)
             elif name in changed and text != "delete":
                 refused.append(f"{name}={text}")
+        elif (
+            name in TIER_SETTINGS
+        ):  # Whether to use the destination's store is the operator's choice.
+            is_set = name in changed and name not in given and text not in {"false", "-2"}
+            refused += [f"{name}={text}"] if is_set else []
         elif name in changed or (name in KEYS and not name.startswith(_TUNING)):
             try:
                 final |= from_kafka({name: text}, replication_factor)

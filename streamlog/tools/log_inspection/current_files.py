@@ -95,7 +95,7 @@ class _Logs:
         root, group = directory.parent.parent.parent, self._group_in(directory)
         known = known_history(group) if group else None
         history = directory.parent / f"{directory.name}{HISTORY_SUFFIX}"
-        if not history.is_dir() and not (known and known.order.rewrite_below):
+        if not history.is_dir() and not (known and known.order.owns_start):
             return list(map(CurrentFile, segments))
         if group and directory != root / log_directory(
             group.replay.group_id, group.replay.generation

@@ -90,6 +90,7 @@ def _order(order: Order, slot_bits: int) -> dict[str, Any]:
         "tombstones_below": order.tombstones_below,
         "marks": [mark._asdict() for mark in order.marks],
         "erased_keys": len(order.erasure.digests) if order.erasure else 0,
+        **({"in_store_below": order.tier.end} if order.tier else {}),
     }
 
 

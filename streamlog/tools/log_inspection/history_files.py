@@ -1,7 +1,7 @@
 """Checks a replica's history, which holds its cleaned records (`streamlog/storage/history`).
 
 - Each file that the manifest lists must have exactly the listed offsets and size.
-- Each retained record must be in the history or in the Raft log.
+- Each retained record must be in the history or in the Raft log, unless it is in the object store.
 - A file that the manifest does not list is a leftover, which the node removes.
 
 The second rule needs the result of the node's recovery (`KnownHistory`).
@@ -54,9 +54,9 @@ class KnownHistory:
         This is the rule of `StoredRecords.check_whole`.
         """
         offset_at = self.creation.offset_at
-        start = max(self.order.start, offset_at(manifest.end) if manifest else 0)
+        start = max(self.order.needed_from, offset_at(manifest.end) if manifest else 0)
         end = offset_at(self.log_start)
-        if self.order.rewrite_below and start < end:
+        if self.order.owns_start and start < end:
             return f"offsets {start} to {end - 1} are in neither the history nor the log"
         return ""
 
@@ -104,6 +104,12 @@ class HistoryFiles:
     async def check(self) -> Findings:
         """Return a finding for each file that exists or is missing."""
         manifest, is_needed = await self._check_manifest()
+        if (known := self._known) and known.order.tier_end > known.order.start:
+            what = (
+                f"offsets {known.order.start} to {known.order.tier_end - 1} are in the object store,"
+                " which was not checked"
+            )
+            self._findings.note(self._directory.rpartition("/")[0], what)
         listed = manifest.files if manifest else ()
         for info in listed:
             await self._check_listed(info)

@@ -91,7 +91,7 @@ class World:
             self.trace,
             self.invariants,
             options=options,
-            build_node=lambda config, ports, _: CountingNode(config, ports),
+            build_node=lambda config, ports, *_: CountingNode(config, ports),
         )
         self.nemesis = Nemesis(
             self.scheduler,

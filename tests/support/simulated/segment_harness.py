@@ -218,7 +218,7 @@ class SegmentHarness:
 
     def new_resources(self) -> SegmentResources:
         return SegmentResources.create(
-            self.disk, HarnessClock(self.loop), worker=None, **self.limits
+            self.disk, HarnessClock(self.loop), worker=None, remote=None, **self.limits
         )
 
     def directory(self) -> SegmentDirectory:

@@ -10,6 +10,7 @@ Invariants:
 - Only the first batch of a response may exceed the `max_bytes` of the request or its partition.
 - The batches of a partition in one response do not overlap.
 - A waiting request holds no records, and runs no code while its partitions are idle.
+- A partition that waits for the object store counts as idle, so it delays no other.
 - A follower reports a high watermark at least as high as the leader's when the request arrived.
 - A request that is over a quota gets no records, but the true bounds and errors of its partitions.
 - The permission to read is checked when the response is built.
@@ -206,6 +207,12 @@ class _Poll:
             room = min(self._room_bytes, wanted.partition_max_bytes - cursor.size_bytes)
             # A batch that is read and does not fit is read in vain, so the last half is not filled.
             is_full = self._size_bytes and room <= cursor.size_bytes
+            if (
+                not is_full
+                and partition.log.orders
+                and partition.waits_for_store(Offset(cursor.offset))
+            ):
+                return
             if is_full or not await self._take(
                 cursor, await self._read(partition, cursor, room), room
             ):
@@ -231,6 +238,8 @@ class _Poll:
             if (
                 stored := partition.read_nowait(offset, limit, uncommitted=self._uncommitted)
             ) is None:
+                if partition.waits_for_store(offset):  # It left the cache during the wait for room.
+                    return b""
                 self._parts.counters.disk_fetches += 1
                 stored = await partition.read(offset, limit, uncommitted=self._uncommitted)
             self._turn_bytes += len(stored)

@@ -64,6 +64,8 @@ async def list_offsets(parts: Parts, request: Request[ListOffsetsRequest]) -> Li
 
 
 async def _look_up(partition: Partition, timestamp_ms: int) -> tuple[int, int]:
+    if timestamp_ms == EARLIEST_LOCAL and partition.log.records.remote_end > partition.start:
+        return partition.log.records.remote_end, NONE
     if timestamp_ms in (EARLIEST, EARLIEST_LOCAL):
         return await partition.data_start(), NONE
     if timestamp_ms == LATEST:
@@ -72,7 +74,8 @@ async def _look_up(partition: Partition, timestamp_ms: int) -> tuple[int, int]:
     if timestamp_ms == MAX_TIMESTAMP:
         return await partition.newest_record() or (NONE, NONE)
     if timestamp_ms == LATEST_TIERED:
-        return NONE, NONE
+        end = partition.log.records.last_order.tier_end
+        return end - 1 if end > partition.first_offset() else NONE, NONE
     if timestamp_ms < 0:
         raise StreamlogError(
             Reason.UNSUPPORTED_VERSION, f"timestamp is {timestamp_ms}, it must be -5 or more"

@@ -17,6 +17,7 @@ from streamlog.cluster.problems import NodeProblems
 from streamlog.cluster.view import ClusterView
 from streamlog.partitions.cleaning_status import CleaningStatus
 from streamlog.partitions.orders import has_holes, start_offset
+from streamlog.partitions.tiering.service import TierStatus
 from streamlog.partitions.transaction_status import transaction_status
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.storage.damage import DamageReports
@@ -43,6 +44,7 @@ class ReplicaService:
         problems: NodeProblems,
         cleaning_of: Callable[[ReplicatedGroup], CleaningStatus | None],
         clock: Clock,
+        tier_of: Callable[[ReplicatedGroup], TierStatus | None],
     ) -> None:
         self._node_id = node_id
         self._metadata = metadata
@@ -53,6 +55,7 @@ class ReplicaService:
         self._problems = problems
         self._cleaning_of = cleaning_of
         self._clock = clock
+        self._tier_of = tier_of
 
     async def describe(self, request: pb.DescribeReplicasRequest) -> pb.DescribeReplicasResponse:
         """List replicas by topic and partition. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
@@ -109,7 +112,7 @@ class ReplicaService:
 
     def _replica(self, topic: Topic, group: ReplicatedGroup) -> pb.ReplicaDescription:
         log, start = cast("GroupLog", group.log), start_offset(group)
-        cleaning = self._cleaning_of(group)
+        cleaning, tier = self._cleaning_of(group), self._tier_of(group)
         transactions = transaction_status(group, self._clock.wall_ms())
         return pb.ReplicaDescription(
             topic=topic.name,
@@ -125,6 +128,7 @@ class ReplicaService:
             dense_offsets=group.creation.slot_bits > 0,
             has_holes=topic.config.compacts or has_holes(group),
             cleaning=None if cleaning is None else pb.ReplicaCleaning(**asdict(cleaning)),
+            tier=None if tier is None else pb.ReplicaTier(**asdict(tier)),
             transactions=None
             if transactions is None
             else pb.ReplicaTransactions(**asdict(transactions)),

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -118,11 +118,14 @@ class ErasureService:
         if request.finish:
             self._evict_from_queues(topic_id)
             self._data.conversions.evict_topic(topic_id)
+            if any(log.orders and log.orders[-1].tier for log in store.logs_of(topic_id)):
+                self._data.remote.drop_blocks()
             if store.purger.is_owed(topic_id):
                 with suppress(TimeoutError):
                     async with asyncio.timeout(PURGE_WAIT_S):
                         await store.purge_journal()
         orders = {order.partition: order for order in request.orders}
+        await self._await_sweeps(topic_id, orders)
         response = pb.DescribeErasureResponse(
             node_id=self._settings.now.node_id,
             known_node_ids=[node.node_id for node in self._view.nodes()],
@@ -131,9 +134,13 @@ class ErasureService:
         for log in store.logs_of(topic_id):
             if (order := orders.get(log.creation.partition)) is not None:
                 state = await self._state_of(log, order)
+                is_remote = state == pb.ERASURE_STATE_ERASED and not self._has_left_store(
+                    log, order
+                )
                 response.replicas.add(
                     partition=order.partition,
-                    state=state,
+                    state=pb.ERASURE_STATE_REWRITING if is_remote else state,
+                    waits_for_store=is_remote,
                     before_offset=log.creation.offset_at(Position(order.position)),
                     waits_for_transaction=state == pb.ERASURE_STATE_REWRITING
                     and bool(log.records.holder_of(Position(order.position))),
@@ -144,6 +151,20 @@ class ErasureService:
         response.journal_waiting_for = store.purger.waiting_for or ""
         response.disk_full = store.space.is_full
         return response
+
+    def _has_left_store(self, log: GroupLog, order: pb.ErasureOrdered) -> bool:
+        return self._data.tiering.has_erased(log, Position(order.position))
+
+    async def _await_sweeps(self, topic_id: int, orders: Mapping[int, pb.ErasureOrdered]) -> None:
+        """Give the replicas a moment to check the object store, as they must after each restart."""
+        sweeps = [
+            sweep
+            for log in self._store.logs_of(topic_id)
+            if (order := orders.get(log.creation.partition)) is not None
+            if (sweep := self._data.tiering.sweep_after(log, Position(order.position)))
+        ]
+        if sweeps:
+            await asyncio.wait(sweeps, timeout=PURGE_WAIT_S)
 
     async def _state_of(self, log: GroupLog, order: pb.ErasureOrdered) -> pb.ErasureState:
         position = Position(order.position)

@@ -12,6 +12,7 @@ Invariants:
 - Disk reads run in background tasks, for a few partitions at a time and within the node's budget.
   So one partition's history does not delay what others have in memory. Kafka's batches are
   converted in the same way, and are never sent as they are stored.
+- A partition that waits for the object store holds no task, credit or budget.
 - A stream that is catching up yields to appends (`fetch_pace`).
 - A partition gets one error and leaves the stream if its leader moved, its offset is out of range,
   or the permission to read it is revoked. The other partitions continue.
@@ -256,7 +257,8 @@ class _FetchSession:
             if frames is None:
                 frames = partition.read_nowait(cursor.offset, limit)
             if frames is None:
-                self._read_in_background(cursor, limit)
+                if not partition.waits_for_store(cursor.offset):
+                    self._read_in_background(cursor, limit)
                 return
         except (StreamlogError, ReplicationError) as error:
             self._refuse(cursor, error)

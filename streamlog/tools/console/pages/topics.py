@@ -96,7 +96,7 @@ async def partitions(visit: Visit) -> Response:
         figures(visit),
     )
     stored = replicas.value or {}
-    listed = (stored.get((p.partition, node)) for p in shown.rows for node in p.replica_node_ids)
+    listed = [stored.get((p.partition, node)) for p in shown.rows for node in p.replica_node_ids]
     peers, holders = by_partition(stored.values()), []
     if is_held(stored.values()):
         holders = holders_of(name, (await visit.survey("queues", admin.list_queues)).value or ())
@@ -111,6 +111,7 @@ async def partitions(visit: Visit) -> Response:
             for r in listed
             if r and r.cleaning
         ],
+        tiered=[r for r in listed if r and r.tier],
         traffic=traffic,
         charts=traffic_charts(traffic.value or []),
     )

@@ -23,6 +23,7 @@ from streamlog.tools.doctor.checks import (
     restores,
     schemas,
     security,
+    tiers,
     transactions,
 )
 from streamlog.tools.doctor.facts import Facts
@@ -84,6 +85,11 @@ CHECKS: Final = (
           "If that host fails, these partitions may become unavailable or lose records."),
     Check(_WARNING, hosts.controllers_share_host,
           "If one host fails, the metadata may lose its majority."),
+    Check(_WARNING, tiers.object_store_failing,
+          "Readers of old records and erasures wait, and the disks fill up. Producers and readers of"
+          " recent records are not affected."),
+    Check(_WARNING, tiers.object_store_slow,
+          "Old records are read slowly, and the disks hold more than the local retention."),
     Check(_WARNING, nodes.disk_low,
           "When the disk is full, the node refuses new records."),
     Check(_WARNING, nodes.clock_wrong,

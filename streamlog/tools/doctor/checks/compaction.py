@@ -127,6 +127,10 @@ def _end_postponement(cleaning: ReplicaCleaning) -> str:
             "Start more workers for that queue, or unset its hold.retention if it may skip values"
             " that were overwritten."
         )
+    if cleaning.postponed_by == "tier":
+        return (
+            "Trim those records, let retention delete them, or set cleanup.policy back to delete."
+        )
     if cleaning.postponed_by == "clock":
         return "Enable NTP on all machines, and start the nodes that are down."
     return "Start the nodes that are down, and check the network between the nodes."

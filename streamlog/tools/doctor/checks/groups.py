@@ -122,7 +122,7 @@ def _near(
 def _unread_bytes(partition: GroupPartitionLag, replica: ReplicaDescription) -> int:
     """Estimate the size of the lag. A compacted range has far fewer bytes per offset than the rest."""
     start, end = partition.start_offset or 0, partition.end_offset or 0
-    parts = [(start, end, replica.size_bytes)]
+    parts = [(start, end, replica.size_bytes + (replica.tier.remote_bytes if replica.tier else 0))]
     if (cleaning := replica.cleaning) and start < (middle := cleaning.compacted_offset) <= end:
         parts = [(start, middle, cleaning.cleaned_bytes), (middle, end, cleaning.uncleaned_bytes)]
     unread = end - (partition.lag_records or 0)

@@ -40,7 +40,6 @@ def test_what_is_accepted_is_described_so_that_it_can_be_given_again(given, stor
         ("max.batch.bytes", "2000", "did you mean max.message.bytes"),
         ("min.insync.replicas", "3", "1 to 2"),
         ("unclean.leader.election.enable", "true", "not supported"),
-        ("remote.storage.enable", "true", "tiered storage"),
         ("min.cleanable.dirty.ratio", "1.5", "from 0 to 1"),
         ("delete.retention.ms", "soon", "whole number"),
         ("segment.ms", "0", "1 to"),

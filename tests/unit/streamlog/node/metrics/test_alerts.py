@@ -122,6 +122,17 @@ CASES = {
         [cleaner("0+60"), cleaner(0, read=7), cleaner("0+60", failing=1, read=7)],
     ),
     "CleanerBehind": ([cleaner(1_801)], [cleaner(1_799), cleaner(1_801, failing=1)]),
+    "ObjectStoreFailing": (
+        ['tier_failing_replicas{topic="t"} 1'],
+        ['tier_failing_replicas{topic="t"} 0x65 1'],
+    ),
+    "UploadsBehind": (
+        ['tier_due_seconds{topic="t"} 1801'],
+        [
+            'tier_due_seconds{topic="t"} 1799',
+            'tier_due_seconds{topic="t"} 1801; tier_failing_replicas{topic="t"} 1',
+        ],
+    ),
     "CompactionBlocksReaders": (
         ['cleaner_unreadable_replicas{topic="t"} 1'],
         ['cleaner_unreadable_replicas{topic="t"} 0x65 1'],

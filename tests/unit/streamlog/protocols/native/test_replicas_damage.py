@@ -64,6 +64,7 @@ class Node:
             self.problems,
             lambda _: None,
             RealClock(),
+            lambda _: None,
         )
 
     def report(self, group: int, start: int, end: int, *, of_snapshot: bool = False) -> None:

@@ -1,0 +1,240 @@
+"""Makes one change of a partition's tier, at its leader.
+
+Safety depends on this order:
+1. The new objects and the new catalog are written under names that were never used, and read back.
+2. An order that names the catalog is committed. It is given only in the term in which the change
+   began, and only if the tier is still the one that the change began with.
+3. The old catalog and the objects that it alone listed are deleted.
+
+A change that stops anywhere leaves only unlisted objects, which `garbage` deletes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from replication.errors import NotLeader
+from replication.ports import Worker
+from replication.types import Offset, Position
+from streamlog.model.batch import read_place
+from streamlog.model.object_store import ObjectMissing, StoreFailed
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.tiering.plan import Due
+from streamlog.storage.history.sieve import Rules
+from streamlog.storage.segments.orders import Order, Stamp, Tier, unerased_in_tier
+from streamlog.storage.segments.segment_index import NO_TIMESTAMP
+from streamlog.storage.tier import blocks, formats
+from streamlog.storage.tier.folder import ObjectDamaged, TierFolder
+from streamlog.storage.tier.formats import Catalog, Entry
+
+OBJECT_BYTES: Final = 16 << 20
+"""An object ends with the block with which it reaches this size, or with its segment."""
+BLOCKS_MAX: Final = 1_000
+INDEX_BYTES_MAX: Final = 32 << 10
+"""This is enough for the index of BLOCKS_MAX blocks."""
+STEP_OBJECTS: Final = 16
+"""One change uploads or erases from this many objects at most, so that partitions take turns."""
+EXPIRED_MAX: Final = 256
+"""One round of retention lets this many objects of a partition expire at most."""
+OBJECTS_MAX: Final = 250_000
+
+
+class TierChange:
+    """One attempt to replace a catalog. Methods raise StoreFailed or ReplicationError."""
+
+    def __init__(
+        self, partition: Partition, folder: TierFolder, worker: Worker, attempt: int
+    ) -> None:
+        """The replica is an established leader, and its newest tier is committed."""
+        self._partition, self._folder, self._worker = partition, folder, worker
+        self._records = records = partition.log.records
+        self._identity = records.segments.directory.identity
+        self._before, self._start = records.last_order, partition.start
+        self._committed = [o for o in records.orders if o.position < partition.group.commit_end]
+        self._transactions = records.transactions
+        old = self._before.tier
+        self.stamp = Stamp(partition.group.term, old.stamp.serial + 1 if old else 1, attempt)
+        self._tier = replace(old, stamp=self.stamp) if old else Tier(self.stamp)
+        self._dropped = [formats.catalog_name(old.stamp)] if old else []
+        self.catalog = Catalog()
+        self.is_rebuilt = False
+        """Whether `open` has rebuilt the catalog. Such a change does nothing else."""
+        self.leaves_garbage = False
+        """Whether the change drops objects that `delete_dropped` does not delete."""
+
+    async def open(self) -> None:
+        """Load the catalog, or rebuild it if it is lost, and drop the objects below the start."""
+        if (old := self._before.tier) is None:
+            await self._folder.mark()
+            return
+        try:
+            catalog = await self._folder.catalog(old.stamp)
+        except (ObjectMissing, ObjectDamaged):
+            catalog, self.is_rebuilt = await self._rebuilt(), True
+        expired = catalog.number_at(self._start)
+        self._dropped += (each.name for each in catalog.part(0, min(expired, EXPIRED_MAX)))
+        self.leaves_garbage = self.is_rebuilt or expired > EXPIRED_MAX
+        self.catalog = catalog.part(expired, len(catalog))
+
+    async def upload(self, due: Sequence[Due]) -> None:
+        """Add the first records of these segments, in which no transaction is open."""
+        creation, entries = self._partition.creation, list[Entry]()
+        offset = max(self._tier.end, self._start)
+        if len(self.catalog) >= OBJECTS_MAX:
+            raise StoreFailed(
+                f"the partition has {OBJECTS_MAX:,} objects, which is the limit; lower its retention"
+            )
+        if not self.catalog and offset < creation.offset_at(due[-1].end):
+            # A batch that a trim has split stays whole, so that it keeps its producer.
+            offset = Offset(
+                read_place(await self._records.read_local(offset, due[-1].end, 1), 0)[1]
+            )
+        for segment in due:
+            while offset < creation.offset_at(segment.end) and len(entries) < STEP_OBJECTS:
+                entry = Entry(*self.stamp, offset, segment.newest_ms, segment.closed_at_ms)
+                entries.append(await self._put(entry, await self._read(offset, segment.end)))
+                offset = entries[-1].end
+        count, holes_end = len(self.catalog), self._tier.holes_end
+        if self._transactions is not None:
+            holes_end = max(holes_end, creation.offset_at(self._transactions.aborted_end))
+        self.catalog = self.catalog.spliced(count, count, entries)
+        self._tier = replace(self._tier, end=offset, holes_end=holes_end)
+
+    async def erase(self) -> int:
+        """Carry the committed erasures out in the next objects, and return how many bytes it read.
+
+        A pass over all objects takes many changes. Erasures that arrive during it wait for the next.
+        """
+        tier, catalog, creation = self._tier, self.catalog, self._partition.creation
+        orders = unerased_in_tier(self._committed)
+        through, rules = (
+            tier.erasing_through or orders[-1].position,
+            blocks.rules_of(orders, creation),
+        )
+        first = catalog.number_at(tier.erasing_from)
+        last = min(len(catalog), catalog.number_at(creation.offset_at(through) - 1) + 1)
+        entries = list(catalog.part(first, min(last, first + STEP_OBJECTS)))
+        read_bytes = sum(each.size_bytes for each in entries)
+        for number, entry in enumerate(entries):
+            stored, is_changed = await self._blocks_of(entry), False
+            for at, frames in enumerate(stored):
+                stored[at] = await self._sieved(frames, rules)
+                is_changed |= stored[at] is not frames
+            if is_changed:
+                entries[number] = await self._put(entry.restamped(self.stamp), stored)
+                self._dropped.append(entry.name)
+        self.catalog = catalog.spliced(first, first + len(entries), entries)
+        if first + len(entries) < last:
+            self._tier = replace(tier, erasing_through=through, erasing_from=entries[-1].end)
+        else:
+            self._tier = replace(
+                tier, erased_through=through, erasing_through=Position(0), erasing_from=Offset(0)
+            )
+        return read_bytes
+
+    async def commit(self) -> None:
+        """Write the catalog, and make it the partition's."""
+        tier = await self._worker.run(self._summed_up)
+        content = await self._worker.run(partial(self.catalog.encode, self.stamp))
+        await self._folder.put(formats.catalog_name(self.stamp), content)
+
+        def plan(last: Order) -> Order:
+            self._check_current()
+            return replace(last, tier=replace(tier, created_at=tier.created_at or last.position))
+
+        await self._partition.orders.give(plan)
+
+    async def delete_dropped(self) -> None:
+        """Delete what the committed change has replaced."""
+        for name in self._dropped:
+            await self._folder.delete(name)
+
+    def _check_current(self) -> None:
+        """Raise NotLeader if the change can no longer be committed.
+
+        A compaction that was ordered meanwhile could remove the tombstone of an uploaded record.
+        """
+        group, last, before = self._partition.group, self._records.last_order, self._before
+        if (
+            not self._partition.leads
+            or group.term != self.stamp.term
+            or last.tier != before.tier
+            or last.compact_below != before.compact_below
+            or last.tombstones_below != before.tombstones_below
+        ):
+            raise NotLeader(group.creation.group_id, group.term, group.leader)
+
+    def _summed_up(self) -> Tier:
+        size_bytes, latest_ms = 0, NO_TIMESTAMP
+        for entry in self.catalog:
+            size_bytes += entry.size_bytes
+            latest_ms = max(latest_ms, entry.max_timestamp_ms, entry.newest_ms)
+        count = len(self.catalog)
+        return replace(
+            self._tier, size_bytes=size_bytes, object_count=count, max_timestamp_ms=latest_ms
+        )
+
+    async def _read(self, offset: Offset, end: Position) -> list[bytes]:
+        """Return the blocks of one object, without aborted or erased records.
+
+        If the cleaner has merged a batch across the offset, only its remainder is taken.
+        """
+        records, creation = self._records, self._partition.creation
+        uncleaned = [o for o in self._committed if o.position > records.history.manifest.end]
+        found: list[bytes] = []
+        room_bytes = OBJECT_BYTES
+        while offset < creation.offset_at(end) and room_bytes > 0 and len(found) < BLOCKS_MAX:
+            frames = await records.read_local(offset, end, blocks.BLOCK_BYTES, self._transactions)
+            found.append(await self._sieved(frames, blocks.rules_of(uncleaned, creation, offset)))
+            room_bytes -= len(found[-1])
+            offset = await self._worker.run(partial(blocks.end_of, frames))
+        return found
+
+    async def _sieved(self, frames: bytes, rules: Rules) -> bytes:
+        return await self._worker.run(partial(blocks.sieved, frames, rules, self._identity))
+
+    async def _blocks_of(self, entry: Entry) -> list[bytes]:
+        return await self._folder.get(entry.name, partial(formats.decode_blocks, entry.name))
+
+    async def _put(self, entry: Entry, frames: list[bytes]) -> Entry:
+        """Write an object. This empties `frames`, to free their memory before the wait."""
+        entry, content = await self._worker.run(partial(formats.encode_object, entry, frames))
+        frames.clear()
+        self._check_current()
+        await self._folder.put(entry.name, content)
+        return entry
+
+    async def _rebuilt(self) -> Catalog:
+        """Find the objects from the tier's end back to the partition's start.
+
+        A forced recovery needs this, because a survivor may know only a catalog that was replaced.
+        """
+        by_end = await self._worker.run(partial(_by_end, await self._folder.sizes()))
+        entries, end = [], self._tier.end
+        while end > self._start:
+            if end not in by_end:
+                raise StoreFailed(
+                    f"{self._folder.location} has neither the catalog nor the records before offset"
+                    f" {end}; check remote.storage.location, restore the objects, or trim the"
+                    " partition to that offset"
+                )
+            _, name = max(by_end[end])  # The newest one has had the most erasures.
+            decode = partial(formats.decode_index, name)
+            entry, _ = await self._folder.get(name, decode, 0, INDEX_BYTES_MAX)
+            if len(by_end[end]) > 1:  # It may be garbage that another node is about to delete.
+                entry = await self._put(entry.restamped(self.stamp), await self._blocks_of(entry))
+            entries.append(entry)
+            end = entry.base
+        await self._folder.mark()
+        return await self._worker.run(partial(Catalog().spliced, 0, 0, reversed(entries)))
+
+
+def _by_end(names: Iterable[str]) -> dict[int | None, list[tuple[Stamp, str]]]:
+    found: dict[int | None, list[tuple[Stamp, str]]] = {}
+    for name in names:
+        if (parsed := formats.parse_name(name)) is not None:
+            found.setdefault(parsed[1], []).append((parsed[0], name))
+    return found

@@ -1,0 +1,73 @@
+"""Deletes the objects that no catalog can list any more, and those of deleted topics.
+
+Neither rule depends on a clock or on being the leader. Each follows from something committed, so it
+holds however stale the node is, and however late its request reaches the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from streamlog.cluster.metadata.state import MetadataState
+from streamlog.storage.segments.orders import Stamp
+from streamlog.storage.tier.folder import TierFolder, TierStore
+from streamlog.storage.tier.formats import Catalog, catalog_name, parse_name
+
+SWEEP_MS: Final = 3_600_000
+"""How often folders are listed without a cause, to find lost objects and writes that arrived late."""
+
+
+def unlisted(
+    sizes: Mapping[str, int], catalog: Catalog, stamp: Stamp, decided: tuple[int, int]
+) -> list[str]:
+    """Return the names in a folder that are garbage.
+
+    `stamp` names the committed `catalog`. `decided` is a term and a serial number up to which every
+    change had been committed or had failed for good when that catalog was the current one.
+    """
+    listed = {catalog_name(stamp), *(entry.name for entry in catalog)}
+    others = ((name, parse_name(name)) for name in sizes if name not in listed)
+    return [name for name, parsed in others if parsed is not None and parsed[0][:2] <= decided]
+
+
+def loss_in(sizes: Mapping[str, int], catalog: Catalog, location: str) -> str:
+    """Describe the listed objects that are missing or have the wrong size, or return ""."""
+    if not (lost := [each for each in catalog if sizes.get(each.name) != each.size_bytes]):
+        return ""
+    more = f", and so are {len(lost) - 1:,} earlier objects" if len(lost) > 1 else ""
+    return (
+        f"{location}/{lost[-1].name} is missing or incomplete{more}; restore what is lost, or trim"
+        f" the partition to offset {lost[-1].end}"
+    )
+
+
+class DeletedTopics:
+    """Empties the folders of deleted topics. The metadata leader does that for the cluster."""
+
+    def __init__(self, store: TierStore) -> None:
+        self._store = store
+        self._deleted_count, self._due_ms = 0, 0.0
+        self._emptied_ms: dict[tuple[int, int], float] = {}
+        """When each folder was emptied. Its marker stays for a second look, which finds late writes."""
+
+    async def round(self, state: MetadataState, now_ms: float) -> None:
+        """Look at the store if a topic was deleted, or if it is time to. Raises StoreFailed."""
+        deleted_count = state.next_topic_id - len(state.topics)
+        if deleted_count == self._deleted_count and now_ms < self._due_ms:
+            return
+        for place in await self._store.partitions():
+            if place[0] in state.topics or place[0] >= state.next_topic_id:
+                continue
+            emptied_ms = self._emptied_ms.get(place)
+            if emptied_ms is not None and now_ms < emptied_ms + SWEEP_MS:
+                continue
+            folder = TierFolder(self._store, *place)
+            for name in filter(parse_name, await folder.sizes()):
+                await folder.delete(name)
+            if emptied_ms is None:
+                self._emptied_ms[place] = now_ms
+            else:
+                await folder.unmark()
+                del self._emptied_ms[place]
+        self._deleted_count, self._due_ms = deleted_count, now_ms + SWEEP_MS

@@ -1,0 +1,65 @@
+"""Decides which segments move to the object store, and describes a tier to retention, without I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from replication.types import GroupCreation, Offset, Position
+from streamlog.model.settings.topic import UNLIMITED, TopicConfig
+from streamlog.storage.segments.orders import Tier
+from streamlog.storage.segments.retention import RetentionPolicy, SegmentExtent, retained_from
+from streamlog.storage.segments.segment_index import NO_TIMESTAMP
+from streamlog.storage.tier.formats import Catalog
+
+
+class Due(NamedTuple):
+    """A closed segment, or a file of the history, that is to move."""
+
+    end: Position
+    size_bytes: int
+    newest_ms: int
+    closed_at_ms: int
+
+
+def local_policy(config: TopicConfig, *, is_time_certain: bool) -> RetentionPolicy:
+    """Return the limits of what stays on the disk."""
+    age_ms = config.local_retention_ms if is_time_certain else UNLIMITED
+    return RetentionPolicy(age_ms, config.local_retention_bytes)
+
+
+def due_segments(
+    extents: Sequence[SegmentExtent], config: TopicConfig, now_ms: int, *, is_time_certain: bool
+) -> list[Due]:
+    """Return the oldest of the local files, as far as they are beyond the local retention."""
+    end = retained_from(extents, 0, local_policy(config, is_time_certain=is_time_certain), now_ms)
+    if window_ms := config.deduplication_window_ms:
+        # A new leader reads the ids before it accepts any, and must not need the store for that.
+        window = RetentionPolicy(window_ms if is_time_certain else UNLIMITED, UNLIMITED)
+        end = min(end, retained_from(extents, 0, window, now_ms))
+    return [
+        Due(Position(each.end), each.size_bytes, each.max_timestamp_ms, following.created_at_ms)
+        for each, following in pairwise(extents)
+        if each.end <= end
+    ]
+
+
+def remote_extents(
+    tier: Tier, oldest: Catalog, start: Offset, creation: GroupCreation, now_ms: int
+) -> list[SegmentExtent]:
+    """Describe the retained part of a tier as if its objects were segments.
+
+    `oldest` has the first entries of its catalog, or none. All other objects count as one segment,
+    so retention never waits for the store, and deletes nothing early while that is away.
+    """
+    extents, rest_bytes, position = [], tier.size_bytes, creation.first_position
+    for entry in oldest:
+        rest_bytes -= entry.size_bytes
+        is_plausible = NO_TIMESTAMP != entry.newest_ms <= now_ms
+        newest_ms = entry.newest_ms if is_plausible else min(entry.closed_at_ms, now_ms)
+        extents.append(SegmentExtent(position(entry.end), entry.size_bytes, newest_ms, now_ms))
+    if rest_bytes:
+        newest_ms = min(tier.max_timestamp_ms, now_ms)
+        extents.append(SegmentExtent(position(tier.end), rest_bytes, newest_ms, now_ms))
+    return [each for each in extents if each.end > position(start)]

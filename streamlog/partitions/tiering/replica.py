@@ -1,0 +1,265 @@
+"""Does the work of one replica of a tiered partition, one piece at a time.
+
+The leader changes the tier and sweeps its folder. Every replica frees its own disk, and sweeps the
+folder before it reports an erasure as done.
+
+Invariant: a replica drops records only after it has found their catalog in the store that it uses
+itself. So nodes that disagree about the store keep their copies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import count
+from typing import Final
+
+from replication.cluster_clock import ClusterClock
+from replication.errors import ReplicationError
+from replication.ports import Random
+from replication.types import Offset, Position
+from streamlog.cluster.metadata.state import Topic
+from streamlog.model.errors import StreamlogError
+from streamlog.model.object_store import ObjectMissing, StoreFailed
+from streamlog.model.record_set import MalformedPayload
+from streamlog.model.settings.live import LiveSettings
+from streamlog.model.settings.topic import TopicConfig
+from streamlog.partitions.partition import Partition
+from streamlog.partitions.tiering import garbage
+from streamlog.partitions.tiering.change import EXPIRED_MAX, TierChange
+from streamlog.partitions.tiering.plan import Due, due_segments, local_policy
+from streamlog.storage.group.cleaning import is_compaction_due
+from streamlog.storage.segments.orders import Order, Stamp, committed_order, unerased_in_tier
+from streamlog.storage.tier.folder import ObjectDamaged, TierFolder, TierStore
+from streamlog.storage.tier.formats import Catalog, catalog_name
+
+CHANGES_MAX: Final = 2
+"""The number of changes that a node makes at a time. Each has up to three objects' worth of memory."""
+LOOKS_MAX: Final = 4
+"""The number of folders that a node checks or sweeps at a time."""
+FOLLOWER_WAIT_MS: Final = 30_000
+"""The longest time for which a leader keeps moved entries for a follower that lacks them."""
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class Shared:
+    """What the tiered replicas of one node share."""
+
+    store: TierStore
+    settings: LiveSettings
+    clock: ClusterClock
+    random: Random
+    changes: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CHANGES_MAX))
+    looks: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(LOOKS_MAX))
+    attempts: Iterator[int] = field(default_factory=count)
+    erase_at_ms: float = 0.0
+    """The time before which erasing would exceed the cleaner's rate."""
+
+
+class TieredReplica:
+    """The state of one replica's work. Times are monotonic milliseconds."""
+
+    def __init__(self, partition: Partition, shared: Shared) -> None:
+        self.partition, self._group, self._log = partition, partition.group, partition.log
+        self._shared, self._now_ms = shared, shared.clock.monotonic_ms
+        self._folder = TierFolder(shared.store, partition.topic_id, partition.number)
+        self.failure, self.failing_since_ms = "", 0.0
+        self.due_bytes, self.due_since_ms = 0, 0.0
+        """The size of the segments that wait for their upload, and since when some have."""
+        self.is_unfinished = False
+        """Whether there is work left that needs no new entry in the log."""
+        self.oldest: tuple[Stamp | None, Catalog] = None, Catalog()
+        """The first entries of the catalog that this replica last saw as the leader."""
+        self.found: Stamp | None = None
+        """The last catalog that this replica has found in the store."""
+        self.wanted_purge = self.purged_through = Position(0)
+        """The erasure that a report waits for, and the last one after which the folder was swept."""
+        self._term, self._swept_term, self._swept_ms = 0, 0, 0.0
+        self._is_catalog_lost, self._loss, self._failures = False, "", list[str]()
+        self._held_since_ms: float | None = None
+
+    async def attend(self, topic: Topic) -> bool:
+        """Do the next piece of each kind of work, and return whether the tier has changed."""
+        before, self._failures, self.is_unfinished = self._order.tier, [], False
+        self._term = self._group.term
+        # Each kind fails by itself. A damaged object stops an erasure, for example, but no upload.
+        with self._noting_failure():
+            await self._sweep()
+        with self._noting_failure():
+            await self._upload(topic.config)
+        with self._noting_failure():
+            await self._erase()
+        with self._noting_failure():
+            await self._release()
+        failure = next(iter(self._failures), self._loss if self._leads else "")
+        if failure and not self.failure:
+            self.failing_since_ms = self._now_ms()
+            names = {"topic": topic.name, "partition": self.partition.number}
+            _LOG.warning("tiering_failed", extra={**names, "reason": failure})
+        self.failure = failure
+        return self._order.tier != before
+
+    @contextmanager
+    def _noting_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except (StoreFailed, MalformedPayload, OSError) as error:
+            self._failures.append(str(error))
+            self._swept_term = 0
+        except (ReplicationError, StreamlogError):
+            # The leader or the start has moved, or the log is damaged. Other code reports that.
+            self.is_unfinished, self._swept_term = True, 0
+
+    @property
+    def _order(self) -> Order:
+        return committed_order(self._log.orders, self._group.commit_end)
+
+    @property
+    def _leads(self) -> bool:
+        """Whether this replica may begin a change."""
+        is_leader = self.partition.leads and self._group.established
+        return is_leader and self._order.tier == self._log.records.last_order.tier
+
+    # Changing the tier.
+
+    async def _upload(self, config: TopicConfig) -> None:
+        """Create the tier, add the segments that are due, or drop the expired objects."""
+        due, oldest = await self._due(config), self.oldest[1]
+        if not self.due_bytes:
+            self.due_since_ms = self._now_ms()
+        self.due_bytes = sum(each.size_bytes for each in due)
+        is_new = config.remote_storage_enable and self._order.tier is None
+        has_expired = len(oldest) > 0 and oldest[0].end <= self.partition.start
+        if not self._leads or not (due or is_new or has_expired or self._is_catalog_lost):
+            return
+        async with self._shared.changes:
+            # The tier exists before its first object does, so that every erasure looks at the store.
+            if (change := await self._begin()) is not None:
+                if due and not is_new and not change.is_rebuilt:
+                    await change.upload(due)
+                await self._commit(change)
+
+    async def _due(self, config: TopicConfig) -> list[Due]:
+        if not config.remote_storage_enable:
+            return []
+        clock, records = self._shared.clock, self._log.records
+        certain_ms = clock.deletion_time_ms()
+        now_ms, is_certain = certain_ms or clock.wall_ms(), certain_ms is not None
+        # This also closes a stale segment, which followers must do too.
+        extents = await records.extents(local_policy(config, is_time_certain=is_certain), now_ms)
+        if not self._leads or is_compaction_due(records, records.last_order):
+            return []
+        first = max(self._order.tier_end, self.partition.start)
+        stable, offset_at = records.stable_end(self._group.commit_end), records.creation.offset_at
+        due = due_segments(extents, config, now_ms, is_time_certain=is_certain)
+        return [each for each in due if first < offset_at(each.end) and each.end <= stable]
+
+    async def _erase(self) -> None:
+        shared = self._shared
+
+        def is_due() -> bool:
+            orders = unerased_in_tier(self._log.orders) if self._leads else ()
+            self.is_unfinished |= bool(orders)
+            is_committed = any(each.position < self._group.commit_end for each in orders)
+            return is_committed and self._now_ms() >= shared.erase_at_ms
+
+        if not is_due():
+            return
+        async with shared.changes:
+            began_ms = self._now_ms()
+            if is_due() and (change := await self._begin()) is not None:
+                read_bytes = 0 if change.is_rebuilt else await change.erase()
+                due_ms = 1_000 * read_bytes / shared.settings.now.cleaner_bytes_per_second
+                shared.erase_at_ms = max(shared.erase_at_ms, began_ms) + due_ms
+                await self._commit(change)
+
+    async def _begin(self) -> TierChange | None:
+        """Begin a change, unless the leadership was lost while the replica waited for its turn."""
+        shared = self._shared
+        if not self._leads or self._group.term != self._term:
+            return None
+        attempt = next(shared.attempts) % (1 << 32) << 32 | shared.random.getrandbits(32)
+        change = TierChange(self.partition, self._folder, shared.store.worker, attempt)
+        await change.open()
+        return change
+
+    async def _commit(self, change: TierChange) -> None:
+        await change.commit()
+        self.found, self._is_catalog_lost = change.stamp, False
+        self.oldest = change.stamp, change.catalog.part(0, EXPIRED_MAX)
+        if change.is_rebuilt:
+            _LOG.warning("tier_catalog_rebuilt", extra={"folder": self._folder.location})
+        if change.leaves_garbage:
+            self._swept_term = 0
+        await change.delete_dropped()
+
+    # Deleting.
+
+    async def _sweep(self) -> None:
+        """Compare the folder with the committed catalog, and delete the garbage."""
+        tier, leads, run = self._order.tier, self._leads, self._shared.store.worker.run
+        if tier is None or (term := self._log.term_at(self._group.commit_end)) is None:
+            return
+        has_doubts = self._loss or self._log.records.remote.failure
+        pause_ms = self._shared.settings.now.retention_check_ms if has_doubts else garbage.SWEEP_MS
+        is_due = term != self._swept_term or self._now_ms() >= self._swept_ms + pause_ms
+        is_wanted = self.purged_through < self.wanted_purge <= tier.erased_through
+        if not (is_wanted or (leads and is_due)):
+            return
+        # Only the leader knows that none of its own changes is under way.
+        decided = term, tier.stamp.serial + leads
+        async with self._shared.looks:
+            try:
+                catalog = await self._folder.catalog(tier.stamp)
+            except (ObjectMissing, ObjectDamaged):
+                if not leads:
+                    raise
+                self._is_catalog_lost = True
+                return
+            if leads:
+                self.oldest = tier.stamp, catalog.part(0, EXPIRED_MAX)
+            sizes = await self._folder.sizes()
+            self._loss = await run(partial(garbage.loss_in, sizes, catalog, self._folder.location))
+            for name in await run(partial(garbage.unlisted, sizes, catalog, tier.stamp, decided)):
+                await self._folder.delete(name)
+        self.purged_through = tier.erased_through
+        self._swept_term, self._swept_ms = term, self._now_ms()
+
+    async def _release(self) -> None:
+        """Drop the local copies of the records that the committed tier has."""
+        order, records = self._order, self._log.records
+        if (tier := order.tier) is None:
+            return
+        if self.found != tier.stamp:
+            try:
+                async with self._shared.looks:
+                    await self._folder.get(catalog_name(tier.stamp), len, 0, 1)
+            except ObjectMissing:
+                if records.last_order.tier == tier:
+                    raise
+                return  # The leader has replaced it.
+            self.found = tier.stamp
+        if records is self._log.records and records.released < tier.end:
+            await self._log.release_tiered(order, self._unneeded_below(tier.end))
+            self.is_unfinished |= records.released < tier.end
+
+    def _unneeded_below(self, end: Offset) -> Offset:
+        """Return `end`, or a lower offset from which a follower is still being sent entries."""
+        log, offset_at = self._log, self.partition.creation.offset_at
+        if log.records.history.copies:
+            self._held_since_ms = None
+            return Offset(0)
+        reached = self._group.replica_progress().values()
+        needed = min((offset_at(each) for each in reached if each >= log.start.end), default=end)
+        if needed < end:
+            self._held_since_ms = self._held_since_ms or self._now_ms()
+            if self._now_ms() - self._held_since_ms < FOLLOWER_WAIT_MS:
+                return needed
+        self._held_since_ms = None
+        return end

@@ -1,0 +1,221 @@
+"""Schedules the work of a node's tiered replicas, and describes their state to operators.
+
+Each replica's work runs in a task of its own, so nothing else on the node waits for the store. A node
+without a store runs nothing here, and other topics cost only a look at their settings now and then.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, cast
+
+from replication.group import GroupHost, ReplicatedGroup
+from replication.intervals import run_rounds
+from replication.tasks import TaskOwner
+from replication.types import METADATA_GROUP, GroupId, Position
+from streamlog.cluster.view import ClusterView
+from streamlog.model.errors import StreamlogError
+from streamlog.model.object_store import StoreFailed
+from streamlog.partitions.orders import start_offset
+from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.tiering.garbage import DeletedTopics
+from streamlog.partitions.tiering.plan import remote_extents
+from streamlog.partitions.tiering.replica import Shared, TieredReplica
+from streamlog.storage.group.group_log import GroupLog
+from streamlog.storage.segments.orders import Tier, unerased_in_tier
+from streamlog.storage.segments.retention import SegmentExtent
+from streamlog.storage.tier.folder import NO_STORE
+from streamlog.storage.tier.formats import Catalog
+
+ROUND_MS: Final = 1_000
+"""How often replicas are attended to whose logs grow. Idle ones wait for `retention.check.ms`."""
+GROUPS_AT_ONCE: Final = 100
+
+_LOG = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class TierStatus:
+    """The state of one replica. `ReplicaTier` in admin_service.proto describes the fields."""
+
+    local_start_offset: int
+    remote_end_offset: int
+    remote_bytes: int
+    object_count: int
+    due_bytes: int
+    due_ms: int
+    pending_erasures: int
+    failure: str
+    failing_ms: int
+    slow_request_ms: int
+
+
+@dataclass(slots=True)
+class _Scheduled:
+    replica: TieredReplica
+    task: asyncio.Task[None] | None = None
+    commit_end: int = -1
+    """The commit position at which the replica was last attended to."""
+    retry_at_ms: float = 0.0
+
+
+class Tiering:
+    """Runs tiered storage on one node."""
+
+    def __init__(
+        self,
+        shared: Shared,
+        view: ClusterView,
+        host: GroupHost,
+        partitions: Partitions,
+        tasks: TaskOwner,
+    ) -> None:
+        self._shared, self._view, self._host = shared, view, host
+        self._partitions, self._tasks = partitions, tasks
+        self._now_ms = shared.clock.monotonic_ms
+        self._started_ms = self._now_ms()
+        self._scheduled: dict[GroupId, _Scheduled] = {}
+        self._deleted = DeletedTopics(shared.store)
+        self._known, self._full_at_ms, self._full_rounds = (0, 0), 0.0, 0
+
+    def start(self) -> None:
+        """Start the background work, if the node has a store."""
+        if self._shared.store.location:
+            rounds = run_rounds(self._round, lambda: min(ROUND_MS, self._check_ms()))
+            self._tasks.start(rounds, "tiering")
+            self._tasks.start(run_rounds(self._empty_deleted, self._check_ms), "deleted tiers")
+
+    def extents(self, group: ReplicatedGroup, now_ms: int) -> list[SegmentExtent]:
+        """Describe the objects that come before `StoredRecords.extents`, without asking the store."""
+        if (tier := _tier_of(group)) is None:
+            return []
+        replica = self._replica(group.creation.group_id)
+        oldest = replica.oldest[1] if replica and replica.oldest[0] == tier.stamp else Catalog()
+        return remote_extents(tier, oldest, start_offset(group), group.creation, now_ms)
+
+    def has_erased(self, log: GroupLog, position: Position) -> bool:
+        """Return whether the store has no record left that the order at `position` erases.
+
+        Each replica makes sure by a sweep of its own. That sweep follows any upload that the replica
+        began as a leader, even one that it finished after it was deposed.
+        """
+        tier, replica = log.records.last_order.tier, self._replica(log.creation.group_id)
+        if tier is None or position < tier.created_at:
+            return True
+        return replica is not None and replica.purged_through >= position
+
+    def sweep_after(self, log: GroupLog, position: Position) -> asyncio.Task[None] | None:
+        """Request the sweep for `has_erased` if nothing else is missing, and return its task."""
+        if (scheduled := self._scheduled.get(log.creation.group_id)) is None:
+            return None
+        replica, tier = scheduled.replica, _tier_of(scheduled.replica.partition.group)
+        if tier is None or not replica.purged_through < position <= tier.erased_through:
+            return None
+        replica.wanted_purge = position
+        self._begin(scheduled)
+        return scheduled.task
+
+    def status(self, group: ReplicatedGroup) -> TierStatus | None:
+        """Describe a replica, or return None if it neither has objects nor is to get any."""
+        log, tier = cast("GroupLog", group.log), _tier_of(group)
+        erasures = len(unerased_in_tier(log.orders))
+        is_tiered = self._is_enabled(group) or (tier and tier.object_count) or erasures
+        if not is_tiered or log.needs_install:
+            return None
+        replica, now_ms = self._replica(group.creation.group_id), self._now_ms()
+        failure, since_ms = "", now_ms
+        if not self._shared.store.location:
+            failure, since_ms = NO_STORE, self._started_ms
+        elif replica and replica.failure:
+            failure, since_ms = replica.failure, replica.failing_since_ms
+        elif tier and (read := log.records.remote.failure) and read.last_ms > read.since_ms:
+            # The time after the last attempt does not count, because the reader may have left.
+            failure, since_ms = read.why, now_ms - (read.last_ms - read.since_ms)
+        due_bytes = replica.due_bytes if replica and group.established else 0
+        return TierStatus(
+            local_start_offset=max(start_offset(group), log.records.remote_end),
+            remote_end_offset=tier.end if tier else 0,
+            remote_bytes=tier.size_bytes if tier else 0,
+            object_count=tier.object_count if tier else 0,
+            due_bytes=due_bytes,
+            due_ms=round(now_ms - replica.due_since_ms) if replica and due_bytes else 0,
+            pending_erasures=erasures,
+            failure=failure,
+            failing_ms=round(now_ms - since_ms),
+            slow_request_ms=self._shared.store.slow_request_ms(),
+        )
+
+    def _check_ms(self) -> int:
+        return self._shared.settings.now.retention_check_ms
+
+    def _replica(self, group_id: GroupId) -> TieredReplica | None:
+        scheduled = self._scheduled.get(group_id)
+        return scheduled.replica if scheduled else None
+
+    def _is_enabled(self, group: ReplicatedGroup) -> bool:
+        topic = self._view.topic_by_id(group.creation.topic_id)
+        return topic is not None and topic.config.remote_storage_enable
+
+    async def _round(self) -> None:
+        known = self._view.metadata_offset, len(self._host.groups)
+        if is_full := known != self._known or self._now_ms() >= self._full_at_ms:
+            self._known, self._full_at_ms = known, self._now_ms() + self._check_ms()
+            await self._find_replicas()
+        everything = list(self._scheduled.values())
+        if is_full and everything:
+            # One replica looks for its catalog again, so that an idle node notices an outage too.
+            self._full_rounds += 1
+            everything[self._full_rounds % len(everything)].replica.found = None
+        for count, scheduled in enumerate(everything, start=1):
+            replica = scheduled.replica
+            has_grown = scheduled.commit_end != replica.partition.group.commit_end
+            if is_full or has_grown or replica.is_unfinished or replica.failure:
+                self._begin(scheduled)
+            if count % GROUPS_AT_ONCE == 0:
+                await asyncio.sleep(0)
+
+    async def _find_replicas(self) -> None:
+        for group_id, scheduled in list(self._scheduled.items()):
+            if self._host.groups.get(group_id) is not scheduled.replica.partition.group:
+                del self._scheduled[group_id]
+                if scheduled.task is not None:
+                    scheduled.task.cancel()
+        for count, (group_id, group) in enumerate(list(self._host.groups.items()), start=1):
+            is_new = group_id not in self._scheduled and not group.creation.freed_by_snapshots
+            if is_new and (self._is_enabled(group) or _tier_of(group)):
+                with suppress(StreamlogError):  # The replica was removed just now.
+                    found = self._partitions.find(group.creation.topic_id, group.creation.partition)
+                    self._scheduled[group_id] = _Scheduled(TieredReplica(found, self._shared))
+            if count % GROUPS_AT_ONCE == 0:
+                await asyncio.sleep(0)
+
+    def _begin(self, scheduled: _Scheduled) -> None:
+        if scheduled.task is None and self._now_ms() >= scheduled.retry_at_ms:
+            scheduled.task = self._tasks.start(self._attend(scheduled), "tier a partition")
+
+    async def _attend(self, scheduled: _Scheduled) -> None:
+        replica, partition = scheduled.replica, scheduled.replica.partition
+        while (topic := self._view.topic_by_id(partition.topic_id)) is not None:
+            scheduled.commit_end = partition.group.commit_end
+            if partition.removed or partition.log.needs_install or not await replica.attend(topic):
+                break
+        if replica.failure:
+            pause_ms = (self._now_ms() - replica.failing_since_ms) / 4
+            scheduled.retry_at_ms = self._now_ms() + min(pause_ms, self._check_ms())
+        scheduled.task = None
+
+    async def _empty_deleted(self) -> None:
+        metadata, state = self._host.groups.get(METADATA_GROUP), self._view.state
+        if state is not None and metadata is not None and metadata.established:
+            try:
+                await self._deleted.round(state, self._now_ms())
+            except StoreFailed as error:
+                _LOG.warning("tier_cleanup_failed", extra={"reason": str(error)})
+
+
+def _tier_of(group: ReplicatedGroup) -> Tier | None:
+    orders = cast("GroupLog", group.log).orders
+    return orders[-1].tier if orders else None

@@ -1,0 +1,173 @@
+"""Loads and caches catalogs, indexes and blocks for all readers of a node.
+
+A load belongs to the cache and not to the reader that asked for it. A reader therefore holds no
+budget while it waits, and a request that times out leaves the result for the next one.
+
+Invariant: no load begins while LOADS_MAX blocks, or catalogs of their size, are being loaded. A reader
+that finds no room asks again when it is its turn.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Final, TypeVar, cast
+
+from replication.tasks import TaskOwner
+from streamlog.model.object_store import StoreFailed
+from streamlog.storage.tier.folder import TierStore
+
+LOADS_MAX: Final = 24
+AHEAD_LOADS_MAX: Final = 16
+"""Reading ahead stops at this many pieces, which leaves room for those that readers wait for."""
+FAILURE_S: Final = 1.0
+"""For this long, readers get the error of a failed load instead of starting another."""
+ROUND_S: Final = 10.0
+"""The cache is emptied when nobody has used it for a whole round of this length."""
+PIECE_BYTES_MIN: Final = 1 << 10
+
+_PieceT = TypeVar("_PieceT")
+
+
+class NotLoaded(Exception):
+    """The piece whose key is the argument is not in the cache yet. See `RemoteCache.on_loaded`."""
+
+
+class _Shelf:
+    """Pieces with their sizes, of which the least recently used is dropped first."""
+
+    def __init__(self, limit_bytes: int) -> None:
+        self.limit_bytes, self.used_bytes = limit_bytes, 0
+        self.pieces: OrderedDict[Hashable, tuple[object, int]] = OrderedDict()
+
+    def put(self, key: Hashable, piece: object, size_bytes: int) -> None:
+        self.pieces[key] = piece, size_bytes
+        self.used_bytes += size_bytes
+        while self.used_bytes > self.limit_bytes and len(self.pieces) > 2:
+            self.used_bytes -= self.pieces.popitem(last=False)[1][1]
+
+    def clear(self) -> None:
+        self.pieces.clear()
+        self.used_bytes = 0
+
+
+class RemoteCache:
+    """The pieces of objects that a node has in memory, and the loads that it runs."""
+
+    def __init__(self, store: TierStore, limit_bytes: int) -> None:
+        self.store = store
+        self._lists = _Shelf(limit_bytes // 3)
+        """Catalogs and indexes are kept apart, so that a stream of blocks cannot push them out."""
+        self._blocks = _Shelf(limit_bytes - limit_bytes // 3)
+        self._loads: dict[Hashable, int] = {}
+        """The pieces that are being loaded, each with the number of blocks that it counts as."""
+        self._failures: dict[Hashable, StoreFailed] = {}
+        self._waiters: dict[Hashable, dict[Callable[[], None], None]] = {}
+        self._without_room: dict[Callable[[], None], None] = {}
+        self._readers: dict[Hashable, None] = {}
+        """The partitions that were read in this round."""
+        self._is_used = False
+        self._timer: asyncio.TimerHandle | None = None
+        # Only a defect can escape a load, and the owner then ends the node.
+        self._tasks = TaskOwner(lambda _: None)
+
+    @property
+    def used_bytes(self) -> int:
+        """The size of all cached pieces."""
+        return self._lists.used_bytes + self._blocks.used_bytes
+
+    def get(
+        self, key: Hashable, load: Callable[[], Awaitable[tuple[_PieceT, int]]], blocks: int = 1
+    ) -> _PieceT:
+        """Return a piece, or begin to load it and raise NotLoaded. Raises StoreFailed.
+
+        `load` returns the piece and its size in memory.
+        """
+        self._is_used = True
+        for shelf in (self._lists, self._blocks):
+            if key in shelf.pieces:
+                shelf.pieces.move_to_end(key)
+                return cast("_PieceT", shelf.pieces[key][0])
+        if (failure := self._failures.get(key)) is not None:
+            raise type(failure)(*failure.args)
+        if key not in self._loads and sum(self._loads.values()) < LOADS_MAX:
+            self._loads[key] = blocks
+            self._tasks.start(self._load(key, load), "read from the object store")
+        raise NotLoaded(key)
+
+    def on_loaded(self, lack: NotLoaded, wake: Callable[[], None]) -> None:
+        """Call `wake` once, when the piece's load has ended or there is room to begin it."""
+        (key,) = lack.args
+        waiters = self._waiters.setdefault(key, {}) if key in self._loads else self._without_room
+        waiters[wake] = None
+
+    def bytes_ahead(self, reader: Hashable) -> int:
+        """Return how far a partition may be read ahead without pushing out the blocks of others."""
+        self._readers[reader] = None
+        return self._blocks.limit_bytes // (3 * len(self._readers))
+
+    def lacks_block(self, key: Hashable) -> bool:
+        """Return whether a block is neither cached nor being loaded."""
+        return key not in self._blocks.pieces and key not in self._loads
+
+    def load_ahead(
+        self, keys: Sequence[Hashable], load: Callable[[], Awaitable[list[bytes]]]
+    ) -> None:
+        """Begin to load several lacking blocks together, if there is room."""
+
+        async def work() -> None:
+            with suppress(StoreFailed):  # A reader that gets there asks for its own block.
+                for key, frames in zip(keys, await load(), strict=True):
+                    self._keep(key, frames, len(frames))
+            self._ended(keys)
+
+        if sum(self._loads.values()) + len(keys) <= AHEAD_LOADS_MAX:
+            self._loads |= dict.fromkeys(keys, 1)
+            self._tasks.start(work(), "read ahead in the object store")
+
+    def drop_blocks(self) -> None:
+        """Drop all cached records."""
+        self._blocks.clear()
+
+    async def stop(self) -> None:
+        """Cancel the loads."""
+        await self._tasks.stop()
+        if self._timer is not None:
+            self._timer.cancel()
+
+    async def _load(self, key: Hashable, load: Callable[[], Awaitable[tuple[object, int]]]) -> None:
+        try:
+            self._keep(key, *await load())
+        except StoreFailed as failure:
+            self._failures[key] = type(failure)(*failure.args)  # The traceback holds the bytes.
+            asyncio.get_running_loop().call_later(FAILURE_S, self._failures.pop, key)
+        self._ended([key])
+
+    def _keep(self, key: Hashable, piece: object, size_bytes: int) -> None:
+        shelf = self._blocks if isinstance(piece, bytes) else self._lists
+        shelf.put(key, piece, max(size_bytes, PIECE_BYTES_MIN))
+        self._is_used = True
+        self._timer = self._timer or asyncio.get_running_loop().call_later(ROUND_S, self._end_round)
+
+    def _ended(self, keys: Sequence[Hashable]) -> None:
+        for key in keys:
+            del self._loads[key]
+            for wake in self._waiters.pop(key, ()):
+                wake()
+        # Some of these readers may have left, so the last load wakes them all.
+        room = max(0, LOADS_MAX - sum(self._loads.values())) if self._loads else None
+        for wake in list(islice(self._without_room, room)):
+            del self._without_room[wake]
+            wake()
+
+    def _end_round(self) -> None:
+        self._timer, self._readers = None, {}
+        if self._is_used or self._loads:
+            self._is_used = False
+            self._timer = asyncio.get_running_loop().call_later(ROUND_S, self._end_round)
+        else:
+            self._lists.clear()
+            self._blocks.clear()

@@ -1,0 +1,158 @@
+"""Reads and writes the objects of one partition, with time limits, and checks every byte.
+
+    <cluster id>/<topic id>/<partition>/<name>      the objects and the catalog
+    <cluster id>/partitions/<topic id>-<partition>  an empty marker, by which the folder is found
+
+The cluster's id keeps clusters apart that share a bucket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import Final, TypeVar
+
+from replication.ports import Clock, Worker
+from streamlog.model.object_store import ObjectStore, StoreFailed
+from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
+from streamlog.storage.segments.orders import Stamp
+from streamlog.storage.tier.formats import Catalog, catalog_name
+
+REQUEST_TIMEOUT_S: Final = 60.0
+SLOW_S: Final = 10.0
+SLOW_KEPT_S: Final = 60.0
+"""A request that took at least SLOW_S is reported for this long afterwards."""
+NO_STORE: Final = "the node has no object store; set remote.storage.location and restart it"
+
+_ResultT = TypeVar("_ResultT")
+
+
+class ObjectDamaged(StoreFailed):
+    """An object's bytes fail their checks."""
+
+
+class TierStore:
+    """A node's access to its cluster's part of the object store. Methods raise StoreFailed."""
+
+    def __init__(
+        self, store: ObjectStore | None, cluster_id: int, clock: Clock, worker: Worker
+    ) -> None:
+        self._clock = clock
+        self._store, self.root, self.worker = store, f"{cluster_id:032x}", worker
+        self.location = store.location if store is not None else ""
+        """The store's URL or path, or "" if the node has none."""
+        self.read_bytes = self.written_bytes = self.failures = 0
+        self._began_s: list[float] = []
+        """When each running request began, oldest first."""
+        self._slow_s = self._slow_until_s = 0.0
+
+    def slow_request_ms(self) -> int:
+        """Return how long a running or recent slow request has taken, or 0."""
+        now_s = self._now_s()
+        running_s = now_s - self._began_s[0] if self._began_s else 0.0
+        longest_s = max(running_s, self._slow_s if now_s < self._slow_until_s else 0.0)
+        return round(1_000 * longest_s) if longest_s >= SLOW_S else 0
+
+    @asynccontextmanager
+    async def request(self) -> AsyncIterator[ObjectStore]:
+        """Give the store to a `with` block that makes one request."""
+        if self._store is None:
+            raise StoreFailed(NO_STORE)
+        self._began_s.append(began_s := self._now_s())
+        try:
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                yield self._store
+        except TimeoutError:
+            self.failures += 1
+            why = f"{self.location} did not answer within {REQUEST_TIMEOUT_S:g} s"
+            raise StoreFailed(why) from None
+        except StoreFailed:
+            self.failures += 1
+            raise
+        finally:
+            self._began_s.remove(began_s)
+            if (taken_s := self._now_s() - began_s) >= SLOW_S:
+                self._slow_s, self._slow_until_s = taken_s, self._now_s() + SLOW_KEPT_S
+
+    def _now_s(self) -> float:
+        return self._clock.monotonic_ms() / 1_000
+
+    async def partitions(self) -> list[tuple[int, int]]:
+        """Return the topic id and the number of each partition that has a marker."""
+        async with self.request() as store:
+            markers = await store.objects(f"{self.root}/partitions")
+        names = (each.name.rpartition("/")[2].partition("-") for each in markers)
+        return [(int(a), int(b)) for a, _, b in names if a.isdecimal() and b.isdecimal()]
+
+
+class TierFolder:
+    """The objects of one partition. Methods raise StoreFailed."""
+
+    def __init__(self, store: TierStore, topic_id: int, partition: int) -> None:
+        self._store, self._path = store, f"{store.root}/{topic_id}/{partition}"
+        self._marker = f"{store.root}/partitions/{topic_id}-{partition}"
+        self.location = f"{store.location}/{self._path}"
+
+    async def mark(self) -> None:
+        """Write the marker. It must exist before any object does."""
+        async with self._store.request() as store:
+            await store.put(self._marker, b"")
+
+    async def unmark(self) -> None:
+        """Delete the marker."""
+        async with self._store.request() as store:
+            await store.delete(self._marker)
+
+    async def put(self, name: str, content: bytes) -> None:
+        """Write an object and read it back, because it is about to become the only copy."""
+        async with self._store.request() as store:
+            await store.put(f"{self._path}/{name}", content)
+        self._store.written_bytes += len(content)
+
+        def compare(stored: bytes) -> None:
+            if stored != content:
+                raise DamagedFile(name, "it differs from what was just written")
+
+        await self.get(name, compare)
+
+    async def get(
+        self, name: str, decode: Callable[[bytes], _ResultT], at: int = 0, length: int | None = None
+    ) -> _ResultT:
+        """Read an object or a part of it, and return what `decode` makes of that on the worker.
+
+        If `decode` raises DamagedFile, the bytes are read once more before ObjectDamaged is raised.
+        """
+        with suppress(ObjectDamaged):
+            return await self._get(name, decode, at, length)
+        return await self._get(name, decode, at, length)
+
+    async def _get(
+        self, name: str, decode: Callable[[bytes], _ResultT], at: int, length: int | None
+    ) -> _ResultT:
+        async with self._store.request() as store:
+            data = await store.get(f"{self._path}/{name}", at, length)
+            self._store.read_bytes += len(data)
+            try:
+                return await self._store.worker.run(partial(decode, data))
+            except UnknownVersion as error:
+                raise StoreFailed(f"{self.location}/{name} has {error.detail}") from None
+            except DamagedFile as error:
+                raise ObjectDamaged(f"{self.location}/{name} is damaged: {error.detail}") from None
+
+    async def catalog(self, stamp: Stamp) -> Catalog:
+        """Read a catalog."""
+        return await self.get(catalog_name(stamp), partial(Catalog.decode, stamp))
+
+    async def delete(self, name: str) -> None:
+        """Delete an object if it exists."""
+        async with self._store.request() as store:
+            await store.delete(f"{self._path}/{name}")
+
+    async def sizes(self) -> dict[str, int]:
+        """Return the size of each object in the folder, by name."""
+        async with self._store.request() as store:
+            found = await store.objects(self._path)
+        skipped = len(self._path) + 1
+        return await self._store.worker.run(lambda: {o.name[skipped:]: o.size_bytes for o in found})

@@ -1,0 +1,174 @@
+"""Encodes and names the objects of a tier. docs/internals/formats.md has the bytes.
+
+An object is a sealed index followed by blocks of frames. The index repeats the object's entry in
+the catalog, so a lost catalog can be rebuilt from the objects.
+
+The decoders raise DamagedFile.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+import google_crc32c
+
+from replication.errors import invariant
+from replication.types import Offset
+from streamlog.model.batch import iterate_frames
+from streamlog.storage.sealed_file import HEAD_BYTES, DamagedFile, seal, unseal
+from streamlog.storage.segments.orders import Stamp
+from streamlog.storage.segments.segment_index import NO_TIMESTAMP
+
+VERSION: Final = 1
+OBJECT_MAGIC: Final = b"SLTIEROB"
+CATALOG_MAGIC: Final = b"SLTIERCA"
+
+_STAMP: Final = struct.Struct("<QQQ")
+_ENTRY: Final = struct.Struct("<QQQQqqQqII")
+ENTRY_BYTES: Final = _ENTRY.size
+_BLOCK: Final = struct.Struct("<QqIII")
+_NAME: Final = re.compile(r"(?:catalog|\d{20}-(\d{20}))-(\d+)-(\d+)-([0-9a-f]{16})(\.\w+)?")
+
+
+class Entry(NamedTuple):
+    """The catalog's description of one object, which holds the offsets [base, end)."""
+
+    term: int
+    serial: int
+    attempt: int
+    base: Offset
+    newest_ms: int
+    """The largest timestamp of the segment that the records came from. Retention goes by it."""
+    closed_at_ms: int
+    """When that segment was closed."""
+    end: Offset = Offset(0)
+    max_timestamp_ms: int = NO_TIMESTAMP
+    size_bytes: int = 0
+    index_bytes: int = 0
+
+    @property
+    def name(self) -> str:
+        """The object's name within its partition's folder."""
+        return _stamped(f"{self.base:020d}-{self.end:020d}", Stamp(*self[:3]))
+
+    def restamped(self, stamp: Stamp) -> Entry:
+        """Return the entry for an object that replaces this one."""
+        return self._replace(term=stamp.term, serial=stamp.serial, attempt=stamp.attempt)
+
+
+class Block(NamedTuple):
+    """The index's description of consecutive frames, which are read and checked together."""
+
+    end: Offset
+    max_timestamp_ms: int
+    at: int
+    size_bytes: int
+    crc32c: int
+
+    def frames_in(self, data: bytes, at: int, name: str) -> bytes:
+        """Return this block's checked frames from `data`, which begins at byte `at` of the object."""
+        frames = data[self.at - at : self.at - at + self.size_bytes]
+        if len(frames) != self.size_bytes or google_crc32c.value(frames) != self.crc32c:
+            raise DamagedFile(name, f"the block at byte {self.at} fails its checksum")
+        return frames
+
+
+class Catalog:
+    """The entries of contiguous objects, in ascending order. Each is decoded only when it is used."""
+
+    def __init__(self, rows: bytes = b"") -> None:
+        self.rows = rows
+
+    def __len__(self) -> int:
+        return len(self.rows) // _ENTRY.size
+
+    def __getitem__(self, number: int) -> Entry:
+        return Entry(*_ENTRY.unpack_from(self.rows, number * _ENTRY.size))
+
+    def __iter__(self) -> Iterator[Entry]:
+        return map(Entry._make, _ENTRY.iter_unpack(self.rows))
+
+    def number_at(self, offset: int) -> int:
+        """Return the number of the first entry that ends above the offset, or else the length."""
+        return bisect_right(range(len(self)), offset, key=lambda number: self[number].end)
+
+    def part(self, first: int, end: int) -> Catalog:
+        """Return the entries with the numbers [first, end)."""
+        return Catalog(self.rows[first * _ENTRY.size : end * _ENTRY.size])
+
+    def spliced(self, first: int, end: int, entries: Iterable[Entry]) -> Catalog:
+        """Return a catalog that has these entries in place of the numbers [first, end)."""
+        rows, new = self.rows, (_ENTRY.pack(*each) for each in entries)
+        return Catalog(b"".join((rows[: first * _ENTRY.size], *new, rows[end * _ENTRY.size :])))
+
+    def encode(self, stamp: Stamp) -> bytes:
+        """Return the content of the object with the name `catalog_name(stamp)`."""
+        return seal(CATALOG_MAGIC, VERSION, _STAMP.pack(*stamp) + self.rows)
+
+    @classmethod
+    def decode(cls, stamp: Stamp, data: bytes) -> Catalog:
+        """Parse the result of `encode`."""
+        content = unseal(data, catalog_name(stamp), CATALOG_MAGIC, VERSION).content
+        if not content.startswith(_STAMP.pack(*stamp)):
+            raise DamagedFile(catalog_name(stamp), "it has the content of another catalog")
+        return cls(content[_STAMP.size :])
+
+
+def catalog_name(stamp: Stamp) -> str:
+    """Return a catalog's name within its partition's folder."""
+    return _stamped("catalog", stamp)
+
+
+def _stamped(text: str, stamp: Stamp) -> str:
+    return f"{text}-{stamp.term}-{stamp.serial}-{stamp.attempt:016x}"
+
+
+def parse_name(name: str) -> tuple[Stamp, int | None] | None:
+    """Return the stamp in a name, or None if the name is foreign.
+
+    The second value is the end offset, or None for a catalog or for what a failed write has left.
+    """
+    if (found := _NAME.fullmatch(name)) is None:
+        return None
+    stamp = Stamp(int(found[2]), int(found[3]), int(found[4], 16))
+    return stamp, int(found[1]) if found[1] and not found[5] else None
+
+
+def encode_object(entry: Entry, blocks: Sequence[bytes]) -> tuple[Entry, bytes]:
+    """Return the completed entry and the content of an object with these blocks of frames."""
+    at = index_bytes = HEAD_BYTES + _ENTRY.size + len(blocks) * _BLOCK.size
+    index, end = [], entry.base
+    for frames in blocks:
+        latest_ms = NO_TIMESTAMP
+        for _, header in iterate_frames(frames):
+            invariant(header.base_offset == end, "an object's frames are contiguous", end=end)
+            end = Offset(header.end_offset)
+            if header.record_count and not header.control:
+                latest_ms = max(latest_ms, header.max_timestamp_ms)
+        index.append(Block(end, latest_ms, at, len(frames), google_crc32c.value(frames)))
+        at += len(frames)
+    latest_ms = max(block.max_timestamp_ms for block in index)
+    entry = entry._replace(
+        end=end, max_timestamp_ms=latest_ms, size_bytes=at, index_bytes=index_bytes
+    )
+    content = b"".join((_ENTRY.pack(*entry), *(_BLOCK.pack(*block) for block in index)))
+    return entry, b"".join((seal(OBJECT_MAGIC, VERSION, content), *blocks))
+
+
+def decode_index(name: str, data: bytes) -> tuple[Entry, list[Block]]:
+    """Parse the index with which `data`, the beginning of the named object, starts."""
+    length = int.from_bytes(data[HEAD_BYTES - 8 : HEAD_BYTES], "little")
+    content = unseal(data[: HEAD_BYTES + length], name, OBJECT_MAGIC, VERSION).content
+    if (entry := Catalog(content)[0]).name != name:
+        raise DamagedFile(name, "it has the content of another object")
+    return entry, list(map(Block._make, _BLOCK.iter_unpack(content[_ENTRY.size :])))
+
+
+def decode_blocks(name: str, data: bytes) -> list[bytes]:
+    """Return the frames of each block of a whole object."""
+    _, index = decode_index(name, data)
+    return [each.frames_in(data, 0, name) for each in index]

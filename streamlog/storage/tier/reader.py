@@ -1,0 +1,292 @@
+"""Reads one partition's tier by offset and by time, through the node's cache.
+
+Every attempt starts from the log's newest order. That order need not be committed, because its
+objects were written before it, and hold only committed records.
+
+An erasure that the replica has carried out on its disk is also applied to the blocks that it loads.
+So readers stop getting the erased records long before a large tier is rewritten.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import groupby, islice
+from typing import Final, NamedTuple, TypeVar
+
+from replication.types import GroupCreation, Offset, Position
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.object_store import ObjectMissing, StoreFailed
+from streamlog.model.record_set import MalformedPayload
+from streamlog.storage.sealed_file import DamagedFile
+from streamlog.storage.segments.orders import Order, Stamp, Tier, unerased_in_tier
+from streamlog.storage.segments.segment_index import NO_TIMESTAMP
+from streamlog.storage.segments.segment_log import SegmentLog
+from streamlog.storage.segments.time_lookup import find_in_frames
+from streamlog.storage.tier.blocks import BLOCK_BYTES, frames_from, rules_of, sieved
+from streamlog.storage.tier.cache import NotLoaded, RemoteCache
+from streamlog.storage.tier.folder import ObjectDamaged, TierFolder
+from streamlog.storage.tier.formats import ENTRY_BYTES, Block, Catalog, Entry, decode_index
+
+AHEAD_BLOCKS: Final = 12
+"""The most blocks that are loaded ahead of a reader."""
+PLACES_MAX: Final = 3
+"""A replica keeps this many of its latest indexes, and as many parts of its catalog."""
+NEAR_ENTRIES: Final = 32
+LOOKUP_TIMEOUT_S: Final = 5.0
+LOST_AFTER_MS: Final = 10_000
+"""An object counts as lost when it has been missing or damaged for this long. Before that, the
+replica may only have to learn that the object was replaced."""
+FORGET_AFTER_MS: Final = 120_000
+"""A failure is forgotten when no reader has met it for this long."""
+INDEX_GROWTH: Final = 10
+"""A decoded index takes about this many times its stored size."""
+
+_ResultT = TypeVar("_ResultT")
+
+
+class ReadFailure(NamedTuple):
+    """Why readers at an offset fail, and when they first and last did (monotonic milliseconds)."""
+
+    offset: int
+    why: str
+    since_ms: float
+    last_ms: float
+
+
+class TierReader:
+    """Reads the tier of one replica.
+
+    Its methods raise StreamlogError with OFFSET_NOT_AVAILABLE while the store fails, and with
+    CORRUPT_LOG if an object is lost.
+    """
+
+    def __init__(
+        self,
+        cache: RemoteCache,
+        creation: GroupCreation,
+        log: SegmentLog,
+        cleaned_end: Callable[[], Position],
+    ) -> None:
+        self._cache, self._creation, self._log = cache, creation, log
+        self._orders: Sequence[Order] = log.state.orders
+        self._cleaned_end, self._clock = cleaned_end, log.directory.resources.clock
+        self._folder = TierFolder(cache.store, creation.topic_id, creation.partition)
+        self._failure: ReadFailure | None = None
+        # With these, a reader advances even if the catalogs of all partitions exceed the cache.
+        self._near: deque[tuple[Stamp, Catalog]] = deque(maxlen=PLACES_MAX)
+        self._indexes: deque[tuple[Entry, list[Block]]] = deque(maxlen=PLACES_MAX)
+
+    @property
+    def failure(self) -> ReadFailure | None:
+        """The failure that readers have met lately, unless a read there has succeeded since."""
+        failure = self._failure
+        if failure is None or failure.offset < self._orders[-1].start:
+            return None
+        return failure if self._clock.monotonic_ms() - failure.last_ms < FORGET_AFTER_MS else None
+
+    def is_loaded(self, offset: Offset, wake: Callable[[], None]) -> bool:
+        """Return whether `read_nowait` would succeed. If not, call `wake` when to ask again."""
+        try:
+            self._attempt(offset, self._frames_at)
+        except NotLoaded as lack:
+            self._cache.on_loaded(lack, wake)
+            return False
+        return True
+
+    def read_nowait(self, offset: Offset, max_bytes: int) -> bytes | None:
+        """Read like `read`, or return None if that would have to wait for the store."""
+        try:
+            frames = self._attempt(offset, self._frames_at)
+        except NotLoaded:
+            return None
+        self._read_ahead(offset)
+        return frames_from(frames, offset, max_bytes)
+
+    async def read(self, offset: Offset, max_bytes: int) -> bytes:
+        """Return at least one frame, beginning with the one that holds the offset."""
+        frames = await self._loaded(offset, self._frames_at)
+        self._read_ahead(offset)
+        return frames_from(frames, offset, max_bytes)
+
+    async def find(
+        self, offset: Offset, end: Offset, timestamp_ms: int | None
+    ) -> tuple[Offset, int] | None:
+        """Do what `StoredRecords.find` does, in the blocks that hold the offsets [offset, end)."""
+        least_ms = NO_TIMESTAMP + 1 if timestamp_ms is None else timestamp_ms
+        if least_ms > self._tier.max_timestamp_ms:
+            return None
+        try:
+            async with asyncio.timeout(LOOKUP_TIMEOUT_S):
+                while (offset := await self._skip_objects(offset, end, least_ms)) < end:
+                    _, block = await self._loaded(offset, lambda at: next(self._blocks_from(at)))
+                    if block.max_timestamp_ms >= least_ms:
+                        frames = await self._loaded(offset, self._frames_at)
+                        if found := await find_in_frames(self._log, frames, offset, timestamp_ms):
+                            return found
+                    offset = block.end
+        except TimeoutError:
+            slow = StoreFailed(f"a search took more than {LOOKUP_TIMEOUT_S:g} s")
+            raise self._refusal(offset, slow) from None
+        return None
+
+    async def _skip_objects(self, offset: Offset, end: Offset, least_ms: int) -> Offset:
+        """Return the first offset from `offset` on whose object has a late enough record, or `end`."""
+        if offset >= end:
+            return end
+        near = await self._loaded(offset, self._entries_near)
+        if len(near) and near[near.number_at(offset)].max_timestamp_ms >= least_ms:
+            return offset
+        catalog = await self._loaded(offset, self._catalog)
+
+        def search() -> Offset:
+            entries = (catalog[n] for n in range(catalog.number_at(offset), len(catalog)))
+            late = (each.base for each in entries if each.max_timestamp_ms >= least_ms)
+            return max(offset, next(late, end))
+
+        return await self._cache.store.worker.run(search)
+
+    async def _loaded(self, offset: Offset, get: Callable[[Offset], _ResultT]) -> _ResultT:
+        while True:
+            try:
+                return self._attempt(offset, get)
+            except NotLoaded as lack:
+                self._cache.on_loaded(lack, (loaded := asyncio.Event()).set)
+            await loaded.wait()
+
+    def _attempt(self, offset: Offset, get: Callable[[Offset], _ResultT]) -> _ResultT:
+        try:
+            return get(offset)
+        except StoreFailed as error:
+            raise self._refusal(offset, error) from None
+
+    def _refusal(self, offset: Offset, error: StoreFailed) -> StreamlogError:
+        now_ms, before = self._clock.monotonic_ms(), self.failure
+        is_lost = isinstance(error, ObjectMissing | ObjectDamaged)
+        is_same = before is not None and (before.why == str(error) or not is_lost)
+        since_ms = before.since_ms if before and is_same else now_ms
+        self._failure = ReadFailure(offset, str(error), since_ms, now_ms)
+        why = (
+            f"offset {offset} of partition {self._creation.partition} cannot be read from the object"
+            f" store: {error}"
+        )
+        if is_lost and now_ms - since_ms >= LOST_AFTER_MS:
+            return StreamlogError(Reason.CORRUPT_LOG, why)
+        return StreamlogError(Reason.OFFSET_NOT_AVAILABLE, why, retry_after_ms=500)
+
+    def _read_ahead(self, offset: Offset) -> None:
+        """Load the next blocks once half of them are lacking, because large requests are cheaper."""
+        cache, erasures = self._cache, self._erasures()
+        room_bytes, count = cache.bytes_ahead(self._creation.group_id), 0
+        # Adjacent blocks have the same object, and the same number of present blocks before them.
+        lacking: list[tuple[Entry, int, Block]] = []
+        with suppress(NotLoaded, StoreFailed):
+            for entry, block in islice(self._blocks_from(offset), 1, 1 + AHEAD_BLOCKS):
+                if (room_bytes := room_bytes - block.size_bytes) < 0:
+                    break
+                if cache.lacks_block(self._key(entry, block, erasures)):
+                    lacking.append((entry, count - len(lacking), block))
+                count += 1
+        if 2 * len(lacking) >= count:
+            for (entry, _), adjacent in groupby(lacking, key=lambda each: each[:2]):
+                run = [block for _, _, block in adjacent]
+                keys = [self._key(entry, block, erasures) for block in run]
+                cache.load_ahead(keys, partial(self._load, entry, run, erasures))
+
+    def _erasures(self) -> list[Order]:
+        unerased = unerased_in_tier(self._orders)
+        return [each for each in unerased if each.position <= self._cleaned_end()]
+
+    def _key(self, entry: Entry, block: Block, erasures: Sequence[Order]) -> Hashable:
+        return self._creation.group_id, entry, block.at, erasures[-1].position if erasures else 0
+
+    async def _load(self, entry: Entry, run: list[Block], erasures: Sequence[Order]) -> list[bytes]:
+        """Read adjacent blocks with one request. Raises StoreFailed."""
+        rules, identity = rules_of(erasures, self._creation), self._log.directory.identity
+        at, size_bytes = run[0].at, sum(block.size_bytes for block in run)
+
+        def decode(data: bytes) -> list[bytes]:
+            try:
+                return [
+                    sieved(each.frames_in(data, at, entry.name), rules, identity) for each in run
+                ]
+            except MalformedPayload as error:
+                raise DamagedFile(entry.name, str(error)) from error
+
+        return await self._folder.get(entry.name, decode, at, size_bytes)
+
+    # These methods raise NotLoaded or StoreFailed.
+
+    @property
+    def _tier(self) -> Tier:
+        tier = self._orders[-1].tier
+        assert tier is not None
+        return tier
+
+    def _frames_at(self, offset: Offset) -> bytes:
+        entry, block = next(self._blocks_from(offset))
+        frames = self._frames(entry, block)
+        if self._failure is not None and offset <= self._failure.offset < block.end:
+            self._failure = None
+        return frames
+
+    def _blocks_from(self, offset: Offset) -> Iterator[tuple[Entry, Block]]:
+        catalog = self._entries_near(offset)
+        if (first := catalog.number_at(offset)) == len(catalog) or offset < catalog[first].base:
+            raise StoreFailed("the records have just been deleted")
+        for number in range(first, len(catalog)):
+            index = self._index(entry := catalog[number])
+            for block in index[bisect_right(index, offset, key=lambda each: each.end) :]:
+                yield entry, block
+
+    def _entries_near(self, offset: Offset) -> Catalog:
+        for stamp, near in self._near:
+            if (
+                stamp == self._tier.stamp
+                and near.number_at(offset) < len(near)
+                and near[0].base <= offset
+            ):
+                return near
+        return self._keep_near(self._tier.stamp, self._catalog(offset), offset)
+
+    def _keep_near(self, stamp: Stamp, catalog: Catalog, offset: Offset) -> Catalog:
+        first = catalog.number_at(offset)
+        self._near.append((stamp, near := catalog.part(first, first + NEAR_ENTRIES)))
+        return near
+
+    def _catalog(self, offset: Offset) -> Catalog:
+        stamp = self._tier.stamp
+
+        async def load() -> tuple[Catalog, int]:
+            try:
+                catalog = await self._folder.catalog(stamp)
+            except StoreFailed as error:  # No record is lost, because the leader can rebuild it.
+                raise StoreFailed(str(error)) from None
+            self._keep_near(stamp, catalog, offset)
+            return catalog, len(catalog.rows)
+
+        blocks = 1 + self._tier.object_count * ENTRY_BYTES // BLOCK_BYTES
+        return self._cache.get((self._creation.group_id, stamp), load, blocks)
+
+    def _index(self, entry: Entry) -> list[Block]:
+        async def load() -> tuple[list[Block], int]:
+            decode = partial(decode_index, entry.name)
+            _, index = await self._folder.get(entry.name, decode, 0, entry.index_bytes)
+            self._indexes.append((entry, index))
+            return index, INDEX_GROWTH * entry.index_bytes
+
+        kept = next((index for each, index in self._indexes if each == entry), None)
+        return kept or self._cache.get((self._creation.group_id, entry), load)
+
+    def _frames(self, entry: Entry, block: Block) -> bytes:
+        erasures = self._erasures()
+
+        async def load() -> tuple[bytes, int]:
+            (frames,) = await self._load(entry, [block], erasures)
+            return frames, len(frames)
+
+        return self._cache.get(self._key(entry, block, erasures), load)

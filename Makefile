@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install proto kafka-protocol pages proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
   test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults \
-  test-engines test-kafka test-queues test-sqs test-console docs pictures wheels release sanitize crash-states storm fuzz bench cluster clean
+  test-engines test-kafka test-queues test-sqs test-console docs pictures wheels release sanitize crash-states storm fuzz bench bench-tiered cluster clean
 
 help:
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
@@ -238,7 +238,7 @@ sim: install  ## Simulate clusters under faults: SEEDS=300 START=0, BUDGET_MIN=8
 	  $(if $(STRIKES),--strikes $(STRIKES)) $(if $(OPERATIONS),--operations $(OPERATIONS)) \
 	  $(if $(LOAD_MS),--load-ms $(LOAD_MS)) $(if $(PRODUCERS),--producers $(PRODUCERS)) \
 	  $(if $(CONSUMERS),--consumers $(CONSUMERS)) $(if $(GROUPS),--groups $(GROUPS)) \
-	  $(if $(MEMBERS),--members $(MEMBERS)),--start $(or $(START),0) $(if $(CLOSED),--closed) $(if $(KAFKA),--kafka) $(if $(QUEUES),--queues) $(if $(COMPACTION),--compaction) $(if $(TRANSACTIONS),--transactions) \
+	  $(if $(MEMBERS),--members $(MEMBERS)),--start $(or $(START),0) $(if $(CLOSED),--closed) $(if $(KAFKA),--kafka) $(if $(QUEUES),--queues) $(if $(COMPACTION),--compaction) $(if $(TIERED),--tiered) $(if $(TRANSACTIONS),--transactions) \
 	  $(if $(BUDGET_MIN),--minutes $(BUDGET_MIN),--seeds $(or $(SEEDS),300)))
 
 # Recover thousands of disk states that a power cut may leave: STATES=8000 SEED=1.
@@ -257,6 +257,9 @@ fuzz: install
 bench: install  ## Compare with Kafka, RabbitMQ and NATS: QUICK=1 (ten minutes), KAFKA=1, QUEUES=1, CLEANER=1, TRANSACTIONS=1, SECURE=1, JSON=file.
 	$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(if $(SECURE),--secure) $(if $(KAFKA),--kafka) $(if $(QUEUES),--queues) \
 	  $(if $(CLEANER),--cleaner) $(if $(TRANSACTIONS),--transactions) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(JSON),--json $(JSON))
+
+bench-tiered: install  ## Read a tiered topic of GB=10 on nodes with DISK_GB=1. It needs root, or DISK_GB=0.
+	$(BIN)/python -m benchmarks.tiered --gb $(or $(GB),10) --disk-gb $(or $(DISK_GB),1)
 
 cluster: install  ## Run three nodes on loopback until Ctrl-C.
 	$(BIN)/streamlog dev --nodes 3

@@ -3,6 +3,7 @@
 import subprocess
 import time
 from contextlib import suppress
+from pathlib import Path
 
 import boto3
 from botocore.config import Config
@@ -18,7 +19,7 @@ BUCKET, USER, PASSWORD = "bucket", "tester", "a-secret-for-tests"
 class S3Server:
     """It has the bucket BUCKET, and `environment` has the variables that lead a client to it."""
 
-    def __init__(self, directory):
+    def __init__(self, directory: Path) -> None:
         self.directory, self.address = directory, f"{HOST}:{free_ports(1)[0]}"
         self.environment = {
             "AWS_ENDPOINT_URL": f"http://{self.address}",

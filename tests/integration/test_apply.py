@@ -229,3 +229,11 @@ def test_a_confirmation_covers_only_the_changes_that_were_shown(operator, tmp_pa
 
     assert b"changed since the preview" in confirm_after("topics: {a: {partitions: 1}}")
     assert b"made 1 change" in confirm_after("topics: {b: }")
+
+
+def test_a_file_neither_has_nor_ends_an_unfinished_restore(operator, admin):
+    admin.create_topic("half", config={"restore.id": "7", "restore.in.progress": "true"})
+    assert "restore" not in operator.dump()
+    operator.apply("topics: {half: {}}", "--check")
+    refusal = operator.apply("topics: {half: {settings: {restore.id: 8}}}", "--yes", code=2)
+    assert "restore.id" in refusal

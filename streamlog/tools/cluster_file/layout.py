@@ -12,7 +12,7 @@ from streamlog.model.access.entries import Acl, Quota, User
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.redaction import REDACTED, is_secret_name, redact_urls
 from streamlog.model.settings.queue import QUEUE_SETTINGS
-from streamlog.model.settings.topic import TOPIC_SETTINGS
+from streamlog.model.settings.topic import RESTORE_SETTINGS, TOPIC_SETTINGS
 from streamlog.tools.concurrency import for_each
 
 SECTIONS: Final = ("topics", "queues", "acls", "quotas")
@@ -20,6 +20,10 @@ GATEWAY_PREFIXES: Final = ("sqs.", "sns.")
 """The SQS gateway keeps changing state in topics and queues with these names, which a file would
 overwrite.
 """
+DECLARABLE: Final = {
+    key: each for key, each in TOPIC_SETTINGS.items() if key not in RESTORE_SETTINGS
+}
+"""The topic settings that a file manages."""
 CALLS_AT_ONCE: Final = 4
 """It is low so that calls do not time out behind each other if the user has a small quota."""
 
@@ -92,7 +96,7 @@ async def read_layout(
         except TopicUnknown:  # It was deleted after it was listed.
             del layout.topics[name]
             return
-        known = (each for each in topic.config if each.key in TOPIC_SETTINGS)
+        known = (each for each in topic.config if each.key in DECLARABLE)
         settings = {each.key: each.value for each in known if each.overridden}
         replicas = len(topic.partitions[0].replica_node_ids)
         layout.topics[name] = Topic(len(topic.partitions), replicas, settings)

@@ -30,9 +30,16 @@ from streamlog.model.record_filter import check_filter
 from streamlog.model.settings.quantity import parse_quantity
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import BooleanSetting, IntegerSetting, Setting, unknown_key
-from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
+from streamlog.model.settings.topic import TopicConfig
 from streamlog.queues.core.definition import DEAD_LETTER_TOPIC, check_queue_name, checked
-from streamlog.tools.cluster_file.layout import GATEWAY_PREFIXES, SECTIONS, Layout, Queue, Topic
+from streamlog.tools.cluster_file.layout import (
+    DECLARABLE,
+    GATEWAY_PREFIXES,
+    SECTIONS,
+    Layout,
+    Queue,
+    Topic,
+)
 from streamlog.tools.cluster_file.yaml_values import MISSING, InvalidFile, Value, read_yaml
 from streamlog.v1.queue_service_pb2 import QueueDefinition
 
@@ -79,7 +86,7 @@ def _topic(name: str, value: Value) -> Topic:
     check_not_internal(name)
     _check_not_of_gateway(name)
     fields = value.fields("partitions", "replication_factor", "settings")
-    settings = _settings(fields.get("settings", MISSING), TOPIC_SETTINGS, "a topic")
+    settings = _settings(fields.get("settings", MISSING), DECLARABLE, "a topic")
     return Topic(
         _number(fields.get("partitions"), 1, PARTITIONS_PER_TOPIC_MAX),
         _number(fields.get("replication_factor"), 1, REPLICATION_FACTOR_MAX),

@@ -25,6 +25,9 @@ settings:
   default.partitions: 3
   disk.reserve.bytes: 1GiB
   shutdown.handover.ms: 10s
+# For tiered topics, add remote.storage.location to the settings, and name a Secret with the
+# store's AWS_ variables here. It has the same keys as backup.storeSecret.
+storeSecret: ""
 
 # The volume of each node. Without a class name, Kubernetes uses its default storage class.
 storage:

@@ -14,6 +14,13 @@
 {{- if hasKey .Values.settings "processes" }}
   {{- fail "settings cannot contain processes, because each pod runs one node. Raise replicas instead." }}
 {{- end }}
+{{- with get .Values.settings "remote.storage.location" }}
+  {{- if not (hasPrefix "s3://" (toString .)) }}
+    {{- fail (printf "remote.storage.location is %q. Use s3://bucket/prefix, because the pods share no folder." (toString .)) }}
+  {{- else if not $.Values.storeSecret }}
+    {{- fail (printf "remote.storage.location %q needs storeSecret, a Secret with the store's AWS_ variables." .) }}
+  {{- end }}
+{{- end }}
 
 {{- $pods := dict }}
 {{- range until $replicas }}

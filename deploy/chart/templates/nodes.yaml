@@ -75,6 +75,10 @@ spec:
             # The rest is for commands that are run with `kubectl exec`.
             {{- include "streamlog.connection" . | nindent 12 }}
             {{- include "streamlog.login" . | nindent 12 }}
+          {{- with .Values.storeSecret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           ports:
             - {name: native, containerPort: 9092}
             - {name: peer, containerPort: 9093}

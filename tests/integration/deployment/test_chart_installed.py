@@ -267,3 +267,13 @@ def test_the_scheduled_backup_succeeds(namespace, network, pods, prepare):
     (job,) = (pod.container for name, pod in pods.items() if name.startswith("now-"))
     assert job.process.wait(120) == 0, job.log.read_text()
     job.run("streamlog", "backup", "verify", backup["location"])
+
+
+@pytest.mark.exhaustive
+def test_the_nodes_reach_the_store_of_tiered_topics(namespace, network, pods):
+    settings = {"remote.storage.location": start_store(namespace, network)["location"]}
+    install_with_a_record(
+        namespace, pods, NODES_ONLY | {"settings": settings, "storeSecret": "store"}
+    )
+    pods["streamlog-1"].streamlog("topic create old --set remote.storage.enable=true")
+    until(lambda: any((network.folder / "objects/bucket").rglob("catalog*")), "a catalog is stored")

@@ -33,6 +33,8 @@ def specs(objects, kind):
         ({"storage": {"size": "20GB"}}, "20GB"),
         ({"settings": {"bind": "127.0.0.1:1"}}, "settings cannot contain bind"),
         ({"settings": {"processes": 2}}, "each pod runs one node"),
+        ({"settings": {"remote.storage.location": "/tmp"}}, "the pods share no folder"),
+        ({"settings": {"remote.storage.location": "s3://bucket"}}, "needs storeSecret"),
         ({"external": {"enabled": True, "hosts": ["a"]}}, "each of the 3 nodes, but it has 1"),
         ({"external": {"enabled": True, "hosts": ["a"] * 3}}, "repeats a host"),
         ({"external": {"hosts": ["a:9192"]}}, "a:9192"),

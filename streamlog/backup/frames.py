@@ -51,7 +51,7 @@ async def bounds_of(partition: Partition, request: BoundsRequest) -> Bounds:
         end_position=partition.group.commit_end,
         recovery_epoch=recovery_epoch_of(partition.group.term),
         has_transactions=partition.log.records.transactions is not None,
-        size_bytes=partition.log.size_bytes,
+        size_bytes=partition.log.size_bytes + partition.log.remote_bytes,
     )
     for each in partition.transactions.table().open.values():
         if (first := partition.creation.offset_at(each.position)) < bounds.end:
@@ -86,9 +86,11 @@ async def read(
         return
     if records is not partition.log.records:
         raise unavailable(f"the replica of partition {partition.number} was replaced")
-    if offset < records.history.end_offset:
+    order = records.last_order
+    moved_history_end = min(records.remote_end, partition.creation.offset_at(order.rewrite_below))
+    if offset < max(records.history.end_offset, moved_history_end):
         # The cleaner may have carried out the whole order, but it never passes an open transaction.
-        oldest, order = partition.transactions.table().oldest, records.last_order
+        oldest = partition.transactions.table().oldest
         cleaned = min(order.rewrite_below, oldest.position) if oldest else order.rewrite_below
         answer.cleaned_below = max(
             partition.creation.offset_at(cleaned), records.history.end_offset

@@ -13,7 +13,9 @@ from streamlog.cli.options import DryRun, replicas_option
 from streamlog.cli.output import Output, OutputOption, counted, note, say, time_text
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
+from streamlog.cli.topics.change import parse_pairs
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.settings.topic import TOPIC_SETTINGS
 from streamlog.tools.backup.tally import Tally
 
 if TYPE_CHECKING:
@@ -75,6 +77,14 @@ def restore(
         int | None,
         replicas_option("The number of replicas of each topic. Default: as in the backup."),
     ] = None,
+    settings: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--set",
+            metavar="KEY=VALUE",
+            help="Give every restored topic this setting, such as remote.storage.enable=false. You can repeat it.",
+        ),
+    ] = None,
     keep_retention: Annotated[
         bool,
         typer.Option(
@@ -112,6 +122,7 @@ def restore(
         sorted(kinds - {Kind.ERASURES}),
         replication_factor,
         keep_retention,
+        parse_pairs(settings or [], TOPIC_SETTINGS),
     )
 
     async def work() -> None:

@@ -5,7 +5,7 @@ A restore only adds. It never changes a topic, a queue, a user or a schema that 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Final
@@ -15,6 +15,7 @@ from streamlog.backup.v1.state_pb2 import State
 from streamlog.cluster.metadata.stored_access import entries_from_proto
 from streamlog.model import internal_topics
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.settings.kafka_topic import DECLARED
 from streamlog.model.settings.topic import RESTORE_ID, RESTORE_IN_PROGRESS, UNLIMITED, TopicConfig
 from streamlog.model.text import duration_text
 from streamlog.queues.core.definition import bound_topics, named_topics
@@ -46,6 +47,8 @@ class Choice:
     kinds: Collection[str] = tuple(SOURCES)
     replication_factor: int | None = None
     keep_retention: bool = False
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """These replace the saved settings of every restored topic."""
 
 
 @dataclass(slots=True)
@@ -120,7 +123,7 @@ def _plan_topics(plan: Plan, present: State, target: Cut, choice: Choice) -> Non
         elif found is not None and RESTORE_IN_PROGRESS not in found.settings:
             finished.append(name)
         else:
-            settings = {**saved.topic.settings, RESTORE_ID: own_id, RESTORE_IN_PROGRESS: "true"}
+            settings = _settings(saved, choice) | {RESTORE_ID: own_id, RESTORE_IN_PROGRESS: "true"}
             factor = choice.replication_factor or saved.topic.replication_factor
             plan.topics.append(
                 PlannedTopic(saved, name, settings, factor, found.topic_id if found else 0)
@@ -130,8 +133,18 @@ def _plan_topics(plan: Plan, present: State, target: Cut, choice: Choice) -> Non
         if any(RESTORE_IN_PROGRESS in existing[name].settings for name in taken):
             advice = "an interrupted restore of another backup has left it, so name that one with --backup, or delete it"
         raise _refusal(f"the cluster already has the topic {_listed(taken)}", advice)
-    if not choice.keep_retention:
+    if not choice.keep_retention and "retention.ms" not in choice.settings:
         _suspend_retention(plan, target.taken_at_ms - manifest.taken_at_ms)
+
+
+def _settings(saved: SavedTopic, choice: Choice) -> dict[str, str]:
+    """Return a topic's settings, without the declarations of Kafka's clients that would undo a choice."""
+    kept = {
+        key: text
+        for key, text in saved.topic.settings.items()
+        if key.removeprefix(DECLARED) not in choice.settings
+    }
+    return {**kept, **choice.settings}
 
 
 def _chosen(manifest: Manifest, choice: Choice) -> list[SavedTopic]:

@@ -37,6 +37,10 @@ from streamlog.v1.access_service_pb2 import AccessEntry, AlterAccessRequest, Alt
 PARTITIONS_AT_ONCE: Final = 8
 REQUEST_BYTES: Final = 2 << 20
 ENTRIES_PER_CALL: Final = 1_000
+_ADVICE: Final = {
+    Reason.INVALID_REPLICATION_FACTOR.name: "; --replication-factor overrides the saved one",
+    Reason.INVALID_CONFIG.name: "; --set KEY=VALUE overrides a saved setting",
+}
 
 
 class Restorer:
@@ -150,8 +154,7 @@ class Restorer:
         except ClientError as error:
             if error.retriable:
                 raise
-            is_factor = error.reason == Reason.INVALID_REPLICATION_FACTOR.name
-            advice = "; --replication-factor overrides the saved one" if is_factor else ""
+            advice = _ADVICE.get(error.reason, "")
             raise CommandFailed(f"topic {topic.name} cannot be created: {error}{advice}") from error
         if not validate_only:
             topic.topic_id = answer.topic.topic_id

@@ -2,10 +2,12 @@
 
 import asyncio
 import random
+from dataclasses import replace
 from itertools import count
 from typing import Any
 
 from jepsen_like.sim.clients.client_adapter import client_environment
+from jepsen_like.sim.ports.object_store import SimObjectStore
 from streamlog.client import Client, Security
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.model.object_store import ObjectExists, ObjectMissing, StoredObject
@@ -62,7 +64,8 @@ class MemoryStore:
 class BackupWorld(TransactionWorld):
     """Has the topics "c", "t" and "dlq", unless it is made to receive the backups of `source`."""
 
-    def __init__(self, config=(), *, source=None, **options):
+    def __init__(self, config=(), *, source=None, tiered=False, **options):
+        self._is_tiered = tiered
         super().__init__(config, **options)
         self.store = source.store if source else MemoryStore()
         self.store.now_ms = self.now_ms
@@ -77,6 +80,14 @@ class BackupWorld(TransactionWorld):
         self.calls = Calls(self.metadata)
         if source:
             self.delete("c", "t", "dlq")
+
+    def configured(self, number, config):
+        if self._is_tiered:
+            if number == 1:
+                self.tiers = SimObjectStore(self.scheduler)
+            self.node(number).store = self.tiers
+            config = replace(config, remote_storage_location=self.tiers.location)
+        return super().configured(number, config)
 
     def dispose(self):
         self.complete(self.client.close(0))

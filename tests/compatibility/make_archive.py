@@ -6,7 +6,7 @@
 It runs the nodes and the client of the tree that it is started in. The archive holds the data
 directories of three nodes twice: `stopped` in an orderly way, and `killed` by SIGKILL later on, when
 the newest bytes were in the journals alone. `contents.json` beside them says what both hold: what was
-acknowledged, not what was read back.
+acknowledged, not what was read back. The folder `backup` is a backup of what `stopped` holds.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ from tests.compatibility.stored_transactions import (
 )
 from tests.support.kafka_batches import COMPRESSIONS, KINDS, Event
 from tests.support.patience import PATIENT
+from tests.support.processes.cli_shell import Shell
 from tests.support.processes.kafka_traffic import (
     aiokafka_write,
     confluent_consumer,
@@ -384,6 +385,7 @@ async def make(directory: Path) -> Contents:
         found["stopped"] = {**await contents(cluster.bootstrap), "retried": retried, "keys": keys}
         found["stopped"]["scheduled"] = await schedule(cluster.bootstrap, "stopped")
         writer.check(found["stopped"])
+        Shell(cluster.bootstrap, directory).ok("backup", "create", str(directory / "backup"))
         await cluster.stop()
         _keep(work, directory / "stopped")
 
@@ -420,7 +422,7 @@ def main(archive: Path) -> None:
         listed = directory / "contents.json"
         listed.write_text(json.dumps({"commit": git.stdout.strip(), **found}))
         with tarfile.open(archive, "w:xz", preset=9) as packed:
-            for each in (listed, directory / "stopped", directory / "killed"):
+            for each in (listed, directory / "stopped", directory / "killed", directory / "backup"):
                 packed.add(each, each.name)
 
 

@@ -99,7 +99,7 @@ def test_each_data_format_has_its_archive() -> None:
 
     That of cluster version 7 was made at the last commit without dense offsets, and that of format 4
     at the first commit whose archives have a compacted topic. That of cluster version 11 is the first
-    with transactions and schemas.
+    with transactions and schemas, and that of version 13 is the first with a backup.
     """
     told = {
         "format-1.tar.xz": "3487d84",
@@ -108,6 +108,7 @@ def test_each_data_format_has_its_archive() -> None:
         "format-4.tar.xz": "37dd9302",
         "release-1133edc.tar.xz": "1133edc",
         "version-11.tar.xz": "3cabfcb8",
+        "version-13.tar.xz": "3fee46b9",
         "version-7.tar.xz": "6ca5eca3",
     }
     page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()

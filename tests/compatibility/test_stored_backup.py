@@ -1,0 +1,59 @@
+"""A backup that an earlier version made is restored whole, and its cluster can continue it."""
+
+import json
+import tarfile
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from streamlog.cli.backup.session import repository_at
+from streamlog.tools.local_cluster import LocalCluster
+from tests.compatibility.make_archive import SETTINGS, contents, scheduled
+from tests.compatibility.stored_history import COMPACTED
+from tests.compatibility.stored_queue import check_queue
+from tests.compatibility.stored_transactions import check_transactions
+from tests.support.processes.cli_shell import Shell
+
+
+@pytest.fixture(params=["version-13"])
+def stored(request, tmp_path):
+    """Unpack an archive, and return what its backup holds."""
+    with tarfile.open(Path(__file__).parent / f"stored/{request.param}.tar.xz") as packed:
+        packed.extractall(tmp_path, filter="data")
+    return json.loads((tmp_path / "contents.json").read_text())["stopped"]
+
+
+@asynccontextmanager
+async def cluster_in(directory):
+    cluster = LocalCluster(directory, nodes=3, defaults=SETTINGS)
+    try:
+        await cluster.start()
+        yield cluster, Shell(cluster.bootstrap, directory)
+    finally:
+        cluster.kill_all()
+
+
+async def test_a_stored_backup_is_restored_whole(stored, tmp_path):
+    async with cluster_in(tmp_path / "new") as (cluster, shell):
+        shell.ok("backup", "restore", str(tmp_path / "backup"))
+        found = await contents(cluster.bootstrap)
+        for name, topic in found["topics"].items():
+            topic["id"] = stored["topics"][name]["id"]
+            del topic["config"]["restore.id"]
+        assert found == {section: stored[section] for section in found}
+        assert await scheduled(cluster.bootstrap) == stored["scheduled"]
+        await check_queue(cluster.bootstrap)
+        await check_transactions(cluster)
+
+
+@pytest.mark.usefixtures("stored")
+async def test_its_cluster_continues_it_and_still_knows_its_erasures(tmp_path):
+    old, new = str(tmp_path / "backup"), str(tmp_path / "second")
+    async with cluster_in(tmp_path / "stopped") as (_, shell):
+        for location in (old, new):
+            shell.ok("backup", "create", location)
+            shell.ok("backup", "verify", location)
+            with repository_at(location) as repository:
+                saved = await repository.state((await repository.choose(None)).erasures, "erasures")
+            assert [each.topic for each in saved.erasures] == [COMPACTED]

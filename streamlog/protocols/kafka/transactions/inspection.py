@@ -166,6 +166,7 @@ async def _abort(parts: Parts, name: str, number: int, marker: markers.WritableT
     partition = parts.data.partitions.leader_in(topic, number)
     if marker.transaction_result:
         raise StreamlogError(Reason.INVALID_REQUEST, "only its producer can commit a transaction")
+    await partition.last_offset()  # A deposed leader might not know of the transaction.
     if (found := partition.transactions.table().open.get(marker.producer_id)) is None:
         return
     if found.epoch != marker.producer_epoch:

@@ -508,3 +508,8 @@ def test_a_description_does_not_nest_the_quotes_of_an_id(world):
     assert "; run: streamlog transaction describe 'my tx'\n" in world.type(
         "streamlog topic describe c"
     )
+
+
+def test_an_unconfirmed_leader_does_not_tell_kafkas_abort_that_nothing_is_open(world, monkeypatch):
+    monkeypatch.setattr(type(world.replica(1)), "last_offset", AsyncMock(side_effect=TimeoutError))
+    assert abort_by_kafka(world, (7, 0)) == ErrorCode.NOT_LEADER_OR_FOLLOWER

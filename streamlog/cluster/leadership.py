@@ -105,9 +105,10 @@ class Leadership:
                 )
         except TimeoutError:
             pass  # The remaining groups elect new leaders after the stop.
-        left = len(self._led())
-        _log.info("leadership_handed_over", extra={"moved": len(groups) - left, "left": left})
-        return left
+        led = self._led()  # It may have won other groups meanwhile.
+        moved = sum(group_id not in led for group_id in groups)
+        _log.info("leadership_handed_over", extra={"moved": moved, "left": len(led)})
+        return len(led)
 
     async def hand_over(self, group_id: GroupId) -> bool:
         """Hand over one group, and return whether that ended this node's leadership."""

@@ -66,7 +66,7 @@ from streamlog.client.operate import admin as aio_admin
 from streamlog.client.produce import handover
 from streamlog.client.produce import producer as aio_producer
 from streamlog.client.produce.partition_queue import Delivery
-from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, reusable
+from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, copied_headers
 from streamlog.client.queues import queue as aio_queue
 from streamlog.client.queues import request_reply
 from streamlog.client.queues.blocking_handlers import in_threads
@@ -104,6 +104,7 @@ __all__ = [
     "Worker",
 ]
 
+_PLAIN_KEYS: Final = (bytes, type(None))
 CHUNK_RECORDS: Final = 1_000
 """The number of records that `send_many` passes to the event loop at a time."""
 HANDOVER_RECORDS_MAX: Final = handover.HANDOVER_RECORDS_MAX
@@ -494,7 +495,8 @@ class Producer(_Blocking, aio=aio_producer.Producer):
         """Queue a record for sending, without waiting for its acknowledgement.
 
         The call blocks only if the buffer is full and many more records are already waiting for it.
-        An invalid record is reported like a failed delivery, and not by this call.
+        An invalid record is reported like a failed delivery, and not by this call. The record is
+        serialized and copied before the call returns, so you may then change or reuse its objects.
 
         Args:
             topic: The name of the topic.
@@ -529,12 +531,20 @@ class Producer(_Blocking, aio=aio_producer.Producer):
             ```
         """
         self._worker.check()
+        try:
+            if self._aio._serializes or type(value) is not bytes or type(key) not in _PLAIN_KEYS:  # noqa: SLF001
+                key, value = self._aio._detached(key, value)  # noqa: SLF001
+            if headers is not None:
+                headers = copied_headers(headers)
+        except Exception as error:
+            self._handover.put_failed(error, on_delivery)
+            return
         send = partial(
             self._aio.send_nowait,
             topic,
             value,
             key=key,
-            headers=reusable(headers),
+            headers=headers,
             timestamp_ms=timestamp_ms,
             partition=partition,
             on_delivery=on_delivery,
@@ -550,7 +560,8 @@ class Producer(_Blocking, aio=aio_producer.Producer):
 
         The call does not wait for acknowledgements. `flush` and `close` do, and they report failed
         deliveries. An invalid record ends the call with an error that gives its index. The records
-        before it have been accepted.
+        before it have been accepted. The call reads ahead, so a generator must not change an object
+        that it has yielded.
 
         Args:
             topic: The name of the topic.

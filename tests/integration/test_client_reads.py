@@ -148,3 +148,18 @@ async def test_the_end_of_a_client_is_that_of_all_it_made(bootstrap, orders) -> 
         await producer.send("last", b"c")
     async with Client(bootstrap) as another:
         assert [record.value async for record in another.read("last")] == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("serializer", [None, bytes])
+def test_a_blocking_producer_stores_what_it_was_given_at_the_call(bootstrap, serializer) -> None:
+    topic, numbers = f"reused-{bool(serializer)}", [b"%d" % n for n in range(300)]
+    with sync.Client(bootstrap) as client:
+        client.admin().create_topic(topic, partitions=1)
+        with client.producer(value_serializer=serializer) as producer:
+            key = bytearray()
+            value = list[int]() if serializer else bytearray()
+            for number in numbers:
+                key[:] = value[:] = number
+                producer.send_nowait(topic, value, key=key, headers={"h": key})  # type: ignore[dict-item]
+        stored = [(each.key, each.value, dict(each.headers)["h"]) for each in client.read(topic)]
+    assert stored == [(number,) * 3 for number in numbers]

@@ -70,6 +70,10 @@ class Handover:
                 )
             self._append(send, on_delivery)
 
+    def put_failed(self, error: Exception, on_delivery: Delivery | None) -> None:
+        """Queue the report of a record that could not be serialized. Raises as `put` does."""
+        self.put(lambda: self._refuse(as_client_error(error), on_delivery), on_delivery)
+
     def _append(self, send: Callable[[], None], on_delivery: Delivery | None) -> None:
         self._waiting.append((send, on_delivery))
         if not self._runs:
@@ -135,7 +139,7 @@ class Handover:
                 send, on_delivery = self._taken[0]
                 try:
                     await self._hand(send)
-                except Exception as error:  # For example, a serializer failed.
+                except Exception as error:  # For example, the record is too large.
                     self._refuse(as_client_error(error), on_delivery)
                 self._taken.popleft()
             await asyncio.sleep(0)

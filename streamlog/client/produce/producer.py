@@ -11,11 +11,12 @@ error reported to its callback.
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 from streamlog.client import compiled
 from streamlog.client.arguments import (
@@ -59,6 +60,7 @@ from streamlog.client.produce.record_encoder import (
     RECORDS_MAX,
     Headers,
     header_pairs,
+    immutable,
     reusable,
 )
 from streamlog.client.produce.record_forms import RecordParts, Sendable, name_record, parts_of
@@ -88,6 +90,13 @@ SINGLE_RECORDS: Final = 8
 """The number of records sent one by one after the compiled codec has declined a whole run."""
 
 Serializer = Callable[[Any], bytes]
+
+
+class _Serialized(NamedTuple):
+    """Takes the place of a record's value when the serializers have already run."""
+
+    key: bytes | None
+    value: bytes | None
 
 
 class Producer:
@@ -227,6 +236,8 @@ class Producer:
         self._home = Home("producer")
         self._max_block_ms = max_block_ms
         self._key_serializer, self._value_serializer = key_serializer, value_serializer
+        self._serializing = threading.RLock()
+        """The blocking producer's threads take turns, so serializers need not be thread-safe."""
         self._serializes = key_serializer is not None or value_serializer is not None
         self._max_in_flight = max_in_flight
         self._retry_backoff_ms = retry_backoff_ms
@@ -727,11 +738,23 @@ class Producer:
         return parts._replace(key=key, value=value)
 
     def _serialized(self, key: Any, value: Any) -> tuple[bytes | None, bytes | None]:
-        if key is not None and self._key_serializer is not None:
-            key = self._key_serializer(key)
-        if value is not None and self._value_serializer is not None:
-            value = self._value_serializer(value)
+        if type(value) is _Serialized:
+            return value
+        with self._serializing:
+            if key is not None and self._key_serializer is not None:
+                key = self._key_serializer(key)
+            if value is not None and self._value_serializer is not None:
+                value = self._value_serializer(value)
         return key, value
+
+    def _detached(self, key: Any, value: Any) -> tuple[Any, Any]:
+        """Return a key and a value for a later send, which the caller's objects no longer affect.
+
+        Any thread may call this.
+        """
+        if not self._serializes:
+            return immutable(key), immutable(value)
+        return None, _Serialized(*map(immutable, self._serialized(key, value)))
 
     async def append_batch(
         self,

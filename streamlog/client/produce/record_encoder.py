@@ -89,7 +89,12 @@ def _copied(header: Any) -> Any:
     if not isinstance(header, tuple | list) or len(header) != 2:
         return header
     name, value = header
-    return name, bytes(value) if isinstance(value, BYTES_LIKE) else value
+    return name, immutable(value)
+
+
+def immutable(value: Any) -> Any:
+    """Return a buffer's present content as bytes, and anything else as it is."""
+    return bytes(value) if isinstance(value, BYTES_LIKE) else value
 
 
 def reusable(headers: Headers | None) -> Headers | None:

@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Final
 
 from replication.group import GroupHost
-from replication.ports import Random
+from replication.ports import Random, Worker
 from replication.types import NodeId, Position
 from streamlog.cluster.drain import assignments
 from streamlog.cluster.executor import Executed
@@ -270,13 +270,13 @@ class Operations:
             )
         )
 
-    def plan_balance(self, count: int) -> tuple[Assignment, ...]:
+    async def plan_balance(self, count: int, worker: Worker) -> tuple[Assignment, ...]:
         """Plan at most `count` moves that improve the balance, based on this node's view."""
         state = self._view.state
         if state is None:
             return ()
         dead = state.dead_nodes(self._host.live_nodes())
-        return assignments(state, Relocation(state, dead).balance(count))
+        return assignments(state, await worker.run(lambda: Relocation(state, dead).balance(count)))
 
     # Access.
 

@@ -91,7 +91,7 @@ class NativeApi:
             handlers,
             metadata,
             TopicService(cluster, metadata),
-            OperationsService(node_id, cluster, metadata, raft),
+            OperationsService(node_id, cluster, metadata, raft, ports.worker),
             ReplicaService(
                 node_id,
                 metadata,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from replication.group import GroupHost
+from replication.ports import Worker
 from replication.raft.effects import Role
 from replication.types import NodeId, Position
 from streamlog.cluster.cluster import Cluster
@@ -28,9 +29,14 @@ class OperationsService:
     """
 
     def __init__(
-        self, node_id: int, cluster: Cluster, metadata: MetadataService, host: GroupHost
+        self,
+        node_id: int,
+        cluster: Cluster,
+        metadata: MetadataService,
+        host: GroupHost,
+        worker: Worker,
     ) -> None:
-        self._node_id = node_id
+        self._node_id, self._worker = node_id, worker
         self._cluster, self._metadata, self._host = cluster, metadata, host
 
     async def set_node_condition(
@@ -139,7 +145,7 @@ class OperationsService:
             raise StreamlogError(
                 Reason.INVALID_REQUEST, f"moves_max is {count}, it must be 1 to {ASSIGNMENTS_MAX}"
             )
-        planned = self._cluster.operations.plan_balance(count)
+        planned = await self._cluster.operations.plan_balance(count, self._worker)
         if planned and not request.validate_only:
             await self._cluster.operations.move_partitions(planned)
         return pb.RebalanceResponse(assignments=_to_proto(planned))

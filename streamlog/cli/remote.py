@@ -265,6 +265,11 @@ def _failure_of(error: ClientError, target: Target) -> CommandFailed:
             "its nodes must be running ('streamlog cluster status'). The request may "
             "still take effect."
         )
+    if error.indefinite:
+        return CommandFailed(
+            f"the connection broke before the answer came ({error}). The request may have taken "
+            "effect. 'streamlog cluster status' shows which nodes are down."
+        )
     return _unreachable(target, str(error))
 
 

@@ -20,6 +20,7 @@ TIMEOUT_S = 180
 """The limit for one command. It only guards against a hang, however slow the machine is."""
 NODES = 3
 UNDECIDED = re.compile(
+    "the connection broke before|"
     "did not answer within|no node answers|METADATA_UNAVAILABLE|METADATA_OUTCOME_UNKNOWN"
     "|LEADER_NOT_AVAILABLE|NOT_LEADER|OVERLOADED|REQUEST_TIMED_OUT"
 )

@@ -15,6 +15,9 @@ import pytest
 
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
+from streamlog.client import ConnectionLost
+from streamlog.model.command_failure import CommandFailed
+from streamlog.model.errors import UNAVAILABLE
 
 pytestmark = pytest.mark.long
 
@@ -100,3 +103,14 @@ def test_ctrl_c_while_a_command_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(KeyboardInterrupt):
         run(work, Target(("127.0.0.1:1",), "nowhere"))
     assert inspect.getcoroutinestate(work) == inspect.CORO_CLOSED
+
+
+@pytest.mark.parametrize(
+    ("sent", "said"), [(True, "may have taken effect"), (False, "no node answers")]
+)
+def test_a_lost_connection_says_whether_the_request_may_have_arrived(sent: bool, said: str) -> None:
+    async def command() -> None:
+        raise ConnectionLost("socket closed", code=UNAVAILABLE, indefinite=sent)
+
+    with pytest.raises(CommandFailed, match=said):
+        run(command(), Target(("127.0.0.1:1",), "nowhere"), reach=False)

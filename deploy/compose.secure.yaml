@@ -1,8 +1,8 @@
-# Closes the cluster of compose.yaml: TLS, logins and audit files. From the top of the repository:
+# This adds TLS, logins and audit files to compose.yaml. From the top of the repository:
 #   export COMPOSE_FILE=deploy/compose.yaml:deploy/compose.secure.yaml
 #   docker compose up --build --wait
 #   docker compose run --rm client topic create rides --partitions 3
-# Its own name gives it its own volumes, apart from those of an open cluster.
+# Its own name gives it its own volumes, apart from those of an unsecured cluster.
 name: streamlog-secure
 
 x-node: &node

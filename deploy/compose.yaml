@@ -14,7 +14,7 @@ x-node: &node
     dockerfile: deploy/image/Containerfile
   restart: on-failure
   # Longer than shutdown.handover.ms and what follows it.
-  stop_grace_period: 60s
+  stop_grace_period: 120s
   ulimits:
     nofile:
       soft: 65536

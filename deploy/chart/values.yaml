@@ -40,10 +40,15 @@ resources:
   limits: {memory: 2Gi}
 # With `required`, each node needs its own machine. Use `preferred` only to try the chart.
 antiAffinity: required
-nodeSelector: {}
-tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+
+# These apply to all pods.
+nodeSelector: {}
+tolerations: []
+podLabels: {}
+# An existing service account, such as one that has a role for the object store.
+serviceAccountName: ""
 
 # The DNS suffix of the Kubernetes cluster.
 clusterDomain: cluster.local

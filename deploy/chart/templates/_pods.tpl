@@ -1,6 +1,11 @@
 {{/* The fields that all pods share. They meet the Pod Security Standard "restricted". */}}
 {{- define "streamlog.pod" -}}
 automountServiceAccountToken: false
+{{- with .Values.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
 # Service links would add variables such as STREAMLOG_PORT, which look like settings.
 enableServiceLinks: false
 securityContext:

@@ -14,8 +14,7 @@ spec:
       activeDeadlineSeconds: {{ int $backup.deadlineSeconds }}
       template:
         metadata:
-          labels:
-            {{- include "streamlog.labels" (list . "backup") | nindent 12 }}
+          labels: {{ merge (include "streamlog.labels" (list . "backup") | fromYaml) .Values.podLabels | toJson }}
         spec:
           {{- include "streamlog.pod" . | nindent 10 }}
           restartPolicy: Never

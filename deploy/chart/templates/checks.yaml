@@ -14,10 +14,19 @@
 {{- if hasKey .Values.settings "processes" }}
   {{- fail "settings cannot contain processes, because each pod runs one node. Raise replicas instead." }}
 {{- end }}
+{{- if hasKey .Values.settings "host.name" }}
+  {{- fail "settings cannot contain host.name, because all pods would then count as one host." }}
+{{- end }}
+{{- if contains ":" (base .Values.image.repository) }}
+  {{- fail (printf "image.repository is %q. Put the tag into image.tag instead." .Values.image.repository) }}
+{{- end }}
+{{- if regexMatch "^[12]Gi?$" .Values.storage.size }}
+  {{- fail (printf "storage.size is %s. Give at least 3Gi, because the journal and the reserve take 1.5 GiB by default." .Values.storage.size) }}
+{{- end }}
 {{- with get .Values.settings "remote.storage.location" }}
   {{- if not (hasPrefix "s3://" (toString .)) }}
     {{- fail (printf "remote.storage.location is %q. Use s3://bucket/prefix, because the pods share no folder." (toString .)) }}
-  {{- else if not $.Values.storeSecret }}
+  {{- else if not (or $.Values.storeSecret $.Values.serviceAccountName) }}
     {{- fail (printf "remote.storage.location %q needs storeSecret, a Secret with the store's AWS_ variables." .) }}
   {{- end }}
 {{- end }}
@@ -46,11 +55,13 @@
 
 {{- if .Values.backup.enabled }}
   {{- $backup := .Values.backup }}
-  {{- if not $backup.location }}
+  {{- if not (regexMatch `^(@.+|\S+( +\S+){4})$` $backup.schedule) }}
+    {{- fail (printf "backup.schedule is %q. Give five cron fields, such as \"0 3 * * *\", or @daily." $backup.schedule) }}
+  {{- else if not $backup.location }}
     {{- fail "backup.location is required. Use s3://bucket/prefix, or a folder such as /backups." }}
   {{- else if ne (hasPrefix "/" $backup.location) (not (empty $backup.existingClaim)) }}
     {{- fail (printf "backup.location is %q. A folder needs backup.existingClaim, and a bucket cannot use it." $backup.location) }}
-  {{- else if and (hasPrefix "s3:" $backup.location) (not $backup.storeSecret) }}
+  {{- else if and (hasPrefix "s3:" $backup.location) (not (or $backup.storeSecret .Values.serviceAccountName)) }}
     {{- fail (printf "backup.location %q needs backup.storeSecret, a Secret with the store's AWS_ variables." $backup.location) }}
   {{- end }}
 {{- end }}

@@ -18,7 +18,7 @@ spec:
     matchLabels: {{ $labels }}
   template:
     metadata:
-      labels: {{ $labels }}
+      labels: {{ merge (fromJson $labels) .Values.podLabels | toJson }}
       annotations:
         kubectl.kubernetes.io/default-container: node
         # A change of this checksum restarts the nodes.
@@ -28,10 +28,9 @@ spec:
         {{- end }}
     spec:
       {{- include "streamlog.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: 60
+      # This is twice the longest shutdown.handover.ms.
+      terminationGracePeriodSeconds: 120
       priorityClassName: {{ quote .Values.priorityClassName }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
       affinity:
         podAntiAffinity:
           {{- if eq .Values.antiAffinity "required" }}

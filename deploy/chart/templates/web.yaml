@@ -17,7 +17,7 @@ spec:
     matchLabels: {{ $labels }}
   template:
     metadata:
-      labels: {{ $labels }}
+      labels: {{ merge (fromJson $labels) $.Values.podLabels | toJson }}
     spec:
       {{- include "streamlog.pod" $ | nindent 6 }}
       containers:

@@ -33,6 +33,10 @@ def specs(objects, kind):
         ({"storage": {"size": "20GB"}}, "20GB"),
         ({"settings": {"bind": "127.0.0.1:1"}}, "settings cannot contain bind"),
         ({"settings": {"processes": 2}}, "each pod runs one node"),
+        ({"settings": {"host.name": "a"}}, "count as one host"),
+        ({"image": {"repository": "example.com:5000/s:1.0"}}, "into image.tag"),
+        ({"storage": {"size": "1Gi"}}, "at least 3Gi"),
+        ({"backup": BACKUP | {"schedule": "daily"}}, "five cron fields"),
         ({"settings": {"remote.storage.location": "/tmp"}}, "the pods share no folder"),
         ({"settings": {"remote.storage.location": "s3://bucket"}}, "needs storeSecret"),
         ({"external": {"enabled": True, "hosts": ["a"]}}, "each of the 3 nodes, but it has 1"),
@@ -94,3 +98,15 @@ def test_monitoring_scrapes_each_node_once_and_has_the_projects_alerts_and_dashb
     ]
     dashboard = objects["ConfigMap/streamlog-dashboard"]["data"]["streamlog.json"]
     assert json.loads(dashboard) == json.loads((folder / "dashboard.json").read_text())
+
+
+def test_all_pods_get_the_service_account_the_labels_and_the_placement():
+    common = {"serviceAccountName": "s3", "nodeSelector": {"a": "b"}, "tolerations": [{"key": "k"}]}
+    objects = render({**common, "podLabels": {"team": "t"}, "backup": BACKUP | {"storeSecret": ""}})
+    (job,), (console,), (nodes,) = (
+        specs(objects, k) for k in ("CronJob", "Deployment", "StatefulSet")
+    )
+    for pod in (job["jobTemplate"]["spec"]["template"], console["template"], nodes["template"]):
+        assert pod["spec"] | common == pod["spec"]
+        assert pod["metadata"]["labels"]["team"] == "t"
+    assert "team" not in nodes["selector"]["matchLabels"]  # A selector can never be changed.

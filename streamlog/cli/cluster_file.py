@@ -21,6 +21,7 @@ from streamlog.cli.remote import admin_of, run
 from streamlog.cli.target import Target
 from streamlog.files.small_files import UnusableFile, decode_text, read_bytes, read_stream
 from streamlog.model.command_failure import EXIT_DRIFT, EXIT_USAGE, CommandFailed
+from streamlog.model.errors import FORCE_ADVICE
 from streamlog.model.text import first_of
 from streamlog.tools.concurrency import for_each
 
@@ -221,7 +222,8 @@ async def _validate(plan: Plan, source: str) -> None:
             if error.retriable:
                 raise
             place = _place(source, step.changes[0]) if len(step.changes) == 1 else ""
-            raise CommandFailed(f"{place}cannot {step}: {error}; nothing was changed") from error
+            why = str(error).removesuffix(FORCE_ADVICE)  # This command has no such option.
+            raise CommandFailed(f"{place}cannot {step}: {why}; nothing was changed") from error
 
     await for_each(plan.steps, validate, CALLS_AT_ONCE)
 

@@ -237,3 +237,9 @@ def test_a_file_neither_has_nor_ends_an_unfinished_restore(operator, admin):
     operator.apply("topics: {half: {}}", "--check")
     refusal = operator.apply("topics: {half: {settings: {restore.id: 8}}}", "--yes", code=2)
     assert "restore.id" in refusal
+
+
+def test_a_listed_dead_letter_topic_that_would_expire_is_pointed_out(operator):
+    text = "queues: {q: {}}\ntopics: {q.dlq: {settings: {%s}}}"
+    assert "dead letters expire after 7d" in operator.apply(text % "", "--dry-run")
+    assert "expire" not in operator.apply(text % "retention.ms: unlimited", "--dry-run")

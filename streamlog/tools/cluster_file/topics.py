@@ -54,7 +54,11 @@ def _creation(admin: Admin, name: str, topic: Topic) -> Step:
         replication_factor=topic.replication_factor,
         config=topic.settings,
     )
-    change = Change("create", "topic", name, topic.line, fields, warnings=_missing_units(fields))
+    warnings = _missing_units(fields)
+    if name.endswith(".dlq") and "retention.ms" not in topic.settings:
+        age = quantity_text(TopicConfig().retention_ms, "ms")
+        warnings.append(f"dead letters expire after {age}; retention.ms: unlimited keeps them")
+    change = Change("create", "topic", name, topic.line, fields, warnings=warnings)
     return _step(change, create)
 
 

@@ -150,7 +150,8 @@ async def maintenance(
 ) -> None:
     """Prepare a node or a host for a temporary stop.
 
-    The node keeps its replicas, hands over its leadership, and receives no new replicas. It can
+    The node keeps its replicas, hands over its leadership, and receives new replicas only as a
+    last resort. It can
     then be stopped. The command is refused if a partition or the metadata would have no majority
     without this node and the others in maintenance.
 
@@ -180,7 +181,7 @@ async def maintenance(
                 timeout_s=timeout,
                 afterwards="run the command again",
             )
-        text += " and leads nothing that another could lead; it may be stopped"
+        text += " and has handed over its leaderships as far as possible; it may be stopped"
     say(text, {**nodes.fields, "condition": "maintenance", "dry_run": dry_run}, output)
 
 

@@ -143,7 +143,7 @@ CHECKS: Final = (
     Check(_NOTICE, nodes.few_controllers,
           "While one controller is down, topics, users and nodes cannot be changed."),
     Check(_NOTICE, nodes.node_out_of_service,
-          "The other nodes do its share of the work, and new topics get no replicas on it."),
+          "The other nodes do its share of the work, and new topics avoid it."),
     Check(_NOTICE, nodes.version_not_raised,
           "Features that need the newer cluster version stay disabled."),
     Check(_NOTICE, queues.queue_without_owner,

@@ -5,7 +5,7 @@ A node reports the conditions that only it can detect as named problems.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.settings.quantity import MIB
@@ -44,6 +44,18 @@ def one_per_host(facts: Facts, node_ids: Iterable[int]) -> list[int]:
     return list(first.values())
 
 
+def _whole_hosts(facts: Facts, applies: Callable[[NodeDescription], bool]) -> dict[str, list[int]]:
+    """Return the hosts with several nodes that all meet a condition, and the ids of those nodes."""
+    hosts: dict[str, list[NodeDescription]] = {}
+    for node in facts.nodes:
+        hosts.setdefault(node.host, []).append(node)
+    return {
+        host: [node.node_id for node in nodes]
+        for host, nodes in hosts.items()
+        if host and len(nodes) > 1 and all(map(applies, nodes))
+    }
+
+
 def no_majority(facts: Facts) -> Iterator[Symptom]:
     """Report that the metadata has no leader."""
     if facts.cluster is None or facts.cluster.metadata_leader_node_id:
@@ -69,8 +81,15 @@ def no_majority(facts: Facts) -> Iterator[Symptom]:
 
 def node_down(facts: Facts) -> Iterator[Symptom]:
     """Find the nodes with which the responding node has lost contact."""
+    hosts = _whole_hosts(facts, lambda node: not node.live)
+    for host, node_ids in hosts.items():
+        yield Symptom(
+            f"host {host} is down or unreachable, with {nodes_named(node_ids)}",
+            "Start its service. If its disk is lost, start a new host, and run this for each node:"
+            " streamlog node replace OLD --with NEW",
+        )
     for node in facts.nodes:
-        if not node.live:
+        if not node.live and node.host not in hosts:
             yield Symptom(
                 f"node {node.node_id} ({node.address}) is down or unreachable",
                 "Start the node. The last line of its log says why it stopped. If its disk is lost,"
@@ -173,8 +192,15 @@ def few_controllers(facts: Facts) -> Iterator[Symptom]:
 
 def node_out_of_service(facts: Facts) -> Iterator[Symptom]:
     """Find the nodes that an operator took out of service, and may have forgotten."""
+    hosts = _whole_hosts(facts, lambda node: node.condition == "maintenance")
+    for host, node_ids in hosts.items():
+        yield Symptom(
+            f"host {host} is in maintenance, with {nodes_named(node_ids)}",
+            "When the maintenance is finished, return the host to service.",
+            command("node maintenance", host, "off"),
+        )
     for node in facts.nodes:
-        if node.condition == "maintenance":
+        if node.condition == "maintenance" and node.host not in hosts:
             yield Symptom(
                 f"node {node.node_id} is in maintenance",
                 "When the maintenance is finished, return the node to service.",

@@ -126,3 +126,16 @@ def test_hosts_that_are_named_later_are_reported_and_fixed(on_hosts, monkeypatch
     for finding in findings:
         world.type(finding.command)
     world.finds()
+
+
+@pytest.mark.long
+def test_the_doctor_reports_a_whole_host_once(on_hosts):
+    world = on_hosts("abcc")
+    world.type("streamlog node maintenance c on")
+    for number in (3, 4):
+        world.cluster.kill(world.node(number), power_cut=False)
+    world.run(10)
+    down, resting = (each for each in world.findings() if each.check.startswith("node_"))
+    assert down.problem == "host c is down or unreachable, with nodes 3, 4"
+    world.type(resting.command)
+    assert listed(world, "condition") == ["active"] * 4

@@ -139,6 +139,8 @@ class Discovery:
         while True:
             answers = await self._ask_controllers()
             record = rules.answered_record(answers)
+            for answer in answers:  # With TLS, a removed id could not even try to register.
+                rules.check_not_removed(self._identity.node_id, answer)
             if record is None and rules.may_bootstrap(self._config, answers):
                 record = await self._bootstrap(answers)
             if record is not None:

@@ -333,6 +333,19 @@ def overtaken_refusal(
     )
 
 
+def check_not_removed(node_id: NodeId, answer: NodeAnswer) -> None:
+    """Raise NODE_ID_TAKEN if the answering node's cluster has removed this id."""
+    if answer.asker_removed:
+        raise StreamlogError(
+            Reason.NODE_ID_TAKEN,
+            f"node {node_id} was removed from cluster {answer.cluster_id:032x}, according to node"
+            f" {answer.node_id}. Its data can be deleted, but keep any subdirectories named node-ID,"
+            " which belong to other nodes. To rejoin, it needs an empty directory and a node id that"
+            " was never used",
+            {"node_id": str(node_id), "removed": "true"},
+        )
+
+
 def check_running(node_id: NodeId, cluster_id: int, answer: NodeAnswer, *, alone: bool) -> None:
     """Raise NODE_ID_TAKEN if this node was removed, or CLUSTER_MISMATCH if it formed a cluster
     apart.
@@ -341,15 +354,7 @@ def check_running(node_id: NodeId, cluster_id: int, answer: NodeAnswer, *, alone
     from a listed controller.
     """
     if answer.cluster_id == cluster_id:
-        if answer.asker_removed:
-            raise StreamlogError(
-                Reason.NODE_ID_TAKEN,
-                f"node {node_id} was removed from cluster"
-                f" {cluster_id:032x}, according to node {answer.node_id}. Its data directory can be"
-                " deleted. To rejoin, it needs an empty directory and a node id that was never"
-                " used",
-                {"node_id": str(node_id)},
-            )
+        check_not_removed(node_id, answer)
     elif alone and answer.cluster_id:
         raise StreamlogError(
             Reason.CLUSTER_MISMATCH,

@@ -687,10 +687,10 @@ class Reason(Enum):
     )
     NODE_ID_TAKEN = ReasonInfo(
         FAILED_PRECONDITION,
-        "The node id is registered with another data directory.",
+        "The node id is registered with another data directory, or was removed.",
         "Start the node on its original data directory. A node with an empty directory needs an"
         " id that the cluster has never used.",
-        metadata=("node_id", "directory_id"),
+        metadata=("node_id", "directory_id", "removed"),
     )
     IDENTITY_IN_USE = ReasonInfo(
         FAILED_PRECONDITION,

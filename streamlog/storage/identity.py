@@ -15,6 +15,7 @@ blank disk under an old node id must not pass as the old node.
 from __future__ import annotations
 
 import errno
+import re
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -60,11 +61,14 @@ async def format_directory(
     """
     if not 1 <= node_id < 1 << 31:
         raise IdentityRefused(PATH, f"node id {node_id} is not in 1 to {(1 << 31) - 1}")
-    # The lock file belongs to the Disk port, a temporary file to an earlier try.
+    # The lock file belongs to the Disk port, a temporary file to an earlier try, and a folder
+    # node-ID to another node of this host.
     held = [
         name
         for name in await disk.list_directory("")
-        if not name.startswith((".", "lock")) and name != f"{PATH}.tmp"
+        if not name.startswith((".", "lock"))
+        and name != f"{PATH}.tmp"
+        and not re.fullmatch("node-[0-9]+", name)
     ]
     if held:
         raise IdentityRefused(

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -39,7 +40,7 @@ class Host:
     def configure(self, line):
         self.file.write_text(f"{self.file.read_text()}{line}\n")
 
-    def start(self, processes=2, **environment):
+    def start(self, processes=2, *, is_new=True, **environment):
         options = [f"--config={self.file}", f"--data-dir={self.data}", f"--processes={processes}"]
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
@@ -48,7 +49,7 @@ class Host:
                     "-P",
                     ENTRY,
                     "server",
-                    "--new-cluster",
+                    *["--new-cluster"] * is_new,
                     "--log-format=json",
                     *options,
                 ],
@@ -176,6 +177,48 @@ def test_a_secured_node_becomes_several(hosts_of, tmp_path):
     host.start(1)
     assert host.exit_code() == 2
     assert "node 1001 has data" in host.log.read_text()
+
+
+def test_a_removed_node_stays_stopped_and_its_process_gets_a_new_id(hosts_of, tmp_path):
+    controller, host = hosts_of(2)
+    shell, certs, password = Shell(controller.address, tmp_path), tmp_path / "c", tmp_path / "p"
+    nodes = [f"--node={number}=127.0.0.1" for number in (1, 2, 1002, 7)]
+    shell.ok("certs", "init", str(certs), *nodes)
+    password.touch(0o600)
+    password.write_text("a long enough password")
+    security = Security(ca_file=certs / "ca.crt", user="admin", password_file=password)
+
+    def start(which, first, processes, **more):
+        which.kill()
+        settings = {"NODE_ID": first, "CERTS_DIR": certs / f"node-{first}", **more}
+        settings |= {"CONTROLLERS": f"1@{controller.address}", "ADMIN_PASSWORD_FILE": password}
+        variables = {f"STREAMLOG_{name}": str(value) for name, value in settings.items()}
+        which.start(processes, is_new=which is controller, **variables)
+        which.until("host_ready" if processes > 1 else "node_started")
+
+    def remove(number):
+        with Admin(controller.address, security=security, policy=PATIENT) as admin:
+            admin.remove_node(number)
+        host.until("process_removed")
+        host.kill()
+
+    start(controller, 1, 1)
+    start(host, 2, 2)
+    remove(2)
+    assert "keep any subdirectories" in host.log.read_text()
+    start(host, 2, 2)
+    assert host.events("host_ready")[-1]["nodes"] == [1002]
+
+    for path in set(host.data.iterdir()) - {host.data / "node-1002"}:
+        (shutil.rmtree if path.is_dir() else os.unlink)(path)
+    start(host, 7, 2, HOST_NAME="host-2", PROCESS_NODE_IDS=1002)
+    assert host.events("host_ready")[-1]["nodes"] == [7, 1002]
+
+    remove(1002)
+    shutil.rmtree(host.data / "node-1002")
+    start(host, 7, 2, HOST_NAME="host-2", PROCESS_NODE_IDS=1002)
+    assert host.events("host_ready")[-1]["nodes"] == [7]
+    start(host, 7, 1)  # What the refused node has left does not count as data.
 
 
 def test_the_supervisor_reports_reloads_restarts_and_leaves_no_node_behind(hosts_of, tmp_path):

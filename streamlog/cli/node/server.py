@@ -16,7 +16,7 @@ from streamlog.cli.node.settings import given, with_options
 from streamlog.cli.options import examples
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.process.host_plan import nodes_of
+from streamlog.node.process.host_plan import EXIT_REMOVED, nodes_of
 from streamlog.node.process.resolved_settings import unknown_variables
 from streamlog.node.process.setting_names import ENVIRONMENT_PREFIX
 from streamlog.tools.dev_cluster.kept_cluster import refuse_several
@@ -100,10 +100,16 @@ def server(
     if process_index is None and len(nodes := called.plan(first)) > 1:
         run_host(called, first, nodes)
     else:
-        run_server(called, first, read)
+        run_server(called, first, read, is_supervised=process_index is not None)
 
 
-def run_server(called: Invocation, config: NodeConfig, read: Callable[[], NodeConfig]) -> None:
+def run_server(
+    called: Invocation,
+    config: NodeConfig,
+    read: Callable[[], NodeConfig],
+    *,
+    is_supervised: bool = False,
+) -> None:
     """Run the node until it stops. Raises CommandFailed with the reason if it fails.
 
     `read` returns the current settings. It is called on each SIGHUP.
@@ -144,7 +150,8 @@ def run_server(called: Invocation, config: NodeConfig, read: Callable[[], NodeCo
     try:
         process.run(main)
     except NodeEnded as error:
-        raise CommandFailed(str(error)) from error
+        code = EXIT_REMOVED if is_supervised and error.was_removed else EXIT_FAILED
+        raise CommandFailed(str(error), code) from error
     finally:
         deadline.cancel()
         logs.close()

@@ -92,7 +92,7 @@ def register_node(state: MetadataState, command: RegisterNode) -> Decision[Recor
             Reason.NODE_ID_TAKEN,
             f"node {command.node_id} was removed from the cluster: start it with an empty data"
             " directory and a node id that was never used",
-            {"node_id": str(command.node_id)},
+            {"node_id": str(command.node_id), "removed": "true"},
         )
     known = state.nodes.get(command.node_id)
     voter = next(

@@ -36,13 +36,15 @@ BUDGETS: Final = (
 """The settings that apply to the whole host, and of which each node gets an equal share."""
 SMALLEST_SHARE: Final = 8
 """Sharing never takes a node below its default divided by this number."""
+EXIT_REMOVED: Final = 4
+"""With this exit code, a node tells its supervisor that the cluster has removed it."""
 _IDENTITY: Final = "node.identity"
 
 
 def plan_host(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
     """Return the settings of the nodes to run in a directory. Raises StreamlogError or OSError."""
     stored = {
-        int(number): (path / _IDENTITY).exists()
+        int(number): _has_data(path)
         for path in sorted(data_directory.glob("node-*"))
         if (number := path.name.removeprefix("node-")).isdecimal()
     }
@@ -54,11 +56,12 @@ def plan_host(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
     ids = [node.node_id for node in nodes]
     for node_id, has_data in stored.items():
         if has_data and node_id not in ids:
+            key = "process.node.ids" if host.process_node_ids else "processes"
             raise refusal(
-                "processes",
-                host.processes,
+                key,
+                NODE_SETTINGS[key].format(host[key]),
                 f"node {node_id} has data on this host and would not run. Keep the previous"
-                f" settings, or first drain and remove that node and delete"
+                f" settings, or, once that node is drained and removed, delete"
                 f" {data_directory / f'node-{node_id}'}",
             )
     for node in nodes[1:]:
@@ -91,6 +94,13 @@ def directory_of(data_directory: Path, index: int, node_id: int) -> Path:
 def has_run(directory: Path) -> bool:
     """Return whether a node has ever started in this directory."""
     return (directory / _IDENTITY).exists()
+
+
+def _has_data(directory: Path) -> bool:
+    """Return whether a directory has more than a node leaves that the cluster has refused."""
+    return has_run(directory) and any(
+        p.name not in (_IDENTITY, "lock") for p in directory.iterdir()
+    )
 
 
 def usable_cores(root: Path = Path("/")) -> int:

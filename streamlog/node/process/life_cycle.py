@@ -60,6 +60,11 @@ _LOG = logging.getLogger(__name__)
 class NodeEnded(Exception):
     """The node could not start or continue. The message explains why to the operator."""
 
+    @property
+    def was_removed(self) -> bool:
+        """Whether the cluster has removed the node, so that no restart can help."""
+        return isinstance(self.__cause__, StreamlogError) and "removed" in self.__cause__.metadata
+
 
 async def serve(
     config: NodeConfig,

@@ -265,6 +265,8 @@ def _gather(
 def _told(error: StreamlogError, origins: Mapping[str, Origin]) -> str:
     """Return the error's message with the value's origin, or with the ways to set it."""
     key = error.metadata.get("key", "")
+    if key == "data.dir":
+        return f"{key!r} is not a setting; give the option --data-dir or the variable STREAMLOG_DATA_DIR"
     if key in origins:
         return f"{error.message} (from {origins[key]})"
     if key in NODE_SETTINGS:

@@ -6,6 +6,7 @@
   own readiness once all nodes have done so.
 - A node that exits is restarted after a growing pause, while the others keep serving. If every node
   fails before any was ready, the cause is probably a common one, and the supervisor fails too.
+- A node that the cluster has removed is not restarted, and the host is ready without it.
 - A new node starts only after the first node is ready. The cluster then knows the first node's host,
   and a host that cannot join uses up no further node ids.
 """
@@ -26,6 +27,7 @@ from typing import Final
 
 from streamlog.adapters.process import tell_supervisor
 from streamlog.model.command_failure import CommandFailed
+from streamlog.node.process.host_plan import EXIT_REMOVED
 
 RESTART_PAUSE_S: Final = (1.0, 60.0)
 """The first and the longest pause before a restart. A run of the longer time resets the pause."""
@@ -34,6 +36,10 @@ STOP_MARGIN_S: Final = 45.0
 _CREDENTIALS: Final = struct.Struct("iII")
 """The process, user and group ids of a datagram's sender; see unix(7)."""
 _NOTIFICATION_BYTES_MAX: Final = 256
+_REMOVED: Final = (
+    "The cluster has removed this node, so it stays stopped. Lower processes, or give the process an"
+    " unused id in process.node.ids or node.id."
+)
 
 _LOG = logging.getLogger(__name__)
 
@@ -99,9 +105,16 @@ class Supervisor:
             started_s = loop.time()
             reason = await self._run_once(child, notify_address)
             child.is_ready, child.has_failed = False, True
-            if not self._any_was_ready and all(c.has_failed or c.is_new for c in self._children):
-                self._failure = "no node of this host could start; the lines above say why"
+            if is_removed := child.process is not None and child.process.returncode == EXIT_REMOVED:
+                _LOG.warning("process_removed", extra={"child": child.node_id, "note": _REMOVED})
+                self._children = [each for each in self._children if each is not child]
+            all_failed = all(each.has_failed or each.is_new for each in self._children)
+            if not self._children or (all_failed and not self._any_was_ready):
+                self._failure = "no node of this host can run; the lines above say why"
                 self._stop.set()
+                return
+            if is_removed:
+                self._report()
                 return
             was_stable = loop.time() - started_s >= longest_s
             pause_s = shortest_s if was_stable else min(max(2 * pause_s, shortest_s), longest_s)
@@ -140,10 +153,10 @@ class Supervisor:
                 child.is_ready = state == b"READY=1"
                 self._any_was_ready |= child.is_ready
                 self._report()
-        if self._children[0].is_ready:
-            self._first_is_ready.set()
 
     def _report(self) -> None:
+        if self._children[0].is_ready or (self._children[0].is_new and self._any_was_ready):
+            self._first_is_ready.set()
         if waiting := [str(child.node_id) for child in self._children if not child.is_ready]:
             tell_supervisor(f"STATUS=Nodes that are not ready: {', '.join(waiting)}")
         else:

@@ -75,7 +75,7 @@ def starts_secure(directory: Path, *, requested: bool) -> bool:
 
 def refuse_several(directory: Path) -> None:
     """Raise CommandFailed if a single node is about to start in a directory of `streamlog dev`."""
-    if any(directory.glob(f"node-*/{IDENTITY}")) and not (directory / IDENTITY).exists():
+    if any(directory.glob(f"node-1/{IDENTITY}")) and not (directory / IDENTITY).exists():
         raise CommandFailed(
             f"{directory} holds the nodes of a cluster: streamlog dev --data-dir"
             f" {shlex.quote(str(directory))}",

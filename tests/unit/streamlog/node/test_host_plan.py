@@ -69,6 +69,7 @@ def test_a_node_with_data_is_never_left_out(plan, tmp_path, monkeypatch):
     assert len(plan("processes=auto")) == 4
     (tmp_path / "node-2001").mkdir()
     (tmp_path / "node-2001/node.identity").touch()
+    (tmp_path / "node-2001/journal").mkdir()
     assert len(plan("processes=auto")) == 3
     assert len(plan("processes=5")) == 5
     for settings in ("", "processes=2", "processes=3 process.node.ids=1001,7"):

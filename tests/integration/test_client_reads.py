@@ -160,6 +160,6 @@ def test_a_blocking_producer_stores_what_it_was_given_at_the_call(bootstrap, ser
             value = list[int]() if serializer else bytearray()
             for number in numbers:
                 key[:] = value[:] = number
-                producer.send_nowait(topic, value, key=key, headers={"h": key})  # type: ignore[dict-item]
+                producer.send_nowait(topic, value, key=key, headers={"h": key})  # type: ignore[arg-type]
         stored = [(each.key, each.value, dict(each.headers)["h"]) for each in client.read(topic)]
     assert stored == [(number,) * 3 for number in numbers]

@@ -35,6 +35,7 @@ SERVER_MODULES = {
     "cryptography": "cryptography",
     "grpcio-health-checking": "grpc_health",
     "grpcio-reflection": "grpc_reflection",
+    "obstore": "obstore",
     "prometheus-client": "prometheus_client",
     "pyjwt": "jwt",
     "pyyaml": "yaml",
@@ -310,7 +311,7 @@ def test_the_command_with_the_extra_works(server: Path) -> None:
 
 def test_every_module_finds_what_it_imports(server: Path) -> None:
     """Those of a node, too, which a program may run in itself; the user's modules stay his. Only
-    those for analysts, imports, HTTP and schema formats need further extras."""
+    those for analysts, imports, HTTP, tracing and schema formats need further extras."""
     code = """
 import importlib, pkgutil
 import consumer_groups, replication
@@ -322,8 +323,8 @@ for module in pkgutil.walk_packages(streamlog.__path__, "streamlog."):
         if module.name.startswith(tuple(f"streamlog.schemas.{name}" for name in ("avro.", "json_schema.", "protobuf.", "structure"))):
             assert error.name in ("fastavro", "jsonschema_rs", "re2"), error
             continue
-        assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn", "pytest"), error
-        assert {"analytics", "arrow", "spark", "imports", "kafka_import", "outbox", "sqs", "registry", "console", "asgi_server", "plugin"} & {*module.name.split(".")}, module.name
+        assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn", "pytest", "opentelemetry"), error
+        assert {"analytics", "arrow", "spark", "imports", "kafka_import", "outbox", "sqs", "registry", "console", "asgi_server", "plugin", "tracing"} & {*module.name.split(".")}, module.name
 assert replication.OWNER == consumer_groups.OWNER == "user"
 """
     done = run(server, "-c", code)

@@ -26,6 +26,7 @@ from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.forwarding import Forwarding
 from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.model.cluster_version import RESTORE
+from streamlog.model.errors import StreamlogError
 from streamlog.model.internal_topics import ERASURES
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.leader_calls import LeaderCalls
@@ -49,14 +50,15 @@ class Erasures(NamedTuple):
 
 
 class ErasureMachine(StateMachine[Erasures, Erasure, Erasure]):
-    """The state machine of `__erasures`. A command is the record to append, without its number."""
+    """The state machine of `__erasures`. A command is the record to append, apart from its number."""
 
     def initial(self) -> Erasures:
         return Erasures()
 
     def decide(self, state: Erasures, command: Erasure) -> Decision[Erasure]:
-        record = Erasure(number=state.last_number + 1)
-        record.MergeFrom(command)
+        record = Erasure()
+        record.CopyFrom(command)
+        record.number = state.last_number + 1
         return Decision((record,), None)
 
     def replay(self, state: Erasures, record: Erasure, offset: Position) -> Erasures:
@@ -170,7 +172,13 @@ class ErasureRecorder(Forwarding[_Replica]):
             salt=salt,
             digests=sorted(orders.Erasure.of(keys, salt).digests),
         )
-        await self._ask(await self._partition_of(""), _METHOD, erasure, Done)
+        try:
+            await self._ask(await self._partition_of(""), _METHOD, erasure, Done)
+        except StreamlogError as error:
+            why = "the erasure has begun, but repeat it later so that backups learn of it"
+            raise StreamlogError(
+                error.reason, f"{why}: {error.message}", error.metadata, retry_after_ms=1_000
+            ) from error
 
     async def _serve(self, partition: Partition, erasure: Erasure) -> Done:
         await self._coordinator(partition).execute(erasure)

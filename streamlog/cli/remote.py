@@ -181,7 +181,7 @@ def run(
         work.close()  # Ctrl-C may have arrived before the coroutine started.
 
 
-_CLIENT_EVENTS: Final = EventNotes(note, "reading_awaits_transaction")
+_CLIENT_EVENTS: Final = EventNotes(note, "reading_awaits_transaction", "fetch_keeps_failing")
 """Explains a reading that waits. Commands print their own messages about the other events."""
 
 
@@ -263,7 +263,7 @@ def _failure_of(error: ClientError, target: Target) -> CommandFailed:
         return CommandFailed(
             f"the cluster did not answer within {PATIENCE_MS // 1_000} s; a majority of "
             "its nodes must be running ('streamlog cluster status'). The request may "
-            "still take effect."
+            "still take effect. 'streamlog doctor' finds other causes."
         )
     if error.indefinite:
         return CommandFailed(

@@ -360,8 +360,9 @@ class Reason(Enum):
     )
     OFFSET_NOT_AVAILABLE = ReasonInfo(
         UNAVAILABLE,
-        "The partition's new leader does not yet know how far the log is committed.",
-        "Retry after a short pause. The leader needs one round trip to a majority of the replicas.",
+        "The partition's new leader does not yet know how far the log is committed, or the object"
+        " store that has the records cannot be read.",
+        "Retry after a short pause. A new leader needs one round trip to a majority of the replicas.",
         retriable=True,
     )
     CORRUPT_LOG = ReasonInfo(

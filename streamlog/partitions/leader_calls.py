@@ -169,7 +169,9 @@ class LeaderCalls:
             )
         except Exception as failure:
             error = to_streamlog_error(failure)
-        if error.reason in (Reason.NOT_LEADER, Reason.OFFSET_NOT_AVAILABLE):
+        if error.reason is Reason.OFFSET_NOT_AVAILABLE:
+            raise unavailable(f"{self._name_of(to)}: {error.message}")
+        if error.reason is Reason.NOT_LEADER:
             raise unavailable(f"the leader of {self._name_of(to)} is changing")
         raise error
 

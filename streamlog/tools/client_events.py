@@ -15,6 +15,9 @@ _NOTES: Final[Mapping[str, Callable[[Any], str]]] = {
         f"waiting for an open transaction in {first_of(event.partitions)};"
         " 'streamlog transaction list' shows it"
     ),
+    "fetch_keeps_failing": lambda event: (
+        f"still trying to read {event.topic}/{event.partition}: {event.error}"
+    ),
     "timestamps_look_like_seconds": lambda event: (
         f"records have timestamps like {event.timestamp_ms}: are those seconds, not milliseconds?"
         f" {_DELETED}"

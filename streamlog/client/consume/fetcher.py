@@ -17,6 +17,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
 from streamlog.client.connections.backoff import Backoff
@@ -39,6 +40,7 @@ from streamlog.client.errors import (
     is_denial,
     naming_topic,
 )
+from streamlog.client.log import LOG
 from streamlog.client.records import TopicPartition
 from streamlog.client.tasks import Tasks
 from streamlog.v1.batch_pb2 import RecordBatch
@@ -46,6 +48,7 @@ from streamlog.v1.log_service_pb2 import FetchResponse
 
 ROUTE_MS_FIRST: Final = 20
 ROUTE_MS_MAX: Final = 1_000
+WARN_AFTER_MS: Final = 3_000
 DENIED_PAUSE_MS: Final = 2_000
 """The pause before a denied request is repeated."""
 
@@ -325,7 +328,7 @@ class Fetcher:
             self._route(state)
             return
         state.backoff.reset()
-        state.damaged_since_ms = None
+        state.damaged_since_ms = state.warn_at_ms = None
         state.fetch_offset = response.next_offset
         state.high_watermark = response.high_watermark
         self._fetched.append(_Fetched(state, state.generation, call, response, size_bytes))
@@ -347,6 +350,7 @@ class Fetcher:
             self.denied(state.topic, error)
             self._route_later(state, DENIED_PAUSE_MS)
         elif error.retriable or (self.follows_group and isinstance(error, TopicUnknown)):
+            self._warn_if_lasting(state, error)
             self._route_later(state, error.retry_after_ms)
         elif isinstance(error, TopicUnknown):
             self.detach(state)
@@ -354,6 +358,16 @@ class Fetcher:
             self._arrived.set()
         else:
             self.failed(state, error)
+
+    def _warn_if_lasting(self, state: PartitionFetch, error: ClientError) -> None:
+        """Log a refusal that is retried, once, if it lasts. It would look like an idle topic."""
+        now_ms = self._metadata.environment.clock.monotonic_ms()
+        if state.warn_at_ms is None:
+            state.warn_at_ms = now_ms + WARN_AFTER_MS
+        elif now_ms >= state.warn_at_ms:
+            state.warn_at_ms = inf
+            where = {"topic": state.topic, "partition": state.partition}
+            LOG.warning("fetch_keeps_failing", extra={**where, "error": str(error)})
 
     def _damaged(self, state: PartitionFetch, error: DataCorrupt) -> None:
         """Retry a damaged position, and report it if the damage lasts.

@@ -37,7 +37,8 @@ def object_store_failing(facts: Facts) -> Iterator[Symptom]:
             f"the object store has failed on node {node_id} for {duration_text(tiers[0].failing_ms)},"
             f" which affects {names}: {tiers[0].failure}",
             "Check that the store is running and has room, and that all nodes have the same"
-            " remote.storage.location and valid credentials. The node keeps trying by itself.",
+            " remote.storage.location and valid credentials. The node keeps trying by itself. A missing"
+            " or damaged object must be put back from a copy of the bucket, or given up by a trim.",
         )
 
 

@@ -1,6 +1,7 @@
 """Tiered topics while the store, a node or a majority fails."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -276,6 +277,22 @@ def test_a_forced_recovery_finds_the_objects_of_a_catalog_that_was_replaced(make
     world.run(15)
     world.complete(admin.force_recover(address, TOPIC, 0, accept_data_loss="orders/0"))
     world.written = [each for each in world.written if each[0] < 60]
-    world.erase(b"key-1")
+    with pytest.raises(ClientError, match="erasure has begun"):  # __erasures has no majority.
+        world.erase(b"key-1")
     world.fill(wait_s=4)
     assert world.read() == world.written
+
+
+def test_readers_and_queues_name_the_store_that_holds_them_up(make_world, monkeypatch):
+    world = make_world()
+    world.fill()
+    world.store.faults[AWAY] = 1.0
+    monkeypatch.setattr("streamlog.client.consume.fetcher.LOG", log := Mock())
+    world.complete(world.admin.create_queue("q", topic=TOPIC))
+    reading = world.loop.create_task(world.reading())
+    world.run(15)
+    (warning,) = log.warning.call_args_list
+    assert "object store" in warning.kwargs["extra"]["error"]
+    assert "object store" in world.type("streamlog queue describe q")
+    world.store.faults.clear()
+    assert world.scheduler.complete(reading, 60) == world.written

@@ -22,7 +22,7 @@ from streamlog.backup.v1.manifest_pb2 import Manifest, Part
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.client.transport import Environment
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.object_store import ObjectExists, ObjectMissing, ObjectStore
+from streamlog.model.object_store import ObjectExists, ObjectMissing, ObjectStore, StoreFailed
 
 FORMAT_VERSION: Final = 1
 MANIFESTS, DATA, UNFINISHED = "backups", "data", "unfinished"
@@ -167,6 +167,8 @@ class PartWriter:
         self._store, self._number, self._environment = store, number, environment
         self._pack, self._pack_id = bytearray(), self._new_id()
         self._lock = asyncio.Lock()
+        self._unlisted: list[str] = []
+        """The stored objects that no manifest or note of progress can name."""
         self.size_bytes = 0
         """The size of all parts so far."""
 
@@ -176,7 +178,7 @@ class PartWriter:
         self.size_bytes += len(content)
         if len(content) > PACKED_BYTES_MAX:
             part.object_id = self._new_id()
-            await self._store.put(object_name(part), content)
+            await self._put(object_name(part), content)
             return part
         async with self._lock:
             part.object_id, part.start = self._pack_id, len(self._pack)
@@ -194,8 +196,22 @@ class PartWriter:
         async with self._lock:
             if self._pack:
                 name = object_name(Part(backup=self._number, object_id=self._pack_id))
-                await self._store.put(name, bytes(self._pack))
+                await self._put(name, bytes(self._pack))
                 self._pack, self._pack_id = bytearray(), self._new_id()
+
+    def keep(self) -> None:
+        """Protect the objects so far from `discard`, because a note of progress will name them."""
+        self._unlisted.clear()
+
+    async def discard(self) -> None:
+        """Delete the other objects if the store allows it. Never call this after a commit has begun."""
+        with suppress(StoreFailed):
+            for name in self._unlisted:
+                await self._store.delete(name)
+
+    async def _put(self, name: str, content: bytes) -> None:
+        self._unlisted.append(name)
+        await self._store.put(name, content)
 
     def _new_id(self) -> int:
         return int.from_bytes(self._environment.random_bytes(8))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from copy import deepcopy
+from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
 from streamlog.backup.v1.manifest_pb2 import Manifest, SavedPartition, SavedState, SavedTopic
@@ -70,26 +71,33 @@ class Saver:
         last, self._last = self._last, None
         number, base = (last.number + 1, last) if last and not full else await self._base(full=full)
         writer = PartWriter(self._repository.store, number, self._calls.environment)
+        try:
+            base = await self._written(number, base, writer)
+            await writer.flush()
+        except Exception:
+            await writer.discard()  # Otherwise each attempt would leave less room for the next.
+            raise
+        base.is_interim = interim
+        await self._repository.commit(base)
+        if self._has_noted_progress:
+            await self._repository.store.delete(UNFINISHED)
+        self._last, self._has_noted_progress = base, False
+        return Saved(base, writer.size_bytes)
+
+    async def _written(self, number: int, base: Manifest, writer: PartWriter) -> Manifest:
+        """Copy the cluster up to some cut, and return the manifest."""
         for _ in range(ROUNDS_MAX):
             self._tally.begin("choosing a consistent moment")
             known = {source: state.version for source, state in base.states.items()}
             cut = await self._calls.cut(self._excluded, known)
             base = await self._manifest_of(cut, number, base, writer)
             if not (overtaken := await self._copy(base, writer)):
-                break
-        else:
-            raise CommandFailed(
-                f"retention or compaction removed records of topic {overtaken[0]} faster than they could"
-                f" be saved, {ROUNDS_MAX} times in a row; raise its retention, min.compaction.lag.ms or"
-                " delete.retention.ms, or leave it out with --exclude"
-            )
-        base.is_interim = interim
-        await writer.flush()
-        await self._repository.commit(base)
-        if self._has_noted_progress:
-            await self._repository.store.delete(UNFINISHED)
-        self._last, self._has_noted_progress = base, False
-        return Saved(base, writer.size_bytes)
+                return base
+        raise CommandFailed(
+            f"retention or compaction removed records of topic {overtaken[0]} faster than they could"
+            f" be saved, {ROUNDS_MAX} times in a row; raise its retention, min.compaction.lag.ms or"
+            " delete.retention.ms, or leave it out with --exclude"
+        )
 
     async def _base(self, *, full: bool) -> tuple[int, Manifest]:
         """Return the next backup's number, and what it can take over."""
@@ -142,7 +150,11 @@ class Saver:
             cut, manifest, writer, anew=not base.states
         ):
             manifest.erasures_known_since, before = number, {}
-        for topic in cut.state("topics").topics:
+        topics = cut.state("topics").topics
+        for pattern in self._excluded:
+            if not any(fnmatchcase(each.name, pattern) for each in topics):
+                self._note(f"--exclude {pattern!r} matches no topic")
+        for topic in topics:
             if topic.partitions:
                 manifest.topics.append(_continued(topic, before.get(topic.topic_id, SavedTopic())))
             elif RESTORE_IN_PROGRESS in topic.settings:
@@ -196,6 +208,7 @@ class Saver:
             while not (await asyncio.wait([copying], timeout=PROGRESS_S))[0]:
                 so_far, self._has_noted_progress = deepcopy(manifest), True
                 await writer.flush()
+                writer.keep()
                 await self._repository.note_progress(so_far)
         finally:
             copying.cancel()

@@ -175,3 +175,22 @@ def test_following_stays_seconds_behind_and_outlasts_outages(world, monkeypatch)
     assert world.saved() == [(0, b"k", b"recent")]
     assert {type(each).__name__ for each in reports} >= {"StoreFailed", "ConnectionLost"}
     assert [each.is_interim for each in manifests(world)] == [False, True]
+
+
+def test_a_failed_attempt_gives_its_room_back(world, monkeypatch):
+    monkeypatch.setattr("streamlog.tools.backup.repository.PACK_BYTES", 1)
+    world.put((b"k", b"v"))
+
+    async def before(verb, name):
+        if verb == "put" and world.store.names("data"):
+            raise StoreFailed("full")
+
+    world.store.before = before
+    with pytest.raises(StoreFailed):
+        world.save()
+    assert world.store.content == {}
+
+
+def test_an_exclusion_that_matches_nothing_is_pointed_out(world):
+    world.complete(world.saver("dl*", "ordrs").save())
+    assert world.notes == ["--exclude 'ordrs' matches no topic"]

@@ -1,4 +1,4 @@
-"""Stores the offsets, queues, scheduled messages and schemas of a backup at their coordinators.
+"""Stores the offsets, queues, scheduled messages, schemas and erasures of a backup at their coordinators.
 
 Everything goes through the coordinators' ordinary records and limits. Storing a piece twice has the
 same effect as storing it once, so an interrupted restore can be repeated.
@@ -20,6 +20,7 @@ from consumer_groups.types import (
     TopicId,
     TopicPartition,
 )
+from streamlog.backup.erasures import ErasureList
 from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreStateResponse
 from streamlog.backup.v1.leaders_pb2 import Done
 from streamlog.backup.v1.state_pb2 import GroupOffset, State
@@ -54,9 +55,10 @@ class StateRestorer:
         groups: Groups,
         queues: Queues,
         registry: Registry,
+        erasures: ErasureList,
     ) -> None:
         self._cluster, self._calls = cluster, calls
-        self._groups, self._registry = groups, registry
+        self._groups, self._registry, self._erasures = groups, registry, erasures
         self._queues, self._schedules = queues.coordinators, queues.schedules
         calls.register(_METHOD, State, self._store)
 
@@ -84,6 +86,8 @@ class StateRestorer:
             (await share_of(self._schedules, name)).scheduled.append(change)
         for piece in state.schemas:
             (await share_of(self._registry, "")).schemas.append(piece)
+        for erasure in state.erasures:
+            (await share_of(self._erasures, "")).erasures.append(erasure)
         for to, share in shares.items():
             await self._calls.call(to, _METHOD, share, Done)
         return RestoreStateResponse()
@@ -105,6 +109,7 @@ class StateRestorer:
             self._registry.on(partition).execute(partial(restore_schemas, piece))
             for piece in state.schemas
         )
+        commands += (self._erasures.on(partition).execute(each) for each in state.erasures)
         # The commands are decided in this order, and share their fsyncs.
         for result in await asyncio.gather(*commands, return_exceptions=True):
             if isinstance(result, BaseException):

@@ -75,7 +75,7 @@ def writable_config(topic: Topic) -> TopicConfig:
     if topic.config.restore_in_progress:
         raise StreamlogError(
             Reason.RESTORE_IN_PROGRESS,
-            f"topic {topic.name!r} cannot be changed until `streamlog backup restore` has finished it",
+            f"topic {topic.name!r} accepts no records and no erasures until `streamlog backup restore` has finished it",
             {"topic": topic.name},
         )
     return topic.config

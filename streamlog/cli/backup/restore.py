@@ -15,7 +15,7 @@ from streamlog.cli.remote import run
 from streamlog.cli.target import Target
 from streamlog.cli.topics.change import parse_pairs
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.settings.topic import TOPIC_SETTINGS
+from streamlog.model.settings.topic import RESTORE_SETTINGS, TOPIC_SETTINGS
 from streamlog.tools.backup.tally import Tally
 
 if TYPE_CHECKING:
@@ -115,6 +115,9 @@ def restore(
     from streamlog.tools.backup.restoring import Restorer
 
     kinds = _kinds(bool(topics), new_name, set(added or ()), set(omitted or ()))
+    chosen = parse_pairs(settings or [], TOPIC_SETTINGS)
+    for key in chosen.keys() & RESTORE_SETTINGS:
+        raise CommandFailed(f"--set cannot change {key}, which the restore itself sets", EXIT_USAGE)
     choice = Choice(
         topics or (),
         excluded or (),
@@ -122,7 +125,8 @@ def restore(
         sorted(kinds - {Kind.ERASURES}),
         replication_factor,
         keep_retention,
-        parse_pairs(settings or [], TOPIC_SETTINGS),
+        chosen,
+        ignores_schemas=Kind.SCHEMAS in (omitted or ()),
     )
 
     async def work() -> None:
@@ -147,9 +151,14 @@ def restore(
                 try:
                     async with (
                         held(store, manifest.number, "restore", until_success=True),
-                        shown(tally),
+                        shown(tally, lambda: calls.trouble),
                     ):
                         await restorer.run(plan)
+                except Damaged as error:
+                    advice = "put the object back and repeat the command, or delete the unfinished topics and choose another --backup"
+                    raise CommandFailed(
+                        f"the restore is not finished, because {error}; {advice}"
+                    ) from None
                 except BaseException:
                     note(
                         f"the restore is not finished; to continue it, run the same command with --backup {manifest.number}"
@@ -201,7 +210,9 @@ def _report(plan: Plan, erased: int, output: Output, *, dry_run: bool) -> None:
         f"{'would restore' if dry_run else 'restored'} backup {manifest.number} of"
         f" {time_text(manifest.taken_at_ms)}: {listed or 'nothing that the cluster lacks'}"
     )
-    if erased:
+    if dry_run:
+        text += "; that includes any records of erased keys, which are left out"
+    elif erased:
         text += f"; left out {counted(erased, 'record', grouped=True)} of erased keys"
     content = {
         "backup": manifest.number,

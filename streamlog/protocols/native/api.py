@@ -114,7 +114,9 @@ class NativeApi:
         )
         sources = consumer_groups, queues.coordinators, queues.schedules, registry, erasures
         cuts = Cuts(cluster, data.leader_calls, clock, ports.random, transactions, sources)
-        restorer = StateRestorer(cluster, data.leader_calls, consumer_groups, queues, registry)
+        restorer = StateRestorer(
+            cluster, data.leader_calls, consumer_groups, queues, registry, erasures
+        )
         self.services = [
             log,
             admin,

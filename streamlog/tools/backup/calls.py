@@ -15,7 +15,7 @@ from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import Connection
 from streamlog.client.connections.leader_calls import LeaderCalls
-from streamlog.client.errors import rejected
+from streamlog.client.errors import from_wire, rejected
 from streamlog.model.errors import Reason
 
 CUT_TIMEOUT_MS: Final = 300_000
@@ -51,7 +51,7 @@ class Calls:
         self._metadata, self._leaders = metadata, LeaderCalls(metadata)
         self.environment = metadata.environment
         self.trouble: ClientError | None = None
-        """The reason why a cut is being retried."""
+        """The reason why a cut or a call to a leader is being retried."""
 
     async def cut(self, excluded: Sequence[str], known: Mapping[str, str]) -> Cut:
         """Take a cut, and read the sources that have another version than in `known`."""
@@ -96,7 +96,11 @@ class Calls:
         """Send a request to the leader of its partition."""
 
         async def ask(connection: Connection, _: object, timeout_ms: float) -> list[_FramesT]:
-            return [await connection.unary(request, response, timeout_ms)]
+            answer = await connection.unary(request, response, timeout_ms)
+            if is_refused := answer.HasField("error"):
+                answer.error.message += f" (topic {topic})"
+            self.trouble = from_wire(answer.error) if is_refused else None
+            return [answer]
 
         known = await self._metadata.topic(topic, partitions=request.partition + 1)
         if known.topic_id > request.topic_id:

@@ -21,6 +21,7 @@ from streamlog.model.text import duration_text
 from streamlog.queues.core.definition import bound_topics, named_topics
 from streamlog.registry.decisions import conflict_of
 from streamlog.registry.state import RegistryMachine
+from streamlog.registry.v1.registry_pb2 import RegistrySnapshot
 from streamlog.tools.backup.calls import Cut
 
 SOURCES: Final = {
@@ -49,6 +50,8 @@ class Choice:
     keep_retention: bool = False
     settings: Mapping[str, str] = field(default_factory=dict)
     """These replace the saved settings of every restored topic."""
+    ignores_schemas: bool = False
+    """Whether the user accepts that the schema ids in the records mean something else here."""
 
 
 @dataclass(slots=True)
@@ -61,6 +64,8 @@ class PlannedTopic:
     replication_factor: int
     topic_id: int
     """Its id in the cluster, or 0 until it has been created."""
+    chosen: Mapping[str, str]
+    """Those of its settings that the user has given."""
 
 
 @dataclass(slots=True)
@@ -82,20 +87,14 @@ class Plan:
 
 
 def plan_restore(manifest: Manifest, saved: State, target: Cut, choice: Choice) -> Plan:
-    """Plan a restore. `saved` has the chosen kinds of the backup's state. Raises CommandFailed."""
+    """Plan a restore. `saved` has the chosen kinds of state, and the schemas. Raises CommandFailed."""
     plan, present = Plan(manifest), target.state(*target.versions)
     _plan_topics(plan, present, target, choice)
     _plan_groups(plan, saved, present)
     _plan_queues(plan, saved, present)
     ids = {each.saved.topic.topic_id for each in plan.topics}
     plan.state.scheduled.extend(each for each in saved.scheduled if each.topic_id in ids)
-    registry = RegistryMachine().restore(
-        b"".join(each.SerializeToString() for each in present.schemas)
-    )
-    for piece in saved.schemas:
-        if conflict := conflict_of(piece, registry):
-            raise _refusal(conflict, "restore into a new cluster, or add --without schemas")
-    plan.state.schemas.extend(saved.schemas)
+    _plan_schemas(plan, saved, present, restores="schemas" in choice.kinds)
     _plan_access(plan, saved, present)
     return plan
 
@@ -126,7 +125,9 @@ def _plan_topics(plan: Plan, present: State, target: Cut, choice: Choice) -> Non
             settings = _settings(saved, choice) | {RESTORE_ID: own_id, RESTORE_IN_PROGRESS: "true"}
             factor = choice.replication_factor or saved.topic.replication_factor
             plan.topics.append(
-                PlannedTopic(saved, name, settings, factor, found.topic_id if found else 0)
+                PlannedTopic(
+                    saved, name, settings, factor, found.topic_id if found else 0, choice.settings
+                )
             )
     if taken := in_the_way + ([] if plan.is_resumed else finished):
         advice = "delete it, leave it out with --exclude, or restore one topic under another name with --as"
@@ -209,13 +210,39 @@ def _plan_queues(plan: Plan, saved: State, present: State) -> None:
         if is_stored or not is_wanted:
             continue
         if name in existing:
-            advice = "delete it to get its saved state back, or add --without queues, and it delivers all restored records"
+            advice = "delete it to get its saved state back, or add --without queues to let the present queue deliver all restored records"
             raise _refusal(f"the cluster already has the queue {name}", advice)
         if lacking := sorted(absent.intersection(named_topics(queue.definition))):
             why = f"the queue {name} also needs the topic {_listed(lacking)}"
             raise _refusal(why, "restore that too, or add --without queues")
         plan.state.queues.append(queue)
         plan.state.queues[-1].head.queue_id = queue_id
+
+
+def _plan_schemas(plan: Plan, saved: State, present: State, *, restores: bool) -> None:
+    """Add the schemas, or else check those that the topics' records probably name by their ids."""
+    registry = RegistryMachine().restore(
+        b"".join(each.SerializeToString() for each in present.schemas)
+    )
+    subjects = {
+        f"{each.saved.topic.name}-{part}" for each in plan.topics for part in ("key", "value")
+    }
+    versions = (each.version for piece in saved.schemas for each in piece.versions)
+    used = {each.schema_id: each.subject for each in versions if each.subject in subjects}
+    schemas = (each for piece in saved.schemas for each in piece.schemas)
+    needed = RegistrySnapshot(schemas=[each for each in schemas if each.schema_id in used])
+    for piece in saved.schemas if restores else [needed]:
+        if conflict := conflict_of(piece, registry):
+            advice = (
+                "restore into a new cluster, or add --without schemas if you accept that readers may"
+                " decode the restored records with the wrong schema"
+            )
+            raise _refusal(conflict, advice)
+    if restores:
+        plan.state.schemas.extend(saved.schemas)
+    elif lacking := sorted({name for id_, name in used.items() if not registry.schemas.get(id_)}):
+        why = f"the registry lacks the schemas of {_listed(lacking)}, which readers need"
+        raise _refusal(why, "add --with schemas, or --without schemas to restore only the records")
 
 
 def _plan_access(plan: Plan, saved: State, present: State) -> None:

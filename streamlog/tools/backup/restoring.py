@@ -62,6 +62,8 @@ class Restorer:
         repository, saved = self._repository, State()
         target = await self._calls.cut(["*"], {})
         wanted = [SOURCES[kind] for kind in choice.kinds]
+        if not choice.ignores_schemas:
+            wanted.append(SOURCES["schemas"])
         for source, state in sorted(manifest.states.items()):
             if source.partition("/")[0] in wanted:
                 saved.MergeFrom(await repository.state(state.pages, f"the state of {source}"))
@@ -70,14 +72,14 @@ class Restorer:
             await self._create(topic, validate_only=True)
         await self._add_access(plan.state.access[:ENTRIES_PER_CALL], validate_only=True)
         if erase:
-            await self._learn_erasures(plan, target)
+            await self._learn_erasures(plan, target, choice)
         needed = Manifest(topics=[each.saved for each in plan.topics])
         check = partial(damaged_objects, tally=self._tally) if verify else missing_objects
         for problem in await check(repository, needed):
             raise problem
         return plan
 
-    async def _learn_erasures(self, plan: Plan, target: Cut) -> None:
+    async def _learn_erasures(self, plan: Plan, target: Cut, choice: Choice) -> None:
         numbers = await self._repository.numbers()
         newest = await self._repository.newest_intact(numbers) or plan.manifest
         if newest.number < numbers[-1] or plan.manifest.number < newest.erasures_known_since:
@@ -88,8 +90,20 @@ class Restorer:
             state = await self._repository.state(newest.erasures, "a list of erasures")
         except Damaged as error:
             raise Damaged(f"{error}, which --without erasures does not need") from None
-        for each in (*state.erasures, *target.state(f"{ERASURES}/0").erasures):
+        present = target.state(f"{ERASURES}/0").erasures
+        for each in (*state.erasures, *present):
+            each.ClearField("number")
             self._erasures.setdefault(each.topic, []).append(each)
+        # The cluster keeps them, in case an older backup from another location is restored later.
+        known = {each.SerializeToString(deterministic=True) for each in present}
+        names = {each.saved.topic.name for each in plan.topics}
+        plan.state.erasures.extend(
+            each
+            for each in state.erasures
+            if (each.topic in names or not choice.topics)
+            and each.cluster_id != target.cluster_id
+            and each.SerializeToString(deterministic=True) not in known
+        )
 
     async def run(self, plan: Plan) -> None:
         """Carry out the plan."""
@@ -138,7 +152,12 @@ class Restorer:
             await self._calls.at_any(request, AlterAccessResponse, idempotent=validate_only)
 
     async def _create(self, topic: PlannedTopic, *, validate_only: bool = False) -> None:
-        if topic.topic_id:
+        if topic.topic_id:  # An interrupted restore has created it, maybe with other settings.
+            if topic.chosen:
+                change = admin.AlterTopicRequest(
+                    name=topic.name, set=topic.chosen, validate_only=validate_only
+                )
+                await self._calls.at_any(change, admin.AlterTopicResponse)
             return
         request = admin.CreateTopicRequest(
             name=topic.name,
@@ -163,7 +182,9 @@ class Restorer:
         """Append what the partition lacks. Batches without records take the offsets below its start."""
         saved = topic.saved.topic
         bounds, chunks = saved.partitions[number], topic.saved.partitions[number].chunks
-        erasures = erasures_for(self._erasures.get(saved.name, ()), plan.manifest, saved, number)
+        names = dict.fromkeys((saved.name, topic.name))
+        recorded = [each for name in names for each in self._erasures.get(name, ())]
+        erasures = erasures_for(recorded, plan.manifest, saved, number)
         what = f"records of partition {number} of topic {saved.name}"
         request = partial(pb.RestoreFramesRequest, topic_id=topic.topic_id, partition=number)
 

@@ -27,11 +27,12 @@ def erasures_for(
 ) -> Erasures:
     """Return the erasures that concern a saved partition.
 
-    A later erasure from another topic of the same name counts too, since that may be a restored copy.
+    `recorded` has those of topics with its saved or its new name. A later erasure from another such
+    topic counts too, since that may be a restored copy.
     """
     found = []
     for each in recorded:
-        if each.topic == topic.name and partition in each.before_offsets:
+        if partition in each.before_offsets:
             if (each.cluster_id, each.topic_id) == (manifest.cluster_id, topic.topic_id):
                 below = each.before_offsets[partition]
             else:

@@ -14,5 +14,6 @@ def restore_unfinished(facts: Facts) -> Iterator[Symptom]:
         if topic.restore_in_progress:
             yield Symptom(
                 f"topic {topic.name} is not completely restored",
-                "If the restore is no longer running, repeat its command to continue it, or delete the topic.",
+                "If the restore is no longer running, repeat its command to continue it, or delete the topic."
+                " Until then, retention frees none of its space.",
             )

@@ -286,3 +286,18 @@ def test_an_older_cluster_erases_without_the_list_and_refuses_backups(make_world
     assert world.parts(1).cluster.view.topic("__erasures") is None
     with pytest.raises(ClientError, match="backups need cluster version 13"):
         world.save()
+
+
+def test_a_topic_is_not_silently_restored_without_its_schemas(make_world, world):
+    world.call("RegisterSchema", world.admin, subject="c-value", schema=avro("payment"))
+    world.save()
+    assert world.saved() == []  # Its own cluster has them.
+    target = make_world(source=world)
+    with pytest.raises(CommandFailed, match="lacks the schemas of c-value"):
+        target.saved()
+    register(target, "refund")
+    with pytest.raises(CommandFailed, match=r"another schema with the id 1.*the wrong schema"):
+        target.saved()
+    target.restore(topics=["t"], kinds=())
+    target.restore(topics=["c"], kinds=(), ignores_schemas=True)
+    assert sorted(target.topics()) == ["c", "t"]

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from streamlog.backup import erasures, frames
+from streamlog.cluster import membership_rules
 from streamlog.tools.backup import partition_copy
 from streamlog.tools.backup.repository import manifest_name
 from tests.support.simulated.compacted_world import EAGER
@@ -223,3 +224,36 @@ def test_a_node_stores_only_intact_frames_and_only_in_a_topic_that_is_being_rest
     assert "2 records" in refusal("c", lying.frame(0, 1))
     assert [refusal("c", gap.frame(0, 1)) for _ in range(2)] == ["", ""]
     assert world.replica(1).readable_end == 5
+
+
+def test_a_restored_cluster_remembers_the_erasures_for_older_backups(
+    make_world, world, monkeypatch
+):
+    world.put((b"k", b"erased"))
+    world.save()
+    elsewhere = dict(world.store.content)
+    erase(world, b"k")
+    world.save()
+    new_record = membership_rules.new_record  # All simulated clusters would draw the same id.
+    monkeypatch.setattr(membership_rules, "new_record", lambda _, *rest: new_record(7, *rest))
+    target = make_world(source=world)
+    assert len(target.restore().state.erasures) == 1
+    assert not target.restore(topics=["c"], new_name="again", kinds=()).state.erasures
+    world.store.content = elsewhere
+    assert target.saved() == []
+
+    target.store.content = {}
+    target.topic_id = target.id_of("c")
+    target.put((b"k", b"written later"))
+    target.save()
+    assert target.saved() == [(1, b"k", b"written later")]
+
+
+def test_an_erasure_from_a_renamed_copy_applies_when_it_is_restored_again(world):
+    world.put((b"k", b"erased"))
+    world.save()
+    world.restore(topics=["c"], new_name="renamed", kinds=())
+    erase(world, b"k", topic="renamed")
+    world.delete("renamed")
+    world.restore(topics=["c"], new_name="renamed", kinds=())
+    assert world.read("renamed") == []

@@ -72,6 +72,10 @@ def test_a_restore_moves_records_to_the_store_before_it_has_finished(make_world,
     target.wait(lambda: target.replica(1).log.records.remote_end > 0)
     assert "restore.in.progress" in target.topics()["c"]
 
+    del vars(target.calls)["at_any"]
+    target.restore(settings={"local.retention.ms": "1000"})
+    assert target.topics()["c"]["local.retention.ms"] == "1000"
+
 
 def test_a_cluster_without_a_store_takes_the_topic_only_when_told_to(make_world, world):
     move_to_store(world)
@@ -87,7 +91,7 @@ def test_a_cluster_without_a_store_takes_the_topic_only_when_told_to(make_world,
 def test_a_backup_fails_rather_than_skip_what_the_store_cannot_deliver(world):
     move_to_store(world)
     world.tiers.faults[AWAY] = 1
-    with pytest.raises(ClientError, match="cannot be read from the object store"):
+    with pytest.raises(ClientError, match=r"cannot be read from the object store.*topic c"):
         world.scheduler.complete(world.loop.create_task(world.saver().save()), 600)
     assert world.complete(world.repository.numbers()) == []
     world.tiers.faults.clear()

@@ -21,6 +21,7 @@ from replication.ports import Worker
 from replication.types import Offset, Position
 from streamlog.model.batch import read_place
 from streamlog.model.object_store import ObjectMissing, StoreFailed
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.tiering.plan import Due
 from streamlog.storage.history.sieve import Rules
@@ -43,7 +44,7 @@ OBJECTS_MAX: Final = 250_000
 
 
 class TierChange:
-    """One attempt to replace a catalog. Methods raise StoreFailed or ReplicationError."""
+    """One attempt to replace a catalog. Methods raise StoreFailed, ReplicationError or StreamlogError."""
 
     def __init__(
         self, partition: Partition, folder: TierFolder, worker: Worker, attempt: int
@@ -191,6 +192,9 @@ class TierChange:
             found.append(await self._sieved(frames, blocks.rules_of(uncleaned, creation, offset)))
             room_bytes -= len(found[-1])
             offset = await self._worker.run(partial(blocks.end_of, frames))
+        if offset > creation.offset_at(end):
+            # The object would get the age of the segment, so its later records would expire early.
+            raise unavailable("the cleaner has joined the segment to a later one")
         return found
 
     async def _sieved(self, frames: bytes, rules: Rules) -> bytes:

@@ -296,3 +296,21 @@ def test_readers_and_queues_name_the_store_that_holds_them_up(make_world, monkey
     assert "object store" in world.type("streamlog queue describe q")
     world.store.faults.clear()
     assert world.scheduler.complete(reading, 60) == world.written
+
+
+def test_records_that_the_cleaner_joins_to_a_due_segment_keep_their_own_age(make_world):
+    world = make_world({"local.retention.bytes": "-1", "local.retention.ms": "-1"})
+    world.fill(1)
+    world.await_erasure(world.erase(b"key-0"))  # This leaves a small, closed file.
+    world.run(100)
+    world.fill(1)
+    slow_down(world, 3)
+    world.configure({"local.retention.ms": "50s"})
+    world.wait(lambda: world.parts(1).data.tiering.status(world.replica(1).group).due_bytes > 0)
+    receipt = world.erase(b"key-1", b"key-2", b"key-3")
+    world.store.faults.clear()
+    world.run(5)
+    world.await_erasure(receipt)
+    world.configure({"retention.ms": "60s"})
+    world.run(3)
+    assert world.read()[-2:] == world.written[-2:]

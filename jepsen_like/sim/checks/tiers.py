@@ -81,7 +81,11 @@ class Tiers:
         """Describe the work that is left, or return None."""
         for path, parts, group in self._replicas():
             status, records = parts.data.tiering.status(group), cast("GroupLog", group.log).records
-            if status and (status.failure or status.due_bytes or status.pending_erasures):
+            # A reader's failure stays in the status for two minutes after that reader has left.
+            harmless = ("", read.why if (read := records.remote.failure) else "")
+            if status and (
+                status.failure not in harmless or status.due_bytes or status.pending_erasures
+            ):
                 return f"a replica of {path} has {status}"
             if records.released < records.last_order.tier_end:
                 return f"a replica of {path} keeps the records from offset {records.released} on"

@@ -105,7 +105,10 @@ class TransactionReplicas:
                 partition.creation.group_id
             ):
                 return f"{where} has {backlog}"
-            if table.aborted_count >= in_partitions.ABORTED_TO_CLEAN:
+            # A follower's segments end elsewhere, so it may keep one that is partly in the store.
+            moved = -1 if partition.leads else partition.log.records.released or -1
+            count = sum(partition.creation.offset_at(end) > moved for end in table.aborted_ends())
+            if count >= in_partitions.ABORTED_TO_CLEAN:
                 return f"{where} keeps {table.aborted_count} aborted transactions"
         return None
 

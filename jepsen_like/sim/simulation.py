@@ -540,7 +540,7 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
         _logging_to(log),
         small_tiers() if simulation.tiers else nullcontext(),
         short_waits() if simulation.compaction else nullcontext(),
-        small_limits(simulation.options) if simulation.transactions else nullcontext(),
+        small_limits(simulation.transactions.load) if simulation.transactions else nullcontext(),
     ):
         try:
             simulation.run()

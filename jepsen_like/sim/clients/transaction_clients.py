@@ -30,7 +30,7 @@ from jepsen_like.sim.clients.workload import Client, Workload
 from jepsen_like.sim.cluster import SimCluster
 from jepsen_like.sim.kafka.client import KafkaClient
 from jepsen_like.sim.kafka.transactional import GROUP, Fenced, Requests, TransactionalProducer
-from jepsen_like.sim.options import TRANSACTION_TOPICS, SimOptions
+from jepsen_like.sim.options import TRANSACTION_TOPICS
 from jepsen_like.task_group import OrderedTaskGroup
 from streamlog.client.errors import ClientError
 from streamlog.client.operate.admin import Admin
@@ -56,8 +56,9 @@ _Work = Callable[[Requests, Client], Awaitable[None]]
 
 
 @contextmanager
-def small_limits(options: SimOptions) -> Iterator[None]:
+def small_limits(load: TransactionLoad) -> Iterator[None]:
     """Lower the limits that a short run would never reach, as far as the seed says."""
+    options = load.options
     with ExitStack() as stack:
         stack.enter_context(short_waits())
         if options.epoch_max:
@@ -67,8 +68,9 @@ def small_limits(options: SimOptions) -> Iterator[None]:
         if options.id_expiry_ms:
             is_expired = machine.is_expired
 
-            def expires_sooner(entry: Entry, now_ms: int, _: int) -> bool:
-                return is_expired(entry, now_ms, options.id_expiry_ms)
+            def expires_sooner(entry: Entry, now_ms: int, usual_ms: int) -> bool:
+                # In the end, a pipeline must be able to read past any number of aborted records.
+                return is_expired(entry, now_ms, usual_ms if load.is_calm else options.id_expiry_ms)
 
             stack.enter_context(patch.object(machine, "is_expired", expires_sooner))
             stack.enter_context(patch.object(coordinator, "EXPIRE_CHECK_MS", 200))
@@ -80,7 +82,7 @@ class TransactionClients:
     """This class runs all transactional clients of a simulation, and gathers the evidence."""
 
     def __init__(self, cluster: SimCluster, workload: Workload) -> None:
-        self._load = load = TransactionLoad(workload)
+        self.load = load = TransactionLoad(workload)
         self.counts, self.evidence = load.counts, load.evidence
         self._workload, self._options = workload, workload.options
         self._scheduler = workload.scheduler
@@ -111,12 +113,12 @@ class TransactionClients:
         if self._has_native_pipelines:
             works = [self._copy_natively] * len(works)
         self._pipelines = [self._run(f"pipeline{n}", work) for n, work in enumerate(works)]
-        operator = TransactionOperator(self._load, self._operator, self._requests(self._operator))
+        operator = TransactionOperator(self.load, self._operator, self._requests(self._operator))
         self._operating = self._operator.loop.create_task(operator.run())
 
     def finish_writers(self) -> list[asyncio.Task[None]]:
         """Return tasks that end with the writers. Some leave their last transaction open."""
-        self._load.is_calm, self._readers.rewinds = True, False
+        self.load.is_calm, self._readers.rewinds = True, False
         return [*self._writers, self._operating]
 
     def finish_pipelines(self, sources: Sequence[Read]) -> list[asyncio.Task[None]]:
@@ -200,7 +202,7 @@ class TransactionClients:
         return process.loop.create_task(self._supervise(process, work))
 
     def _requests(self, process: Client) -> Requests:
-        rng = self._scheduler.random(f"instance {next(self._load.numbers)}")
+        rng = self._scheduler.random(f"instance {next(self.load.numbers)}")
         client = KafkaClient(process.network, self._options, "keeper", rng)
         return Requests(client, self.counts, self._late_probability)
 
@@ -221,7 +223,7 @@ class TransactionClients:
             while True:
                 running = tasks.create_task(instance())
                 await asyncio.wait([running], timeout=5 * rng.random())
-                if self._load.is_calm and await running:
+                if self.load.is_calm and await running:
                     return
                 if not running.done():
                     crashes = rng.random() < 0.3
@@ -234,7 +236,7 @@ class TransactionClients:
         own_epochs = requests.client.rng.random() < 0.5
         self.counts["instance of KIP-890" if own_epochs else "instance of the older flow"] += 1
         producer = TransactionalProducer(
-            requests, name, self._load.timeout_ms, own_epochs=own_epochs
+            requests, name, self.load.timeout_ms, own_epochs=own_epochs
         )
         await producer.init()
         return producer
@@ -242,7 +244,7 @@ class TransactionClients:
     async def _send(
         self, requests: Requests, producer: TransactionalProducer, writes: Sequence[Write]
     ) -> None:
-        values = [self._load.value_of(requests.client.rng, write) for write in writes]
+        values = [self.load.value_of(requests.client.rng, write) for write in writes]
         await producer.add([writes[0].place])
         await producer.send(writes, values)
 
@@ -251,25 +253,25 @@ class TransactionClients:
     async def _write(self, requests: Requests, process: Client) -> None:
         rng, role = requests.client.rng, process.name
         if rng.random() < self._native_writers:
-            await NativeInstance(self._load, process, rng).write()
+            await NativeInstance(self.load, process, rng).write()
             return
         producer = await self._producer(requests, role)
-        while not self._load.is_calm:
+        while not self.load.is_calm:
             try:
                 await self._write_one(requests, producer, role)
             except Fenced:
                 await producer.init()  # This fails if another instance has the id.
                 self.counts["resumed after a timeout"] += 1
-            await self._load.rest(rng)
+            await self.load.rest(rng)
 
     async def _write_one(
         self, requests: Requests, producer: TransactionalProducer, role: str
     ) -> None:
-        rng, transaction = requests.client.rng, self._load.transaction(role)
-        for writes in self._load.batches(rng, transaction):
+        rng, transaction = requests.client.rng, self.load.transaction(role)
+        for writes in self.load.batches(rng, transaction):
             await self._send(requests, producer, writes)
-            await self._load.think(rng)
-        if self._load.is_calm and rng.random() < 0.5:
+            await self.load.think(rng)
+        if self.load.is_calm and rng.random() < 0.5:
             self.counts["transaction left open"] += 1
         else:
             await producer.end(transaction, commit=rng.random() < 0.7)
@@ -287,14 +289,14 @@ class TransactionClients:
                 while await _group_offset(requests, NATIVE_GROUP, source) < end:
                     await asyncio.sleep(POLL_S)
 
-        await NativeInstance(self._load, process, requests.client.rng).copy(until_copied)
+        await NativeInstance(self.load, process, requests.client.rng).copy(until_copied)
 
     async def _copy(self, source: Place, requests: Requests, process: Client) -> None:
         rng, member = requests.client.rng, tuple[Any, ...]()
         role, group = process.name, self._group_of(source)
-        name = f"{role}-{next(self._load.numbers)}" if self._load.by_membership else role
+        name = f"{role}-{next(self.load.numbers)}" if self.load.by_membership else role
         producer = await self._producer(requests, name)
-        if self._load.by_membership:
+        if self.load.by_membership:
             member = await _join(requests, group)
         offset = position = await _group_offset(requests, group, source)
         while self._source_ends is None or offset < self._source_ends.get(source, 0):
@@ -303,16 +305,16 @@ class TransactionClients:
                 position = read.end
                 continue
             position = records[-1][0] + 1
-            transaction = self._load.transaction(name)
+            transaction = self.load.transaction(name)
             transaction.group_offset = source, position
             place = TARGET, rng.randrange(self._options.partitions)
             writes = [Write(transaction, place, copy_of=original) for _, original in records]
             await self._send(requests, producer, writes)
-            await self._load.think(rng)
+            await self.load.think(rng)
             await producer.stage(group, member, source, position)
-            await self._load.think(rng)
+            await self.load.think(rng)
             if (
-                not self._load.is_calm and rng.random() < 0.1
+                not self.load.is_calm and rng.random() < 0.1
             ):  # A successor may ask for the offset now.
                 await asyncio.sleep(0.8 * rng.random())
             await producer.end(transaction, commit=(commit := rng.random() < 0.8))

@@ -155,6 +155,10 @@ class ReplicatedGroup(Protocol):
         """
         ...
 
+    def begin_read_barrier(self) -> Future[Position]:
+        """Do what `read_barrier` does, without a task. The future is shared, so never cancel it."""
+        ...
+
     async def transfer_leadership(self, to: NodeId) -> None:
         """Transfer leadership, and return when another node leads. Raises if that times out."""
         ...

@@ -169,12 +169,15 @@ class Group(ReplicaDriver):
     # -- reads ---------------------------------------------------------------------------------
 
     async def read_barrier(self) -> Position:
+        return await asyncio.shield(self.begin_read_barrier())
+
+    def begin_read_barrier(self) -> asyncio.Future[Position]:
         failure = self._failure()
         if failure is not None:
             raise failure
         if self.role is not Role.LEADER:
             raise self._not_leader()
-        return await asyncio.shield(self._reads.join())
+        return self._reads.join()
 
     def _begin_read(self, context: int) -> None:
         self.node.retry_rounds.add(self.group_id)

@@ -38,7 +38,7 @@ import heapq
 from asyncio import Future
 from collections.abc import Callable
 from contextlib import suppress
-from typing import NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 from replication.errors import LeadershipLost, LogCorrupt, NotLeader, OffsetOutOfRange
 from replication.group import ReplicatedGroup
@@ -160,7 +160,7 @@ class Partition:
                     {"end_offset": str(self.log.data_end)},
                 )
         except StreamlogError as refusal:
-            return Append(self.when_reached(self.log.end.end), error=refusal)
+            return Append(self._when_certain(refusal), error=refusal)
         if has_producer:
             self._check_window(draft.producer_id)
         if append_time_ms is None:
@@ -168,6 +168,16 @@ class Partition:
         append = proposer.add(draft.stamped(append_time_ms), may_wait=may_wait)
         append.append_time_ms = append_time_ms
         return append
+
+    def _when_certain(self, refusal: StreamlogError) -> Future[Any] | None:
+        """Return a future for when a refusal may be sent, or None if that is now."""
+        reached = self.when_reached(self.log.end.end)
+        if refusal.reason not in (Reason.CONDITION_FAILED, Reason.OUT_OF_ORDER_SEQUENCE):
+            return reached
+        # A newer leader may have stored the records that this one misses.
+        both = asyncio.gather(self.group.begin_read_barrier(), *([reached] if reached else []))
+        both.add_done_callback(lambda done: done.cancelled() or done.exception())
+        return both
 
     def has_stored(self, draft: BatchDraft) -> bool:
         """Return whether `append` would take the batch for the retry of one that is in the log."""

@@ -75,13 +75,17 @@ class MemoryGroup:
         return proposal
 
     async def read_barrier(self) -> Position:
+        return await self.begin_read_barrier()
+
+    def begin_read_barrier(self) -> asyncio.Future[Position]:
         if self.role is not Role.LEADER:
             raise self._not_leader()
-        if self.confirm_reads:
-            return self.commit_end
         barrier: asyncio.Future[Position] = asyncio.get_running_loop().create_future()
-        self.barriers.append(barrier)
-        return await barrier
+        if self.confirm_reads:
+            barrier.set_result(self.commit_end)
+        else:
+            self.barriers.append(barrier)
+        return barrier
 
     async def transfer_leadership(self, to: NodeId) -> None:
         raise NotImplementedError

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 from typing import Any, cast
+from unittest.mock import Mock
 
-from replication.errors import LeadershipLost
+import pytest
+
+from replication.errors import LeadershipLost, NotLeader
 from replication.types import (
     DirectoryId,
     GroupCreation,
@@ -16,6 +19,7 @@ from replication.types import (
     ReplicaId,
 )
 from streamlog.model.batch import HAS_PRODUCER, BatchDraft
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import draft_of_values
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.proposer import Append
@@ -98,5 +102,28 @@ async def test_a_condition_that_fails_waits_for_what_it_met() -> None:
     assert refused.ready is not None
     assert not refused.ready.done()
     group.commit()
-    assert refused.ready.done()
+    await refused.ready
     assert refused.ready.exception() is None
+
+
+@pytest.mark.parametrize("reason", [Reason.CONDITION_FAILED, Reason.OUT_OF_ORDER_SEQUENCE])
+@pytest.mark.parametrize("is_deposed", [False, True])
+async def test_a_refusal_that_a_newer_leader_might_not_share_waits_for_a_majority(
+    reason, is_deposed
+):
+    group, partition, judge = leader()
+    group.confirm_reads, vars(judge)["data_end"] = False, 53
+    if reason is Reason.OUT_OF_ORDER_SEQUENCE:
+        vars(judge)["check_sequence"] = Mock(side_effect=StreamlogError(reason, "a gap"))
+    append = partition.append(batch(), expected_end_offset=58, append_time_ms=None)
+    assert append.error is not None
+    assert append.ready is not None
+    assert (append.error.reason, append.ready.done()) == (reason, False)
+    (barrier,) = group.barriers
+    if is_deposed:
+        barrier.set_exception(NotLeader(GroupId(1), group.term, None))
+        with pytest.raises(NotLeader):
+            await append.ready
+    else:
+        barrier.set_result(group.commit_end)
+        await append.ready

@@ -61,7 +61,7 @@ class ReportWriter:
 
 @dataclass(slots=True)
 class _Source:
-    """What one controller has reported, and when it last did."""
+    """This holds one controller's latest report and the time at which it arrived."""
 
     cursor: ReportCursor
     live: tuple[NodeId, ...] = ()

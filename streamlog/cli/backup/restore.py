@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Kind(StrEnum):
-    """What a restore applies besides the records and settings of topics."""
+    """A restore can apply these kinds of state besides the records and settings of topics."""
 
     GROUPS = "groups"
     QUEUES = "queues"

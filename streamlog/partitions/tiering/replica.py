@@ -49,7 +49,7 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class Shared:
-    """What the tiered replicas of one node share."""
+    """The tiered replicas of one node share this store and these limits."""
 
     store: TierStore
     settings: LiveSettings

@@ -39,7 +39,7 @@ NAMED_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """What a user wants of a backup."""
+    """A choice says which parts of a backup to restore, and with which changes."""
 
     topics: Sequence[str] = ()
     """Names or shell patterns. If there are none, all topics are restored."""
@@ -65,7 +65,7 @@ class PlannedTopic:
     topic_id: int
     """Its id in the cluster, or 0 until it has been created."""
     chosen: Mapping[str, str]
-    """Those of its settings that the user has given."""
+    """The user gave these settings, so a resumed restore applies them again."""
 
 
 @dataclass(slots=True)

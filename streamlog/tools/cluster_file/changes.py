@@ -28,7 +28,7 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What happens to one topic, queue, ACL or quota."""
+    """A change describes what happens to one topic, queue, ACL or quota."""
 
     action: Literal["create", "alter", "delete"]
     kind: Literal["topic", "queue", "acl", "quota"]

@@ -59,7 +59,7 @@ class Queue:
 
 @dataclass(slots=True)
 class Layout:
-    """What a file asks for, or what a cluster has. All lines of a cluster's layout are 0."""
+    """A layout describes a file or a cluster. For a cluster, all line numbers are 0."""
 
     sections: Collection[str]
     topics: dict[str, Topic] = field(default_factory=dict)

@@ -22,7 +22,7 @@ DEPTH_MAX: Final = 20
 EXPANDED_CHARACTERS_MAX: Final = 32 << 20
 """The limit on a file's size with all its aliases written out."""
 VALUE_CHARACTERS: Final = 16
-"""What each value adds to that size besides its text, so that the number of values is bounded too."""
+"""Each value adds this much to that size besides its text, which bounds the number of values."""
 _PASTED: Final = re.compile(r"^[\u201c\u201d\u201e\u2018\u2019]|^[\u00a0\u200b]|[\u00a0\u200b]$")
 """Word processors put these characters where YAML needs quotes or spaces."""
 

@@ -17,7 +17,7 @@ from streamlog.model import internal_topics
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.kafka_topic import DECLARED
 from streamlog.model.settings.topic import RESTORE_ID, RESTORE_IN_PROGRESS, UNLIMITED, TopicConfig
-from streamlog.model.text import duration_text
+from streamlog.model.text import duration_text, first_of
 from streamlog.queues.core.definition import bound_topics, named_topics
 from streamlog.registry.decisions import conflict_of
 from streamlog.registry.state import RegistryMachine
@@ -34,7 +34,6 @@ SOURCES: Final = {
 """The kinds of state that a restore can include, each with the name of its sources in a cut."""
 RETENTION_SHARE: Final = 0.1
 """Retention by age is switched off if the backup is older than this share of a topic's retention.ms."""
-NAMED_MAX: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +132,7 @@ def _plan_topics(plan: Plan, present: State, target: Cut, choice: Choice) -> Non
         advice = "delete it, leave it out with --exclude, or restore one topic under another name with --as"
         if any(RESTORE_IN_PROGRESS in existing[name].settings for name in taken):
             advice = "an interrupted restore of another backup has left it, so name that one with --backup, or delete it"
-        raise _refusal(f"the cluster already has the topic {_listed(taken)}", advice)
+        raise _refusal(f"the cluster already has the topic {first_of(taken)}", advice)
     if not choice.keep_retention and "retention.ms" not in choice.settings:
         _suspend_retention(plan, target.taken_at_ms - manifest.taken_at_ms)
 
@@ -153,7 +152,7 @@ def _chosen(manifest: Manifest, choice: Choice) -> list[SavedTopic]:
     for pattern in (*choice.topics, *choice.excluded):
         if not any(fnmatchcase(name, pattern) for name in names):
             advice = (
-                f"it has {_listed(names) or 'no topics'}, and --backup chooses an earlier backup"
+                f"it has {first_of(names) or 'no topics'}, and --backup chooses an earlier backup"
             )
             raise _refusal(f"backup {manifest.number} has no topic {pattern!r}", advice)
     chosen = [
@@ -186,7 +185,7 @@ def _plan_groups(plan: Plan, saved: State, present: State) -> None:
             plan.state.groups.add(name=group.name, creator=group.creator, offsets=offsets)
     active = {each.name for each in present.groups if each.has_members}
     if busy := sorted(active.intersection(each.name for each in plan.state.groups)):
-        why = f"the consumer group {_listed(busy)} has members, which would overwrite the restored offsets"
+        why = f"the consumer group {first_of(busy)} has members, which would overwrite the restored offsets"
         raise _refusal(why, "stop its consumers, or add --without groups")
 
 
@@ -213,7 +212,7 @@ def _plan_queues(plan: Plan, saved: State, present: State) -> None:
             advice = "delete it to get its saved state back, or add --without queues to let the present queue deliver all restored records"
             raise _refusal(f"the cluster already has the queue {name}", advice)
         if lacking := sorted(absent.intersection(named_topics(queue.definition))):
-            why = f"the queue {name} also needs the topic {_listed(lacking)}"
+            why = f"the queue {name} also needs the topic {first_of(lacking)}"
             raise _refusal(why, "restore that too, or add --without queues")
         plan.state.queues.append(queue)
         plan.state.queues[-1].head.queue_id = queue_id
@@ -241,7 +240,7 @@ def _plan_schemas(plan: Plan, saved: State, present: State, *, restores: bool) -
     if restores:
         plan.state.schemas.extend(saved.schemas)
     elif lacking := sorted({name for id_, name in used.items() if not registry.schemas.get(id_)}):
-        why = f"the registry lacks the schemas of {_listed(lacking)}, which readers need"
+        why = f"the registry lacks the schemas of {first_of(lacking)}, which readers need"
         raise _refusal(why, "add --with schemas, or --without schemas to restore only the records")
 
 
@@ -260,13 +259,8 @@ def _plan_access(plan: Plan, saved: State, present: State) -> None:
     plan.state.access.extend(missing)
     if differing:
         plan.notes.append(
-            f"the user {_listed(differing)} exists already, and keeps its present password"
+            f"the user {first_of(differing)} exists already, and keeps its present password"
         )
-
-
-def _listed(names: Sequence[str]) -> str:
-    more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
-    return ", ".join(names[:NAMED_MAX]) + more
 
 
 def _refusal(why: str, advice: str) -> CommandFailed:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import atexit
 import re
+import sys
+import threading
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -15,6 +19,7 @@ from streamlog.model.object_store import ObjectExists, ObjectMissing, StoredObje
 from streamlog.model.redaction import redact_urls
 
 RETRIES: Final = 5
+EXIT_WAIT_S: Final = 30.0
 REQUEST_TIMEOUT: Final = timedelta(minutes=2)
 INSTANCE_ROLE: Final = "STREAMLOG_S3_INSTANCE_ROLE"
 """Without credentials, obstore asks EC2's metadata service. Elsewhere that only ends in a confusing
@@ -112,6 +117,21 @@ class S3Store:
             elif isinstance(error, FileNotFoundError) and code != "NoSuchBucket":
                 kind = ObjectMissing
             raise kind(redact_urls(f"cannot {verb} {name} in {self.location}: {why}")) from None
+
+
+@atexit.register
+def _wait_for_library_threads() -> None:
+    """Delay the interpreter's shutdown while one of obstore's threads is running Python code.
+
+    Such a thread delivers a result by waking the event loop, so the program can finish before the
+    thread has returned. Python would then end the thread by force, which aborts the whole process.
+    """
+    deadline_s = time.monotonic() + EXIT_WAIT_S
+    while time.monotonic() < deadline_s:
+        running = sys._current_frames().keys()  # noqa: SLF001 - this function is documented
+        if running <= {each.ident for each in threading.enumerate()}:
+            return
+        time.sleep(0.001)
 
 
 def _options(environment: Mapping[str, str]) -> Any:

@@ -58,7 +58,7 @@ class Shell:
     def ok(self, *arguments: str, stdin: str | bytes = b"") -> str:
         """What it prints; exit code 0."""
         done = self.run(*arguments, stdin=stdin)
-        assert done.returncode == 0, done.stderr
+        assert done.returncode == 0, f"exit code {done.returncode}: {done.stderr}"
         return done.stdout
 
     def told(

@@ -38,7 +38,11 @@ def shell(kafka_node, tmp_path_factory):
         with pytest.raises(ClientError, match="not printable"):  # so none has to be escaped
             client.consumer(group="hostile", topics=["-hostile"], client_id=HOSTILE).getone()
         yield Shell(kafka_node.bootstrap, tmp_path_factory.mktemp("hostile"))
+        # A worker may come back to this module later, and then sets all of this up again.
         admin.delete_queue("hostile")
+        for topic in admin.list_topics():
+            if "hostile" in topic.name:
+                admin.delete_topic(topic.name)
 
 
 def on_terminal(shell, line):

@@ -36,6 +36,8 @@ from streamlog.partitions.timestamps import check_timestamps
 from streamlog.v1.record_pb2 import RecordSet
 
 KAFKA_NO_TIMESTAMP: Final = -1
+INLINE_BYTES: Final = 128 << 10
+"""Smaller batches of the cluster are encoded on the event loop, which is faster than a thread."""
 
 
 class PendingAppend:
@@ -227,9 +229,8 @@ class Appender:
         Raises as `append` does, and also the errors that a producer would get as its result.
         """
         config = self.config_of(partition.topic_id)
-        draft = await self._worker.run(
-            partial(_draft_of, partition, records, config, producer_id, epoch)
-        )
+        encode = partial(_draft_of, partition, records, config, producer_id, epoch)
+        draft = encode() if records.ByteSize() <= INLINE_BYTES else await self._worker.run(encode)
         pending = self.append(partition, draft, config, limit_timestamps=False, require_keys=False)
         if pending.append.ready is not None:
             await asyncio.shield(pending.append.ready)

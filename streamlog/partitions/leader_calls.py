@@ -33,7 +33,7 @@ from streamlog.partitions.partitions import Partitions
 from streamlog.queues.v1.leader_service_pb2 import CallRequest, CallResponse
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.serving.duplex import run_duplex
-from streamlog.serving.error_mapping import parse, to_proto, to_streamlog_error
+from streamlog.serving.error_mapping import from_proto, parse, to_proto, to_streamlog_error
 from streamlog.v1.log_service_pb2 import ListOffsetsRequest, ListOffsetsResponse
 
 SERVICE: Final = "streamlog.queues.v1.LeaderService"
@@ -180,7 +180,7 @@ class LeaderCalls:
         return f"{topic.name if topic else partition[0]}/{partition[1]}"
 
     async def _serve(self, stream: ServerStream) -> None:
-        tasks, answers = TaskOwner(self._on_defect), _Messages()
+        tasks, answers = TaskOwner(self._on_defect), Messages()
         running: dict[int, asyncio.Task[None] | None] = {}
 
         async def answer(call: CallRequest) -> None:
@@ -206,14 +206,12 @@ class LeaderCalls:
                 task.cancel()
 
         try:
-            await run_duplex(
-                _receive_until_silent(stream, take), answers.drain(stream), drain=False
-            )
+            await run_duplex(receive_until_silent(stream, take), answers.drain(stream), drain=False)
         finally:
             await tasks.stop()
 
 
-class _Messages(Outbox):
+class Messages(Outbox):
     """The requests or responses that wait for their stream."""
 
     def __init__(self) -> None:
@@ -234,7 +232,7 @@ class _Link:
     def __init__(self, node_id: NodeId, channel: Channel) -> None:
         self._node_id, self._channel = node_id, channel
         self._loop = asyncio.get_running_loop()
-        self._requests = _Messages()
+        self._requests = Messages()
         self._open: dict[int, asyncio.Future[CallResponse | None]] = {}
         self._last_id = 0
         self._next_ping: asyncio.TimerHandle | None = None
@@ -256,10 +254,8 @@ class _Link:
             del self._open[request.id]
         if response is None:
             raise StreamlogError(Reason.LEADERSHIP_LOST, f"node {self._node_id} does not answer")
-        if (error := response.error).reason:
-            reason, after_ms = Reason[error.reason], error.retry_after_ms
-            values = dict(sorted(error.metadata.items()))
-            raise StreamlogError(reason, error.message, values, retry_after_ms=after_ms)
+        if response.error.reason:
+            raise from_proto(response.error)
         return response.response
 
     async def run(self) -> None:
@@ -267,7 +263,7 @@ class _Link:
             with suppress(CallFailed):
                 stream = self._channel.stream(f"/{SERVICE}/Call")
                 self._ping()
-                reader = _receive_until_silent(stream, self._take)
+                reader = receive_until_silent(stream, self._take)
                 await run_duplex(reader, self._requests.drain(stream), drain=False)
         finally:
             self.has_ended = True
@@ -288,7 +284,7 @@ class _Link:
         self._next_ping = self._loop.call_later(PING_S, self._ping)
 
 
-async def _receive_until_silent(
+async def receive_until_silent(
     stream: ClientStream | ServerStream, take: Callable[[bytes], None]
 ) -> None:
     """Pass each message to `take`, until the stream ends or is silent for about SILENCE_S."""

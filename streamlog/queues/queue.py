@@ -30,6 +30,7 @@ from streamlog.queues.core.dispatcher import Dispatcher, Now, allows_runs
 from streamlog.queues.core.state import QueueState
 from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import CATCH_UP_S, Intake
+from streamlog.queues.local_worker import LocalWorker
 from streamlog.queues.metadata_watch import MetadataWatch, Watched
 from streamlog.queues.peek import oldest_messages
 from streamlog.queues.redrive import Redrive
@@ -66,7 +67,7 @@ class Queue:
         commits = self._commits = Commits(queue, execute, clock)
         intake = self._intake = Intake(queue, topic_access, tails, tasks, self._now, self._on_read)
         self.workers = Workers(
-            queue, commits, intake, topic_access, tasks, self._now, self._catch_up
+            queue, commits, intake, topic_access, tasks, self._now, self.catch_up
         )
         self._dead_letters = DeadLetters(queue, topic_access, clock, commits.wait)
         self._redrive = Redrive(queue, topic_access, self._now)
@@ -130,6 +131,10 @@ class Queue:
         self._metadata.watch(self.follow_topics, [*self.topics, *topic_ids, other])
         self._commits.wake()
 
+    def local_worker(self, wake: Callable[[], None]) -> LocalWorker:
+        """Attach a worker that runs on this node."""
+        return LocalWorker(self._queue, self.workers, self._intake, self._topic_access, wake)
+
     # Calls of operators.
 
     async def alter(self, request: pb.AlterQueueRequest, caller: Owner) -> pb.AlterQueueResponse:
@@ -161,7 +166,7 @@ class Queue:
     async def peek(self, request: pb.PeekRequest) -> pb.PeekResponse:
         """Return the oldest messages without delivering them."""
         topics = self.topics  # The caller's permissions were checked for these.
-        await self._catch_up()
+        await self.catch_up()
         return await oldest_messages(self._queue, self._topic_access, topics, request.max_messages)
 
     async def purge(self, _: pb.PurgeQueueRequest) -> pb.PurgeQueueResponse:
@@ -190,7 +195,7 @@ class Queue:
     async def describe(self, request: pb.DescribeQueueRequest) -> pb.DescribeQueueResponse:
         """Describe the queue. Unless it is asked from memory, catch up and commit first."""
         if not request.from_memory:
-            await self._catch_up()
+            await self.catch_up()
         resolved = await self._redrive.describe() if request.with_resolved else None
         if not request.from_memory:
             await self._commits.wait()
@@ -200,7 +205,7 @@ class Queue:
         """Describe the queue as it is in memory."""
         return self._status.description(self._now(), len(self.workers.receivers.waiting))
 
-    async def _catch_up(self) -> None:
+    async def catch_up(self) -> None:
         """Read what is readable now, as far as there is room, for at most CATCH_UP_S."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):

@@ -32,7 +32,7 @@ class Queues:
         data: DataPlane,
     ) -> None:
         node_id, view, calls = settings.now.node_id, cluster.view, data.leader_calls
-        topic_access = TopicAccess(data, cluster)
+        self.topic_access = topic_access = TopicAccess(data, cluster)
         self.evict_topic = topic_access.evict_topic
         self.coordinators = QueueCoordinators(
             settings, cluster, host, codec, clock, topic_access, ports.random
@@ -42,11 +42,11 @@ class Queues:
         )
         data.retention.gather_holds = Holds(view, calls).gather
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, topic_access)
-        self._schedule_service = ScheduleService(view, calls, self.schedules, topic_access)
+        self.schedule_service = ScheduleService(view, calls, self.schedules, topic_access)
 
     def services(self, handlers: Handlers) -> list[Service]:
         """Return QueueService and ScheduleService for the listeners."""
-        return [self.service.service(handlers), self._schedule_service.service(handlers)]
+        return [self.service.service(handlers), self.schedule_service.service(handlers)]
 
     async def start(self) -> None:
         """Start the coordinators. The node must already have loaded its metadata."""

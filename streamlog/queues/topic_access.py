@@ -47,6 +47,7 @@ from streamlog.queues.v1.leader_service_pb2 import (
     AppendResponse,
     ReadRequest,
     ReadResponse,
+    TrimRequest,
 )
 from streamlog.queues.v1.queues_pb2 import Outbox
 from streamlog.storage.validation import SEQUENCE_MAX, TIMESTAMP_MS_MAX
@@ -147,6 +148,7 @@ class TopicAccess:
         """The last epoch that was issued for each producer id."""
         calls.register("Read", ReadRequest, self._serve_read)
         calls.register("Append", AppendRequest, self._serve_append)
+        calls.register("Trim", TrimRequest, _serve_trim)
 
     def is_deleted(self, topic_id: int) -> bool:
         """Return whether the topic was deleted, as opposed to not yet known on this node."""
@@ -276,15 +278,22 @@ class TopicAccess:
         self._fenced_epochs[producer_id] = epoch
         return Outbox(topic_id=to[0], partition=to[1], producer_id=producer_id, epoch=epoch)
 
-    async def append(self, fenced_append: Outbox, records: Sequence[Record]) -> None:
-        """Store the batch once. Each record's `timestamp_delta_ms` is its absolute time."""
+    async def append(self, fenced_append: Outbox, records: Sequence[Record]) -> int:
+        """Store the batch once, and return the partition's end.
+
+        Each record's `timestamp_delta_ms` is its absolute time.
+        """
         request = AppendRequest(
             producer_id=fenced_append.producer_id,
             epoch=fenced_append.epoch,
             records={"records": records},
         )
         to = fenced_append.topic_id, fenced_append.partition
-        await self._calls.call(to, "Append", request, AppendResponse)
+        return (await self._calls.call(to, "Append", request, AppendResponse)).end
+
+    async def trim(self, partition: PartitionId, before: int) -> None:
+        """Delete the partition's records below an offset."""
+        await self._calls.call(partition, "Trim", TrimRequest(before=before), ReadResponse)
 
     async def _read(
         self, partition: PartitionId, offset: int | None, known_start: int | None = None
@@ -353,10 +362,14 @@ class TopicAccess:
         except StreamlogError as error:
             if error.reason not in _STORED_BEFORE:
                 raise
-        return AppendResponse()
+        return AppendResponse(end=partition.readable_end)
 
 
 _NO_RECORDS: Final[Sequence[Record]] = ()
+
+
+async def _serve_trim(partition: Partition, request: TrimRequest) -> ReadResponse:
+    return ReadResponse(start=await partition.trim(Offset(request.before), is_exact=True))
 
 
 def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadResponse:

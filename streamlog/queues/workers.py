@@ -77,6 +77,7 @@ class Workers:
         self._consumers: dict[int, Receiver] = {}
         """The streams whose start is being committed or was committed, by id."""
         self._is_serving = False
+        self._wake_local: Callable[[], None] | None = None
 
     @property
     def topics(self) -> list[str]:
@@ -104,6 +105,16 @@ class Workers:
                     self._queue.end_session(receiver.consumer_id, self.moment())
                 if self._queue.reservation.lapses_at_ms < inf or self._queue.open.has_changes:
                     self.commits.soon()
+
+    @contextmanager
+    def attached_locally(self, worker: Receiver, wake: Callable[[], None]) -> Iterator[None]:
+        """Attach the queue's `LocalWorker`, and also call `wake` whenever messages are offered."""
+        with self.attached(worker, "", wake):
+            self._consumers[worker.consumer_id], self._wake_local = worker, wake
+            try:
+                yield
+            finally:
+                self._wake_local = None
 
     def join(self, receiver: Receiver, *, waits: bool = True) -> None:
         """Let a receiver wait for messages."""
@@ -236,6 +247,8 @@ class Workers:
         self._is_serving = False
         if has_more:
             self.commits.wake()
+        if self._wake_local and self._queue.open.has_offers():
+            self._wake_local()
         return has_leased
 
     def offer(self) -> None:
@@ -244,6 +257,8 @@ class Workers:
             self._is_serving = True  # A receiver that is served may join the line again.
             self.receivers.serve_early(self.moment())
             self._is_serving = False
+        if self._wake_local:
+            self._wake_local()
         if self.needs_round():
             self.commits.wake()
 
@@ -251,7 +266,7 @@ class Workers:
         """Return whether anything is left that cannot wait for the round of a planned commit."""
         held = self._queue.open
         return (
-            held.has_offers()
+            (held.has_offers() and (bool(self.receivers.waiting) or not self._wake_local))
             or self._intake.waits_for_room
             or not self.commits.is_due_by(held.next_timer_ms())
         )

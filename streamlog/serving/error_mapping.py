@@ -93,6 +93,12 @@ def to_proto(error: StreamlogError) -> error_pb2.Error:
     )
 
 
+def from_proto(error: error_pb2.Error) -> StreamlogError:
+    """Undo `to_proto` for an error that another node has sent."""
+    values, after_ms = dict(sorted(error.metadata.items())), error.retry_after_ms
+    return StreamlogError(Reason[error.reason], error.message, values, retry_after_ms=after_ms)
+
+
 def parse(kind: type[MessageT], data: bytes) -> MessageT:
     """Parse a protobuf message. Raises StreamlogError(MALFORMED_MESSAGE)."""
     try:

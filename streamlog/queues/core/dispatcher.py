@@ -31,7 +31,7 @@ from typing import Final, NamedTuple
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import DURATION_MS_MAX, QueueConfig
 from streamlog.queues.core.definition import bound_topics
-from streamlog.queues.core.open_messages import NEW, SESSION_GRACE_MS, Lessee, OpenMessages
+from streamlog.queues.core.open_messages import NEW, Lessee, OpenMessages
 from streamlog.queues.core.reservation import Reservation
 from streamlog.queues.core.state import (
     DEAD,
@@ -453,8 +453,8 @@ class Dispatcher:
 
     def _wait(self, id_: int, phase: int, duration_ms: int, now: Now) -> None:
         before, until_ms = self.open.delivery(id_), now.wall_ms + duration_ms
-        is_session = phase == LEASED and id_ in self.open.sessions
-        stored_ms = min(duration_ms, SESSION_GRACE_MS) if is_session else duration_ms
+        session = self.open.sessions.get(id_) if phase == LEASED else None
+        stored_ms = min(duration_ms, session.grace_ms) if session else duration_ms
         self.open.put(id_, before._replace(phase=phase, until_ms=until_ms, duration_ms=stored_ms))
         self.open.set_timer(id_, now.monotonic_ms + duration_ms)
 

@@ -42,11 +42,12 @@ class Lessee(NamedTuple):
     several_per_key: bool = False
     session: int = 0
     """The id of the stream with which the leases end, or 0 if they only time out."""
+    grace_ms: int = SESSION_GRACE_MS
 
     @property
     def stored_ms(self) -> int:
         """How long a new coordinator honours the leases."""
-        return min(self.lease_ms, SESSION_GRACE_MS) if self.session else self.lease_ms
+        return min(self.lease_ms, self.grace_ms) if self.session else self.lease_ms
 
 
 class _Level:
@@ -146,6 +147,10 @@ class OpenMessages:
     def offered_rows(self) -> Iterator[tuple[int, int]]:
         """Yield the id and the length of each offered row of the lowest level, by ascending id."""
         return ((id_, self.messages[id_].length) for id_ in self._levels[0].offered)
+
+    def next_offers(self) -> Iterator[Message]:
+        """Yield the offered rows in delivery order."""
+        return (self.messages[id_] for level in reversed(self._levels) for id_ in level.offered)
 
     def in_turn(self, only: Only, *, several_per_key: bool) -> Iterator[int]:
         """Yield ids in delivery order. The caller must lease each before it takes the next."""

@@ -66,6 +66,11 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
         unary = {name: handlers.of_bytes(partial(self._forward, name)) for name in _METHODS}
         return Service(SERVICE, unary, {})
 
+    async def schedule(self, request: pb.ScheduleRequest) -> None:
+        """Schedule a message with the node's own permissions. Raises StreamlogError."""
+        to = await self._partition_of(request.topic)
+        await self._ask(to, "Schedule", request, pb.ScheduleResponse)
+
     async def _forward(self, name: str, call: Call, data: bytes) -> bytes:
         request: Any = parse(_METHODS[name].request, data)
         request.DiscardUnknownFields()

@@ -1,0 +1,180 @@
+"""Lets code at a queue's coordinator work on the queue directly, without calls or a stream.
+
+The messaging core is such a worker, on behalf of all its consumers. A queue has at most one. Its
+methods raise StreamlogError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from itertools import islice
+from typing import Final
+
+from streamlog.model.partitioning import PartitionId
+from streamlog.model.settings.queue import DURATION_MS_MAX
+from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher, Lease
+from streamlog.queues.core.open_messages import Lessee
+from streamlog.queues.core.state import DELAYED, LEASED, READY, Message
+from streamlog.queues.deliveries import Delivered
+from streamlog.queues.intake import Intake
+from streamlog.queues.receipts import leases_in
+from streamlog.queues.receivers import Receiver
+from streamlog.queues.topic_access import Stored, TopicAccess
+from streamlog.queues.workers import Workers
+from streamlog.v1 import queue_service_pb2 as pb
+
+LOCAL_ID: Final = 1
+"""The id by which a reservation names the local worker of any coordinator."""
+GRACE_MS: Final = 3_000
+"""How long the next coordinator keeps the leases. It exceeds the time that a reservation is used."""
+_LESSEE: Final = Lessee(DURATION_MS_MAX, session=LOCAL_ID, grace_ms=GRACE_MS)
+
+
+class LocalWorker(Receiver):
+    """Takes messages when it wants them, and so never waits in the line of receivers."""
+
+    consumer_id, has_session = LOCAL_ID, True
+
+    def __init__(
+        self,
+        queue: Dispatcher,
+        workers: Workers,
+        intake: Intake,
+        topic_access: TopicAccess,
+        wake: Callable[[], None],
+    ) -> None:
+        """Attach to the queue, which calls `wake` when it offers messages and when it ends."""
+        self._queue, self._workers, self._intake = queue, workers, intake
+        self._topic_access, self.commits = topic_access, workers.commits
+        self._attached = ExitStack()
+        self._attached.enter_context(workers.attached_locally(self, wake))
+        self._ends: dict[PartitionId, int] = {}
+
+    def lessee(self, queue: Dispatcher) -> Lessee:
+        return _LESSEE
+
+    def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
+        raise AssertionError("a local worker never joins the line")
+
+    def close(self) -> None:
+        """Detach from the queue, which ends the worker's leases."""
+        self._attached.close()
+
+    @property
+    def may_have_inherited(self) -> bool:
+        """Whether a former coordinator may have leased messages that are not settled."""
+        return self._workers.inheritance.is_open or bool(self._queue.open.counts[LEASED])
+
+    def end_grace(self) -> None:
+        """State that nothing more will be claimed. Call this at least GRACE_MS after attaching."""
+        self._workers.inheritance.report(LOCAL_ID)
+
+    @property
+    def ready(self) -> int:
+        """The number of messages that wait for a worker, whether they have been read or not."""
+        queue, counts = self._queue, self._queue.open.counts
+        unread = sum([queue.unread(at, self._end(at)) for at in queue.cursors])
+        return counts[READY] + counts[DELAYED] + unread
+
+    @property
+    def has_offers(self) -> bool:
+        """Whether a message has been read and waits for a worker."""
+        return self._queue.open.has_offers()
+
+    def appended(self, partition: PartitionId, end: int) -> None:
+        """Take note of a partition's new end, which the queue might learn only later."""
+        self._ends[partition] = max(end, self._ends.get(partition, 0))
+
+    def _end(self, partition: PartitionId) -> int:
+        return max(self._ends.get(partition, 0), self._intake.ends.get(partition, 0))
+
+    async def lease(self, count: int) -> list[Delivered]:
+        """Lease up to `count` of the offered messages."""
+        self.commits.check_running()
+        queue, workers, now = self._queue, self._workers, self._workers.moment()
+        if not queue.open.has_offers() or queue.next_delivery_ms > now.monotonic_ms:
+            return []
+        if leases := queue.lease_early(count, _LESSEE, LOCAL_ID, now):
+            self._changed()
+        else:
+            queue.tick(now)
+            if leases := queue.lease(count, _LESSEE, now):
+                await self.commits.wait()
+        return await workers.deliveries.of(leases)
+
+    async def peek(self, count: int) -> list[Stored]:
+        """Return the records of up to `count` messages that `lease` would take next."""
+        rows, room = [], RECEIVE_BYTES
+        for row in islice(self._queue.open.next_offers(), count):
+            length = min(count, row.length, max(1, room // max(1, row.size_bytes)))
+            rows.append(row.part(0, length))
+            count, room = count - length, room - length * row.size_bytes
+            if count <= 0 or room <= 0:
+                break
+        return [each for parts in await self._topic_access.records(rows) for each in parts]
+
+    async def leased(self, receipt: bytes) -> Delivered | None:
+        """Return a message again, unless its lease has ended."""
+        ((ids, number),), held = leases_in([receipt], self._queue.head.queue_id), self._queue.open
+        if (row := held.row_of(ids.start)) is None:
+            return None
+        if (delivery := held.delivery(row)).phase != LEASED or delivery.lease != number:
+            return None
+        message = held.messages[row].part(ids.start - row, 1)
+        await self._topic_access.records([message])  # A failure here keeps the lease.
+        found = await self._workers.deliveries.of([Lease(ids.start, message, delivery, True)])
+        return found[0] if found else None
+
+    async def claim(self, receipts: Sequence[bytes]) -> None:
+        """Keep leases that were granted before this worker was attached."""
+        leases = leases_in(receipts, self._queue.head.queue_id)
+        if self._workers.inheritance.is_open:
+            await self._workers.inheritance.read_for(leases)
+        for ids, number in leases:
+            self._queue.take_over(ids, number, _LESSEE, self._workers.moment())
+
+    def settle(self, receipts: Sequence[bytes], disposition: pb.Disposition) -> None:
+        """Settle messages without a delay. An acknowledgement counts even after another delivery."""
+        queue, now = self._queue, self._workers.moment()
+        if disposition == pb.DISPOSITION_REJECT and not queue.config.dead_letter_topic:
+            disposition = pb.DISPOSITION_ACK
+        how = pb.Settlement(disposition=disposition, duration_ms=0)
+        for ids, number in leases_in(receipts, queue.head.queue_id):
+            results = queue.settle(ids, number, how, now)
+            if disposition == pb.DISPOSITION_ACK and pb.SETTLE_RESULT_LEASE_ENDED in results:
+                queue.counted["acknowledged"] += queue.drop_messages(ids)
+        if disposition != pb.DISPOSITION_ACK:
+            queue.tick(now)
+            self.commits.wake()
+        self._changed()
+
+    def _changed(self) -> None:
+        if self._workers.needs_round():
+            self.commits.soon()
+
+    def purge(self) -> None:
+        """Drop the messages that wait for a worker."""
+        queue, by_phase = self._queue, self._queue.open.by_phase
+        self._intake.wake()
+        for at in list(queue.cursors):
+            queue.counted["purged"] += queue.skip_to(at, self._end(at))
+        queue.counted["purged"] += queue.drop([*by_phase[READY], *by_phase[DELAYED]])
+
+    def first_unfinished(self, partition: PartitionId) -> int:
+        """Return the offset below which the queue has finished with every record."""
+        offsets = [m.offset for m in self._queue.open.messages.values() if m[:2] == partition]
+        return min([*offsets, *self._queue.cursors.get(partition, (0,))])
+
+    def waiting_rows(self) -> list[tuple[Message, tuple[int, ...]]]:
+        """Return where the waiting messages are.
+
+        A row of unread offsets comes with the offset that each priority has reached.
+        """
+        queue, by_phase = self._queue, self._queue.open.by_phase
+        rows: list[tuple[Message, tuple[int, ...]]]
+        rows = [(queue.open.messages[id_], ()) for id_ in (*by_phase[READY], *by_phase[DELAYED])]
+        for at, cursor in queue.cursors.items():
+            if (length := self._end(at) - min(cursor)) > 0:
+                rows.append((Message(*at, min(cursor), 0, 0, 0, 0, 0, length), cursor))
+        return rows

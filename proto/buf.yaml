@@ -30,6 +30,7 @@ breaking:
     - consumer_groups
     - replication
     - streamlog/cluster
+    - streamlog/messaging
     - streamlog/queues
     - streamlog/registry
     - streamlog/backup

@@ -21,6 +21,7 @@ previous release.
 | 12 | topics that validate records against the schema registry (ADR 60) |
 | 13 | backups (ADR 61), hosts (ADR 62), controller reports (ADR 63) and tiered storage (ADR 65) |
 | 13 | fingerprints of scheduled messages that leave out the trace context |
+| 14 | the messaging core with its AMQP listeners, and ACLs on exchanges (ADR 66) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -44,7 +45,8 @@ HOSTS: Final = 13
 CONTROLLER_REPORTS: Final = 13
 TRACED_SCHEDULES: Final = 13
 TIERED_STORAGE: Final = 13
-NEWEST: Final = 13
+MESSAGING: Final = 14
+NEWEST: Final = 14
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

@@ -530,6 +530,43 @@ class Reason(Enum):
         "Delete queues that are no longer used.",
         metadata=("queue",),
     )
+    UNKNOWN_VIRTUAL_HOST = ReasonInfo(
+        NOT_FOUND,
+        "No virtual host has this name.",
+        "Check the name, or create the virtual host.",
+    )
+    UNKNOWN_EXCHANGE = ReasonInfo(
+        NOT_FOUND,
+        "The virtual host has no exchange with this name.",
+        "Check the name, or declare the exchange.",
+    )
+    DECLARATION_CONFLICT = ReasonInfo(
+        FAILED_PRECONDITION,
+        "An exchange or a queue exists with other properties, or the condition of a deletion is"
+        " not met.",
+        "Declare it with its current properties, which the message names, or delete it first.",
+    )
+    QUEUE_LOCKED = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The queue is exclusive to another connection.",
+        "Use another name, or close that connection.",
+    )
+    RESOURCE_RESERVED = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The name or the exchange is reserved for the broker, or the queue is reserved for an"
+        " exclusive consumer.",
+        "Use another name, exchange or queue.",
+    )
+    QUEUE_FULL = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The queue has reached its length limit, or its limit on memory.",
+        "Publish the message again when consumers have caught up.",
+    )
+    CATALOG_FULL = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The cluster has reached its limit on exchanges, queues and bindings.",
+        "Delete those that are no longer used.",
+    )
     SCHEDULE_FULL = ReasonInfo(
         FAILED_PRECONDITION,
         "The topic's coordinator has reached its limit on the number or the total size of"

@@ -325,6 +325,8 @@ class Node:
         await parts.erasures.start()
         undo.push_async_callback(parts.access.stop)
         await parts.access.start()
+        undo.push_async_callback(parts.messaging.stop)
+        await parts.messaging.start()
         if kafka := [each for each in self.settings.now.listeners if each.is_kafka]:
             await self._serve_kafka(kafka, parts, gate)
 

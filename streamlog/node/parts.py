@@ -26,6 +26,8 @@ from streamlog.cluster.metadata_replica import KIND as METADATA_KIND
 from streamlog.cluster.problems import NodeProblems, report_clock
 from streamlog.cluster.view import ClusterView
 from streamlog.groups.groups import Groups
+from streamlog.messaging.core import Core
+from streamlog.messaging.messaging import Messaging
 from streamlog.model.object_store import ObjectStore
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
@@ -62,6 +64,7 @@ class NodeParts:
     access: Access
     data: DataPlane
     queues: Queues
+    messaging: Messaging
     registry: Registry
     transactions: Transactions
     erasures: ErasureList
@@ -69,7 +72,7 @@ class NodeParts:
 
     def services(self) -> Sequence[Service]:
         """Return what other nodes and clients call, besides the services of Raft itself."""
-        return [*self.cluster.services(), *self.native.services]
+        return [*self.cluster.services(), *self.native.services, self.messaging.core.service()]
 
     @classmethod
     def composed(
@@ -198,6 +201,9 @@ class NodeParts:
         )
         data = DataPlane(settings, ports, clock, cluster, raft, counters, resources.ordered, remote)
         queues = Queues(settings, ports, clock, cluster, raft, codec, data)
+        messaging = Messaging(
+            Core(settings, ports, clock, cluster, raft, codec, data, queues, access)
+        )
         transactions = Transactions(settings, cluster, raft, codec, clock, data, consumer_groups)
         registry = Registry(settings, cluster, raft, codec, clock, ports.worker)
         erasures = ErasureList(settings, cluster, raft, codec, clock)
@@ -226,6 +232,7 @@ class NodeParts:
             access,
             data,
             queues,
+            messaging,
             registry,
             transactions,
             erasures,

@@ -14,6 +14,7 @@ class ResourceType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RESOURCE_TYPE_CLUSTER: _ClassVar[ResourceType]
     RESOURCE_TYPE_TRANSACTIONAL_ID: _ClassVar[ResourceType]
     RESOURCE_TYPE_SUBJECT: _ClassVar[ResourceType]
+    RESOURCE_TYPE_EXCHANGE: _ClassVar[ResourceType]
 
 class Operation(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -32,6 +33,7 @@ RESOURCE_TYPE_GROUP: ResourceType
 RESOURCE_TYPE_CLUSTER: ResourceType
 RESOURCE_TYPE_TRANSACTIONAL_ID: ResourceType
 RESOURCE_TYPE_SUBJECT: ResourceType
+RESOURCE_TYPE_EXCHANGE: ResourceType
 OPERATION_UNSPECIFIED: Operation
 OPERATION_ALL: Operation
 OPERATION_READ: Operation

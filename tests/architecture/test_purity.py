@@ -30,6 +30,10 @@ PURE_MODULES = (
     "streamlog/cluster/membership_rules.py",
     *(f"streamlog/queues/schedule/{name}.py" for name in ("decisions", "state")),
     *(f"streamlog/registry/{name}.py" for name in ("decisions", "lookups", "state")),
+    *(
+        f"streamlog/messaging/catalog/{name}.py"
+        for name in ("decisions", "matchers", "router", "state", "topology")
+    ),
 )
 """The same, in packages that are not."""
 
@@ -46,6 +50,7 @@ NODE_PACKAGES = (
     "streamlog/protocols",
     "streamlog/queues",
     "streamlog/registry",
+    "streamlog/messaging",
     "streamlog/transactions",
     "streamlog/backup",
     "streamlog/node",

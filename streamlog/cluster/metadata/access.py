@@ -28,12 +28,19 @@ from streamlog.model.access.entries import (
     without_secrets,
 )
 from streamlog.model.access.policy import Policy
-from streamlog.model.cluster_version import ACCESS, SCHEMA_REGISTRY, TRANSACTIONS, version_needed
+from streamlog.model.cluster_version import (
+    ACCESS,
+    MESSAGING,
+    SCHEMA_REGISTRY,
+    TRANSACTIONS,
+    version_needed,
+)
 from streamlog.model.errors import Reason, StreamlogError
 
 _LATER_RESOURCE_TYPES: Final = (
     (ResourceType.SUBJECT, "ACLs on subjects", SCHEMA_REGISTRY),
     (ResourceType.TRANSACTIONAL_ID, "ACLs on transactional ids", TRANSACTIONS),
+    (ResourceType.EXCHANGE, "ACLs on exchanges", MESSAGING),
 )
 ENTRIES_MAX: Final = 20_000
 """The limit per cluster. Every node re-indexes all entries at each change: about 30 ms at the

@@ -34,6 +34,7 @@ class ResourceType(IntEnum):
     CLUSTER = 4
     TRANSACTIONAL_ID = 5
     SUBJECT = 100
+    EXCHANGE = 101
 
     @property
     def noun(self) -> str:
@@ -65,6 +66,13 @@ OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
         Operation.DELETE,
         Operation.DESCRIBE,
         Operation.ALTER_CONFIGS,
+    ),
+    ResourceType.EXCHANGE: (
+        Operation.READ,
+        Operation.WRITE,
+        Operation.CREATE,
+        Operation.DELETE,
+        Operation.DESCRIBE,
     ),
 }
 """The operations that each type of resource supports, besides ALL."""

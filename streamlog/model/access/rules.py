@@ -65,6 +65,7 @@ class Rule:
 
 _topic = partial(Right, ResourceType.TOPIC)
 _group = partial(Right, ResourceType.GROUP)
+_exchange = partial(Right, ResourceType.EXCHANGE)
 _subject = partial(Right, ResourceType.SUBJECT)
 _transactions = partial(Right, ResourceType.TRANSACTIONAL_ID)
 _READ, _DELETE, _DESCRIBE = Operation.READ, Operation.DELETE, Operation.DESCRIBE
@@ -230,6 +231,7 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "Bulk": _NODES,
     },
     "streamlog.queues.v1.LeaderService": {"Call": _NODES},
+    "streamlog.messaging.v1.LinkService": {"Carry": _NODES},
     "streamlog.cluster.v1.ClusterService": {
         "DescribeNode": _NODES,
         "Execute": _NODES,
@@ -351,3 +353,26 @@ KAFKA_RULES: Final[Mapping[str, Rule]] = {
     "DescribeClientQuotas": _DESCRIBE_CLUSTER,
 }
 """The rules of Kafka's APIs, by their names in Kafka's protocol."""
+
+MESSAGING_RIGHTS: Final[Mapping[str, Right]] = {
+    "create or delete a virtual host": Right(ResourceType.CLUSTER, Operation.ALTER),
+    "declare an exchange": _exchange(Operation.CREATE),
+    "look at an exchange": _exchange(_DESCRIBE),
+    "delete an exchange": _exchange(_DELETE),
+    "send to an exchange": _exchange(Operation.WRITE),
+    "take from an exchange": _exchange(_READ),
+    "declare a queue": _topic(Operation.CREATE),
+    "look at a queue": _topic(_DESCRIBE),
+    "delete a queue": _topic(_DELETE),
+    "send to a queue": _topic(Operation.WRITE),
+    "take from a queue": _topic(_READ),
+    "send to a topic": _topic(Operation.WRITE),
+    "take from a topic": _topic(_READ),
+    "take from a native queue": _group(_READ),
+}
+"""The permission for each use of the messaging core, in any protocol.
+
+A queue has the ACLs of the topic `mq.VHOST.QUEUE`, and an exchange is named `VHOST/EXCHANGE`. A
+binding, a dead-letter exchange and an alternate exchange each take from one thing and send to another.
+Consuming and purging take from a queue. The default exchange sends to the queue or topic itself.
+"""

@@ -1,0 +1,16 @@
+"""Implements exchanges, bindings and queues for the protocols of message brokers (ADR 66).
+
+A message is routed on the node of its publisher. It travels over a *link* to the *host* of each of
+its queues, and over another link to the node of a consumer.
+
+- `session` is the interface for a protocol adapter. It hands out a `channel`, which keeps
+  consumers and has a `publisher`.
+- `definitions` declares and deletes things, and `guard` applies permissions, quotas and the audit.
+- `catalog` replicates the definitions to every node, and routes messages.
+- `outlets` stores routed messages in batches. `destinations` has the outlets of one node.
+- `link` is the outlet of a queue, and also carries deliveries. `wires` carries links between nodes.
+- `hosts` runs the queues, and `forwarding` publishes the messages that leave them.
+- `flow` holds back a connection that is too fast, and `waiting` has the ways to wait and to retry.
+- `core` connects the parts on a node, and `messaging` runs them.
+- `v1` is the generated code of the stored and internal messages.
+"""

@@ -1,0 +1,8 @@
+"""Keeps the virtual hosts, exchanges, queues and bindings, and gives every node a copy.
+
+- `topology` indexes the entries, `matchers` matches bindings, and `router` routes a message.
+- `decisions` has the rules of declarations, and `state` is the state machine of `__messaging`.
+- `leader` decides the commands and feeds the copies, and `mirror` keeps one node's copy.
+
+All modules but the last two are free of I/O.
+"""

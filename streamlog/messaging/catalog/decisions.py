@@ -1,0 +1,195 @@
+"""Applies the rules of declarations and deletions to a draft of the catalog.
+
+Invariant: a command that raises StreamlogError has changed nothing.
+Invariant: no entry outlives its virtual host, its exchange, its queue or its member.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Final
+
+from streamlog.messaging.catalog.state import Stored, encode_entry
+from streamlog.messaging.catalog.topology import Topology, in_order, unknown_queue
+from streamlog.messaging.v1 import catalog_pb2 as pb
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.arguments import (
+    DELAYED_TYPE,
+    exchange_options,
+    header_conditions,
+    queue_options,
+)
+from streamlog.model.messaging.entries import (
+    EXCHANGE,
+    KINDS,
+    QUEUE,
+    Binding,
+    Entry,
+    Exchange,
+    Leftover,
+    Member,
+    Queue,
+    VirtualHost,
+    key_of,
+)
+from streamlog.model.messaging.names import DEFAULT_VHOST, forwarder_name
+from streamlog.model.shares import Shares
+
+ENTRIES_MAX: Final = 100_000
+ENTRY_BYTES: Final = 128
+ENTRY_WORDS: Final = 8
+"""An entry counts once more for each ENTRY_BYTES of its size, and for this many words of a key."""
+
+
+def locked(queue: Queue) -> StreamlogError:
+    """Return the error for a queue that belongs to another connection."""
+    why = f"cannot obtain exclusive access to locked queue {queue.name!r} in vhost {queue.vhost!r}"
+    hint = "another connection owns it, or it was declared with another value of 'exclusive'"
+    return StreamlogError(Reason.QUEUE_LOCKED, f"{why}: {hint}")
+
+
+class Draft:
+    """The catalog as its leader has decided it. Discard it if a change fails to commit."""
+
+    def __init__(self, stored: Stored) -> None:
+        self.version, self.topology = stored.version, Topology(stored.entries())
+        self._shares = Shares(ENTRIES_MAX)
+        for each in self.topology.entries.values():
+            self._shares.take(each.owner, _weight(each))
+        self._put: dict[bytes, Entry] = {}
+        self._removed: dict[bytes, None] = {}
+
+    def take_change(self, version_min: int) -> pb.Change:
+        """Return the decisions since the last call. The version rises only if there were any."""
+        previous, put = self.version, map(encode_entry, in_order(self._put.values()))
+        if self._put or self._removed:
+            self.version = max(previous + 1, version_min)
+        change = pb.Change(
+            previous=previous, version=self.version, removed=list(self._removed), put=list(put)
+        )
+        self._put, self._removed = {}, {}
+        return change
+
+    def decide(self, action: pb.Action, entry: Entry) -> bool:
+        """Carry out a command, and return whether it has changed anything."""
+        known = self.topology.entries.get(key := key_of(entry))
+        if action == pb.ACTION_DECLARE:
+            return self._declare(entry, known)
+        if known is None or getattr(known, "queue_id", 0) != getattr(entry, "queue_id", 0):
+            return False
+        if action == pb.ACTION_UPDATE:
+            self._add(entry)
+        elif action == pb.ACTION_DELETE_IF_UNUSED and known[:2] in self.topology.matchers:
+            why = f"exchange {known[1]!r} in vhost {known[0]!r} in use: it has bindings"
+            raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
+        else:
+            self._remove(key)
+        return True
+
+    def _declare(self, entry: Entry, known: Entry | None) -> bool:
+        if isinstance(entry, Exchange):
+            known = self.topology.exchange(entry.vhost, entry.name)
+        elif isinstance(entry, VirtualHost) and entry.name == DEFAULT_VHOST:
+            known = entry
+        declared = _terms(entry)
+        if known is not None:
+            _check_equivalent(entry, declared, known)
+            return False
+        added = [entry]
+        if isinstance(entry, Exchange) and entry.type == DELAYED_TYPE:
+            name = forwarder_name(entry.name)
+            added.append(
+                Queue(entry.vhost, name, self.version, forward_to=entry.name, owner=entry.owner)
+            )
+        for each in added:
+            self._check_parents(each)
+        if not (isinstance(entry, Member) or self._shares.fits(entry.owner, _weight(entry))):
+            why = f"the cluster has reached its limit of {ENTRIES_MAX:,} exchanges, queues and bindings"
+            raise StreamlogError(Reason.CATALOG_FULL, why + self._shares.explain(entry.owner))
+        for each in added:
+            self._add(each)
+        return True
+
+    def _check_parents(self, entry: Entry) -> None:
+        topology = self.topology
+        if isinstance(entry, Exchange | Queue | Binding):
+            topology.require_vhost(entry.vhost)
+        if isinstance(entry, Binding):
+            source = topology.require_exchange(entry.vhost, entry.source)
+            if entry.kind == EXCHANGE:
+                topology.require_exchange(entry.vhost, entry.destination)
+            elif entry.kind == QUEUE and (entry.vhost, entry.destination) not in topology.queues:
+                raise unknown_queue(entry.vhost, entry.destination)
+            if exchange_options(source.type, source.arguments)[0] == "headers":
+                header_conditions(entry.arguments)
+        elif isinstance(entry, Queue):
+            if entry.source_topic:
+                topology.require_exchange(entry.vhost, entry.forward_to)
+            if entry.member and key_of(Member(entry.member)) not in topology.entries:
+                why = f"node {entry.node} has lost contact with the messaging catalog"
+                raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
+            if not entry.member and key_of(Leftover(entry.stored_name)) in topology.entries:
+                why = f"an earlier queue {entry.name!r} is still being deleted"
+                raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
+
+    def _add(self, entry: Entry) -> None:
+        if replaced := self.topology.put(entry):
+            self._shares.give(replaced.owner, _weight(replaced))
+        self._shares.take(entry.owner, _weight(entry))
+        self._put[key_of(entry)] = entry
+
+    def _remove(self, first: bytes) -> None:
+        """Remove an entry, all that depends on it, and the auto-delete exchanges that it leaves unused."""
+        topology, keys = self.topology, [first]
+        for key in keys:
+            if (entry := topology.remove(key)) is None:
+                continue
+            self._shares.give(entry.owner, _weight(entry))
+            self._put.pop(key, None)
+            self._removed[key] = None
+            match entry:
+                case VirtualHost() | Member():
+                    keys += topology.children(KINDS[type(entry)][0], entry[0])
+                case Exchange():
+                    keys += topology.children("source", *entry[:2])
+                    keys += topology.children(EXCHANGE, *entry[:2])
+                case Queue():
+                    keys += topology.children(QUEUE, *entry[:2])
+                    if not entry.node:
+                        has_topic = not entry.source_topic
+                        self._add(
+                            Leftover(entry.stored_name, entry.queue_id, has_topic, entry.owner)
+                        )
+                case Binding() if entry[:2] not in topology.matchers:
+                    if (source := topology.exchanges.get(entry[:2])) and source.auto_delete:
+                        keys.append(key_of(source))
+
+
+def _weight(entry: Entry) -> int:
+    words = entry.key.count(".") if isinstance(entry, Binding) else 0
+    return 1 + len(encode_entry(entry)) // ENTRY_BYTES + words // ENTRY_WORDS
+
+
+def _terms(entry: Entry) -> dict[str, object]:
+    """Validate a declaration, and return the values that a repeated one must share."""
+    if not isinstance(entry, Exchange | Queue):
+        return {}
+    flags = {"durable": entry.durable, "auto_delete": entry.auto_delete}
+    if isinstance(entry, Queue):
+        return {**flags, **queue_options(entry.arguments).by_argument()}
+    matching, alternate = exchange_options(entry.type, entry.arguments)
+    arguments = {"alternate-exchange": alternate, "x-delayed-type": matching}
+    return {"type": entry.type, **flags, "internal": entry.internal, **arguments}
+
+
+def _check_equivalent(entry: Entry, declared: dict[str, object], known: Entry) -> None:
+    if isinstance(entry, Queue) and isinstance(known, Queue) and entry.session != known.session:
+        raise locked(known)
+    for name, current in _terms(known).items():
+        if declared[name] != current:
+            raise StreamlogError(
+                Reason.DECLARATION_CONFLICT,
+                f"inequivalent arg '{name}' for {KINDS[type(entry)][0]} {entry[1]!r} in vhost"
+                f" {entry[0]!r}: received {json.dumps(declared[name])} but current is"
+                f" {json.dumps(current)}",
+            )

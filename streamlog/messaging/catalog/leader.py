@@ -1,0 +1,276 @@
+"""Decides the catalog's commands at the leader of `__messaging`, and feeds every node's copy.
+
+A client may bind on one connection and at once publish on another. Each answer to Follow therefore
+gives a node a *lease*, and a node routes messages only while it has one.
+
+Invariant: a command is answered only when each member has applied its result, or has no lease that
+was granted without that result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from replication.errors import ReplicationError, StateMachineFailed
+from replication.group import GroupHost, ReplicatedGroup
+from replication.log import EntryCodec
+from replication.ports import Clock, Worker
+from replication.raft.recovery_epochs import recovery_epoch_of
+from streamlog.cluster.cluster import Cluster
+from streamlog.coordinators.coordinator import Coordinator
+from streamlog.coordinators.coordinators import Coordinators
+from streamlog.coordinators.internal_topic import InternalTopic
+from streamlog.messaging.catalog.decisions import Draft
+from streamlog.messaging.catalog.state import CatalogMachine, Stored, decode_entry
+from streamlog.messaging.v1 import catalog_pb2 as pb
+from streamlog.messaging.waiting import Changes
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import MESSAGING
+from streamlog.model.messaging.entries import Entry, Member, key_of
+from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+from streamlog.serving.error_mapping import to_streamlog_error
+
+LEASE_S: Final = 3.0
+POLL_S: Final = 0.75
+CONFIRMED_S: Final = 0.5
+"""For how long the leader grants leases after a majority has confirmed that it leads."""
+LAPSED_S: Final = 1.1 * (LEASE_S + CONFIRMED_S)
+"""After this time a lease has certainly ended, even on a clock that runs a tenth slower."""
+SILENCE_S: Final = 10.0
+"""A member that is silent for this long is removed, together with its transient queues."""
+COMMANDS_MAX: Final = 10_000
+BATCH_COMMANDS: Final = 100
+RECENT_BYTES: Final = 1 << 20
+"""A node that is further behind than this gets a snapshot."""
+VERSIONS_PER_RECOVERY: Final = 1 << 48
+
+_LOG = logging.getLogger(__name__)
+
+
+def log_failure(error: BaseException) -> None:
+    """Log the failure of a task of the messaging core."""
+    defect = None if isinstance(error, ReplicationError) else error
+    _LOG.error("messaging_failed", exc_info=defect, extra={"reason": str(error)})
+
+
+@dataclass(slots=True)
+class _Follower:
+    heard_s: float
+    version: int = 0
+    epoch: int = 0
+    silent_rounds: int = 0
+    """Silence is counted in rounds, so that a pause of the leader does not count against others."""
+
+
+@dataclass(slots=True)
+class _Submitted:
+    action: pb.Action
+    entry: Entry | None
+    outcome: pb.Outcome | StreamlogError | None = None
+
+
+class Leader:
+    """The catalog's leader during one term."""
+
+    def __init__(self, replica: CatalogReplica, worker: Worker) -> None:
+        self._replica, self._worker = replica, worker
+        self._now_s = asyncio.get_running_loop().time
+        self._began_s, self._confirmed_s = self._now_s(), -CONFIRMED_S
+        self._followers: dict[int, _Follower] = {}
+        self._commands: deque[_Submitted] = deque()
+        self._recent: dict[int, bytes] = {}
+        """The latest changes, by the version to which each applies."""
+        self._recent_bytes = 0
+        self._changes, self._has_ended = Changes(), False
+
+    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
+        return [self._decide_commands(), self._remove_silent_members()]
+
+    def end(self, reason: Exception) -> None:
+        self._has_ended = True
+        self._changes.notify()
+
+    def committed(self, change: pb.Change) -> None:
+        """Offer a committed change to the nodes."""
+        self._recent[change.previous] = change.SerializeToString()
+        self._recent_bytes += len(self._recent[change.previous])
+        while self._recent_bytes > RECENT_BYTES:
+            self._recent_bytes -= len(self._recent.pop(next(iter(self._recent))))
+        self._changes.notify()
+
+    async def follow(self, request: pb.FollowRequest) -> pb.FollowResponse:
+        """Return the changes after the caller's version, and so renew its lease."""
+        replica, version, caller = self._replica, request.version, request.caller
+        follower = self._follower(caller)
+        follower.heard_s, follower.silent_rounds = self._now_s(), 0
+        if is_known := version == replica.state.version or version in self._recent:
+            follower.version = max(follower.version, version)
+            self._changes.notify()
+        key = key_of(member := Member(caller.member, caller.node))
+        if key not in replica.state.buckets[key[0]]:
+            await self._submit(pb.ACTION_DECLARE, member)
+        if (now_s := self._now_s()) >= self._confirmed_s + CONFIRMED_S or not is_known:
+            await replica.read(bool)
+            self._confirmed_s = max(self._confirmed_s, now_s)
+        if request.waits:
+            await self._until(lambda: replica.state.version != version, POLL_S)
+        if key not in replica.state.buckets[key[0]]:  # The next leader would not wait for it.
+            raise unavailable("the node was removed from the messaging catalog")
+        response = pb.FollowResponse()
+        while version in self._recent:
+            response.changes.add().ParseFromString(self._recent[version])
+            version = response.changes[-1].version
+        if version == replica.state.version:
+            return response
+        snapshot = await self._worker.run(partial(CatalogMachine().snapshot, replica.state))
+        return pb.FollowResponse(snapshot=snapshot)
+
+    async def execute(self, command: pb.Command) -> pb.Outcome:
+        """Commit a command, and wait until every node that routes messages has applied it."""
+        if command.caller.epoch < self._follower(command.caller).epoch:
+            raise unavailable("the node has given up on this command")
+        entry = decode_entry(command.entry) if command.action else None
+        outcome = await self._submit(command.action, entry)
+        if isinstance(entry, Member):  # The node is stopping, and has given up its lease.
+            self._followers.pop(entry.member, None)
+            self._changes.notify()
+        elif entry is not None:
+            for member, heard_s in [(id_, each.heard_s) for id_, each in self._followers.items()]:
+                has_applied = partial(self._has_applied, member, outcome.version)
+                await self._until(has_applied, heard_s + LAPSED_S - self._now_s())
+        return outcome
+
+    def _has_applied(self, member: int, version: int) -> bool:
+        return member not in self._followers or self._followers[member].version >= version
+
+    def _follower(self, caller: pb.Caller) -> _Follower:
+        follower = self._followers.setdefault(caller.member, _Follower(self._began_s))
+        follower.epoch = max(follower.epoch, caller.epoch)
+        return follower
+
+    async def _until(self, is_met: Callable[[], object], timeout_s: float | None = None) -> None:
+        await self._changes.until(lambda: self._has_ended or is_met(), timeout_s)
+        if self._has_ended:
+            raise StreamlogError(Reason.LEADERSHIP_LOST, "the messaging catalog has a new leader")
+
+    async def _submit(self, action: pb.Action, entry: Entry | None) -> pb.Outcome:
+        if len(self._commands) >= COMMANDS_MAX:
+            raise StreamlogError(Reason.OVERLOADED, f"{COMMANDS_MAX:,} declarations are waiting")
+        self._commands.append(submitted := _Submitted(action, entry))
+        self._changes.notify()
+        await self._until(lambda: submitted.outcome is not None)
+        if isinstance(submitted.outcome, StreamlogError):
+            raise submitted.outcome
+        assert submitted.outcome is not None
+        return submitted.outcome
+
+    async def _decide_commands(self) -> None:
+        while True:
+            draft = await self._worker.run(partial(Draft, self._replica.state))
+            for each in draft.topology.entries.values():
+                if isinstance(each, Member):  # The former leader may have given it a lease.
+                    self._followers.setdefault(each.member, _Follower(self._began_s))
+            while await self._decide_batch(draft):
+                pass
+            await asyncio.sleep(CONFIRMED_S)
+
+    async def _decide_batch(self, draft: Draft) -> bool:
+        """Commit the waiting commands as one change, and return whether the draft is still valid."""
+        await self._changes.until(lambda: self._commands)
+        batch = [self._commands.popleft() for _ in range(min(len(self._commands), BATCH_COMMANDS))]
+        results: list[bool | StreamlogError] = []
+        for each in batch:
+            try:
+                results.append(each.entry is not None and draft.decide(each.action, each.entry))
+            except StreamlogError as refusal:
+                results.append(refusal)
+        change = draft.take_change(recovery_epoch_of(self._replica.term) * VERSIONS_PER_RECOVERY)
+        try:
+            is_accepted = await self._replica.execute(change)
+            failure = (
+                None if is_accepted else unavailable("an earlier declaration was committed late")
+            )
+        except (StreamlogError, ReplicationError) as error:
+            failure = to_streamlog_error(error)
+        for each, result in zip(batch, results, strict=True):
+            done = pb.Outcome(version=change.version, changed=result is True)
+            each.outcome = failure or (result if isinstance(result, StreamlogError) else done)
+        self._changes.notify()
+        return failure is None
+
+    async def _remove_silent_members(self) -> None:
+        while True:
+            await asyncio.sleep(POLL_S)
+            for member, follower in list(self._followers.items()):
+                follower.silent_rounds += 1
+                if follower.silent_rounds * POLL_S > SILENCE_S:
+                    heard_s = follower.heard_s
+                    with suppress(StreamlogError):
+                        await self._submit(pb.ACTION_DELETE, Member(member))
+                        if follower.heard_s == heard_s:
+                            self._followers.pop(member, None)
+
+
+class CatalogReplica(Coordinator[Stored, pb.Change, pb.Change, Leader]):
+    """A replica of `__messaging`."""
+
+    def __init__(
+        self,
+        group: ReplicatedGroup,
+        codec: EntryCodec,
+        clock: Clock,
+        settings: LiveSettings,
+        worker: Worker,
+    ) -> None:
+        super().__init__(group, CatalogMachine(), codec, clock, settings, worker)
+        self._worker = worker
+
+    def begin(self) -> Leader:
+        return Leader(self, self._worker)
+
+    def follow(self, leading: Leader, records: Sequence[pb.Change], state: Stored) -> None:
+        for each in records:
+            leading.committed(each)
+
+    def machine_failed(self, failure: StateMachineFailed) -> None:
+        log_failure(failure)
+
+    def task_failed(self, error: BaseException) -> None:
+        log_failure(error)
+
+
+class CatalogReplicas(Coordinators[CatalogReplica]):
+    """Runs a node's replica of the catalog, if it has one, and answers the calls to its leader."""
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        cluster: Cluster,
+        host: GroupHost,
+        codec: EntryCodec,
+        clock: Clock,
+        worker: Worker,
+        calls: LeaderCalls,
+    ) -> None:
+        super().__init__(InternalTopic(MESSAGING, settings, cluster, 1), cluster, host)
+        self._parts = codec, clock, settings, worker
+        on = self.on
+        calls.register("FollowCatalog", pb.FollowRequest, lambda at, r: on(at).leading().follow(r))
+        calls.register("ChangeCatalog", pb.Command, lambda at, r: on(at).leading().execute(r))
+
+    async def start(self) -> None:
+        self._start_once_topic_exists()
+
+    def make(self, group: ReplicatedGroup) -> CatalogReplica:
+        return CatalogReplica(group, *self._parts)
+
+    def failed(self, error: BaseException) -> None:
+        log_failure(error)

@@ -1,0 +1,127 @@
+"""Keeps one node's copy of the catalog, and sends that node's commands to the catalog's leader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Final
+
+from replication.ports import Worker
+from streamlog.coordinators.internal_topic import InternalTopic
+from streamlog.messaging.catalog.leader import LEASE_S, POLL_S
+from streamlog.messaging.catalog.state import decode_entry, encode_entry
+from streamlog.messaging.catalog.topology import Topology
+from streamlog.messaging.v1 import catalog_pb2 as pb
+from streamlog.messaging.waiting import Changes, retrying
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.entries import Entry, Member
+from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+
+RETRY_S: Final = 0.1
+LEAVE_S: Final = 1.0
+
+
+class Mirror:
+    """A node's copy of the catalog. While `is_current`, it has every change that was answered."""
+
+    def __init__(
+        self, node_id: int, topic: InternalTopic, calls: LeaderCalls, worker: Worker
+    ) -> None:
+        self._topic, self._calls, self._worker = topic, calls, worker
+        self.caller = pb.Caller(node=node_id)
+        self.topology, self.version = Topology(), 0
+        self.changes = Changes()
+        self.watchers: list[Callable[[Entry | None, Entry | None], None]] = []
+        """Each is called with the old and the new form of every entry that has changed."""
+        self._now_s, self._lease_end_s = asyncio.get_running_loop().time, -inf
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the node has a lease, and so may route the messages that it has received."""
+        return self._now_s() < self._lease_end_s
+
+    async def current(self) -> Topology:
+        """Return the copy once it is current. Raises REQUEST_TIMED_OUT."""
+
+        async def attempt() -> None:
+            await self._topic.ensured()
+            if not await self.changes.until(lambda: self.is_current, LEASE_S):
+                raise unavailable("this node cannot reach the leader of the messaging catalog")
+
+        while not self.is_current:
+            await retrying(attempt)
+        return self.topology
+
+    async def execute(self, action: pb.Action, entry: Entry | None = None) -> bool:
+        """Run a command, and return whether it has changed anything. The copy then has its result."""
+        data = b"" if entry is None else encode_entry(entry)
+
+        async def attempt() -> bool:
+            outcome = await self._send(action, data)
+            await self.changes.until(lambda: self.version >= outcome.version)
+            return outcome.changed
+
+        return await retrying(attempt)
+
+    async def _send(self, action: pb.Action, entry: bytes) -> pb.Outcome:
+        to = (await self._topic.ensured()).topic_id, 0
+        command = pb.Command(caller=self.caller, action=action, entry=entry)
+        try:
+            return await self._calls.call(to, "ChangeCatalog", command, pb.Outcome)
+        except BaseException as error:
+            if not isinstance(error, StreamlogError) or error.reason.info.indefinite:
+                self.caller.epoch += 1
+            raise
+
+    async def follow(self, topic_id: int) -> None:
+        """Keep the copy current until this is cancelled."""
+        while True:
+            asked_s = self._now_s()
+            waits = asked_s + 2 * POLL_S < self._lease_end_s
+            request = pb.FollowRequest(caller=self.caller, version=self.version, waits=waits)
+            try:
+                news = await self._calls.call(
+                    (topic_id, 0), "FollowCatalog", request, pb.FollowResponse
+                )
+            except StreamlogError:
+                await asyncio.sleep(RETRY_S)
+                continue
+            if news.snapshot:
+                await self._replace(pb.Change.FromString(news.snapshot))
+            for change in news.changes:
+                self._apply(change)
+            self._lease_end_s = asked_s + LEASE_S
+            self.changes.notify()
+
+    async def leave(self) -> None:
+        """Spare the other nodes the wait for this node's lease. Cancel `follow` first."""
+
+        async def attempt() -> None:
+            await self._send(pb.ACTION_DELETE, encode_entry(Member(self.caller.member)))
+
+        was_current, self._lease_end_s = self.is_current, -inf
+        if was_current:
+            with suppress(StreamlogError):
+                await retrying(attempt, LEAVE_S)
+
+    def _apply(self, change: pb.Change) -> None:
+        topology = self.topology
+        changed: list[tuple[Entry | None, Entry | None]]
+        changed = [(topology.remove(key), None) for key in change.removed]
+        changed += [(topology.put(each), each) for each in map(decode_entry, change.put)]
+        self._announce(change.version, changed)
+
+    async def _replace(self, snapshot: pb.Change) -> None:
+        before = self.topology.entries
+        self.topology = await self._worker.run(partial(Topology, map(decode_entry, snapshot.put)))
+        after = self.topology.entries
+        self._announce(snapshot.version, [(before.get(k), after.get(k)) for k in before | after])
+
+    def _announce(self, version: int, changed: list[tuple[Entry | None, Entry | None]]) -> None:
+        self.version = version
+        for old, new in changed:
+            for watcher in self.watchers if old != new else ():
+                watcher(old, new)

@@ -1,0 +1,73 @@
+"""Decides where a message goes, as a pure function of the catalog and the message's envelope."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from streamlog.messaging.catalog.topology import Topology
+from streamlog.model.messaging import names
+from streamlog.model.messaging.arguments import DELAY_HEADER, DELAYED_TYPE, exchange_options
+from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.values import Table, plain
+
+DELAY: Final = "delay"
+"""The kind of destination that holds a message back until a delayed exchange may route it."""
+COPIES_MAX: Final = 100
+"""The most routing keys that count in each of the headers CC and BCC."""
+
+
+def route(topology: Topology, vhost: str, message: Envelope, start: str) -> list[Binding]:
+    """Return one binding for each distinct destination that is reached from the exchange `start`.
+
+    The default exchange has an implied binding for each queue and each topic.
+    """
+    headers = message.headers or {}
+    keys = [message.routing_key, *_copies(headers)] if headers else [message.routing_key]
+    found: dict[tuple[str, str], Binding] = {}
+    waiting, visited = [start], {start: None}
+    for name in waiting:
+        if (exchange := topology.exchange(vhost, name)) is None:
+            continue
+        if exchange.type == DELAYED_TYPE and delay_ms(headers) > 0:
+            matched = [Binding(vhost, name, DELAY, names.forwarder_name(name))]
+        elif not name:
+            matched = [each for key in keys for each in _implied(topology, vhost, key)]
+        elif matcher := topology.matchers.get((vhost, name)):
+            matched = [each for key in keys for each in matcher.match(key, headers)]
+        else:
+            matched = []
+        if not matched:
+            _, alternate = exchange_options(exchange.type, exchange.arguments)
+            matched = [] if alternate is None else [Binding(vhost, name, EXCHANGE, alternate)]
+        for each in matched:
+            if each.kind != EXCHANGE:
+                found.setdefault((each.kind, each.destination), each)
+            elif each.destination not in visited:
+                visited[each.destination] = None
+                waiting.append(each.destination)
+    return list(found.values())
+
+
+def delay_ms(headers: Table) -> int:
+    """Return the delay that a message asks for. Some clients send it as text, or as a float."""
+    try:
+        return int(plain(headers.get(DELAY_HEADER, 0)))
+    except (TypeError, ValueError, OverflowError):
+        return 0
+
+
+def _copies(headers: Table) -> Iterable[str]:
+    for name in ("CC", "BCC"):
+        if isinstance(keys := headers.get(name), list):
+            yield from (each for each in keys[:COPIES_MAX] if isinstance(each, str))
+
+
+def _implied(topology: Topology, vhost: str, key: str) -> list[Binding]:
+    queue = topology.queues.get((vhost, key))
+    if (queue and not queue.forward_to) or names.node_of_reply_queue(key):
+        return [Binding(vhost, "", QUEUE, key)]
+    if key.startswith(names.TOPIC_PREFIX):
+        return [Binding(vhost, "", TOPIC, key.removeprefix(names.TOPIC_PREFIX))]
+    return []

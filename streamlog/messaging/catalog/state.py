@@ -1,0 +1,78 @@
+"""The state machine of `__messaging`, which is a versioned map of serialized entries.
+
+The rules are in `decisions`. The machine only makes sure that each change applies to the version
+on which it was decided.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, NamedTuple
+
+from replication.runtime.machine import Decision, StateMachine
+from replication.types import Position
+from streamlog.messaging.v1 import catalog_pb2 as pb
+from streamlog.model.messaging.entries import KINDS, Entry, key_of
+
+_CLASSES: Final[dict[str | None, Any]] = {name: kind for kind, (name, _) in KINDS.items()}
+
+
+def encode_entry(entry: Entry) -> bytes:
+    """Serialize an entry."""
+    return pb.Entry(**{KINDS[type(entry)][0]: entry._asdict()}).SerializeToString()
+
+
+def decode_entry(data: bytes) -> Entry:
+    """Parse an entry. Raises ValueError if only a newer release knows its kind."""
+    message = pb.Entry.FromString(data)
+    if (name := message.WhichOneof("kind")) is None:
+        raise ValueError("the messaging catalog has an entry that only a newer release knows")
+    kind, fields = _CLASSES[name], getattr(message, name)
+    values = (getattr(fields, each) for each in kind._fields)
+    entry: Entry = kind._make(v if isinstance(v, str | int) else tuple(v) for v in values)
+    return entry
+
+
+class Stored(NamedTuple):
+    """The committed catalog. The first byte of a key chooses its bucket, so a change copies little."""
+
+    version: int = 0
+    buckets: tuple[dict[bytes, bytes], ...] = ({},) * 256
+
+    def entries(self) -> list[Entry]:
+        """Parse all entries."""
+        return [decode_entry(each) for bucket in self.buckets for each in bucket.values()]
+
+
+class CatalogMachine(StateMachine[Stored, pb.Change, pb.Change]):
+    """A command is the record to append, and the response says whether it was accepted."""
+
+    def initial(self) -> Stored:
+        return Stored()
+
+    def decide(self, state: Stored, command: pb.Change) -> Decision[pb.Change]:
+        follows = command.previous == state.version
+        return Decision((command,) if follows and command.version > state.version else (), follows)
+
+    def replay(self, state: Stored, record: pb.Change, offset: Position) -> Stored:
+        put = {key_of(decode_entry(each)): each for each in record.put}
+        buckets = list(state.buckets)
+        for number in dict.fromkeys(key[0] for key in (*record.removed, *put)):
+            buckets[number] = dict(buckets[number])
+        for key in record.removed:
+            buckets[key[0]].pop(key, None)
+        for key, data in put.items():
+            buckets[key[0]][key] = data
+        return Stored(record.version, tuple(buckets))
+
+    def encode(self, record: pb.Change) -> bytes:
+        return record.SerializeToString()
+
+    def decode(self, data: bytes) -> pb.Change:
+        return pb.Change.FromString(data)
+
+    def snapshot(self, state: Stored) -> bytes:
+        put = [each for bucket in state.buckets for each in bucket.values()]
+        return pb.Change(version=state.version, put=put).SerializeToString()
+
+    def restore(self, data: bytes) -> Stored:
+        return self.replay(Stored(), self.decode(data), Position(0))

@@ -1,0 +1,138 @@
+"""Indexes the entries of the catalog for routing and for deletions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from streamlog.messaging.catalog.matchers import MATCHERS, Matcher
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.arguments import exchange_options
+from streamlog.model.messaging.entries import (
+    EXCHANGE,
+    KINDS,
+    Binding,
+    Entry,
+    Exchange,
+    Queue,
+    VirtualHost,
+    key_of,
+)
+from streamlog.model.messaging.names import DEFAULT_VHOST
+
+BUILT_IN: Final = {
+    "": "direct",
+    "amq.direct": "direct",
+    "amq.fanout": "fanout",
+    "amq.headers": "headers",
+    "amq.match": "headers",
+    "amq.topic": "topic",
+}
+"""The types of the exchanges that every virtual host has. They have no entries."""
+_ORDER: Final = list(KINDS)
+_Parent = tuple[str | int, ...]
+
+
+def in_order(entries: Iterable[Entry]) -> list[Entry]:
+    """Sort entries so that each binding comes after its exchange and its queue."""
+    return sorted(entries, key=lambda each: _ORDER.index(type(each)))
+
+
+def unknown_queue(vhost: str, name: str) -> StreamlogError:
+    """Return the error for a queue that does not exist."""
+    return StreamlogError(Reason.UNKNOWN_QUEUE, f"no queue {name!r} in vhost {vhost!r}")
+
+
+class Topology:
+    """The entries of the catalog. Only `put` and `remove` may change them."""
+
+    def __init__(self, entries: Iterable[Entry] = ()) -> None:
+        self.entries: dict[bytes, Entry] = {}
+        self.vhosts: dict[str, None] = {DEFAULT_VHOST: None}
+        self.exchanges: dict[tuple[str, str], Exchange] = {}
+        self.queues: dict[tuple[str, str], Queue] = {}
+        self.matchers: dict[tuple[str, str], Matcher] = {}
+        """The bindings of each exchange that has any."""
+        self._children: dict[_Parent, dict[bytes, None]] = {}
+        for each in in_order(entries):
+            self.put(each)
+
+    def exchange(self, vhost: str, name: str) -> Exchange | None:
+        """Return a declared or a built-in exchange."""
+        if name in BUILT_IN:
+            return Exchange(vhost, name, BUILT_IN[name])
+        return self.exchanges.get((vhost, name))
+
+    def require_exchange(self, vhost: str, name: str) -> Exchange:
+        """Return an exchange. Raises UNKNOWN_EXCHANGE."""
+        if (found := self.exchange(vhost, name)) is None:
+            raise StreamlogError(
+                Reason.UNKNOWN_EXCHANGE, f"no exchange {name!r} in vhost {vhost!r}"
+            )
+        return found
+
+    def require_vhost(self, vhost: str) -> None:
+        """Raise UNKNOWN_VIRTUAL_HOST unless the virtual host exists."""
+        if vhost not in self.vhosts:
+            why = f"vhost {vhost!r} not found; create it with `streamlog messaging vhost create`"
+            raise StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, why)
+
+    def children(self, *parent: str | int) -> list[bytes]:
+        """Return the keys of the entries that depend on a parent, as `_parents` names it."""
+        return list(self._children.get(parent, ()))
+
+    def put(self, entry: Entry) -> Entry | None:
+        """Add an entry, and return the one that it replaces. A binding's exchange must exist."""
+        replaced = self.remove(key := key_of(entry))
+        self.entries[key] = entry
+        for parent in _parents(entry):
+            self._children.setdefault(parent, {})[key] = None
+        match entry:
+            case VirtualHost():
+                self.vhosts[entry.name] = None
+            case Exchange():
+                self.exchanges[entry[:2]] = entry
+            case Queue():
+                self.queues[entry[:2]] = entry
+            case Binding():
+                if entry[:2] not in self.matchers:
+                    source = self.require_exchange(*entry[:2])
+                    type_, _ = exchange_options(source.type, source.arguments)
+                    self.matchers[entry[:2]] = MATCHERS[type_]()
+                self.matchers[entry[:2]].add(entry)
+        return replaced
+
+    def remove(self, key: bytes) -> Entry | None:
+        """Remove one entry if it exists, and return it."""
+        if (entry := self.entries.pop(key, None)) is None:
+            return None
+        for parent in _parents(entry):
+            del self._children[parent][key]
+            if not self._children[parent]:
+                del self._children[parent]
+        match entry:
+            case VirtualHost():
+                del self.vhosts[entry.name]
+            case Exchange():
+                del self.exchanges[entry[:2]]
+            case Queue():
+                del self.queues[entry[:2]]
+            case Binding():
+                self.matchers[entry[:2]].remove(entry)
+                if ("source", *entry[:2]) not in self._children:
+                    del self.matchers[entry[:2]]
+        return entry
+
+
+def _parents(entry: Entry) -> list[_Parent]:
+    """Return everything whose end is also the end of this entry."""
+    match entry:
+        case Exchange():
+            return [("vhost", entry.vhost)]
+        case Queue() if entry.forward_to:
+            return [("vhost", entry.vhost), (EXCHANGE, entry.vhost, entry.forward_to)]
+        case Queue():
+            return [("vhost", entry.vhost), ("member", entry.member), ("session", entry.session)]
+        case Binding(vhost, source, kind, destination):
+            return [("vhost", vhost), ("source", vhost, source), (kind, vhost, destination)]
+    return []

@@ -1,0 +1,347 @@
+"""Keeps the consumers of one channel, and the messages that they have not settled.
+
+Deliveries are numbered from 1 within a channel. A consumer's *prefetch* limits its unsettled
+messages, and the channel's prefetch limits those of all its consumers together.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from itertools import takewhile
+from typing import Final, NamedTuple, Protocol
+
+from streamlog.messaging.definitions import Definitions
+from streamlog.messaging.flow import Flow
+from streamlog.messaging.guard import NATIVE_QUEUE
+from streamlog.messaging.link import Link, Outcome
+from streamlog.messaging.publisher import Publisher
+from streamlog.messaging.v1 import catalog_pb2 as catalog
+from streamlog.messaging.v1 import links_pb2 as pb
+from streamlog.model.access.rules import Usage
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging import names
+from streamlog.model.messaging.arguments import argument
+from streamlog.model.messaging.entries import QUEUE, TOPIC, Queue
+from streamlog.model.messaging.values import Table
+from streamlog.v1.record_pb2 import Record
+
+UNSETTLED_MAX: Final = 25_000
+"""The most unsettled messages of a channel. A prefetch of 0, or a higher one, means this."""
+WINDOW_MESSAGES: Final = 1_000
+WINDOW_BYTES: Final = 1 << 20
+"""A host sends a consumer at most this much, plus one batch, that its connection has not taken."""
+
+
+class Listener(Protocol):
+    """The adapter's side of a channel. Its methods must not block or raise."""
+
+    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+        """Take note that all destinations have stored these messages, or that one has refused them."""
+
+    def deliver(
+        self, consumer: Subscription, first: int, records: Sequence[Record], *, redelivered: bool
+    ) -> None:
+        """Send messages to the client. They are numbered from `first`, and may be changed."""
+
+    def cancelled(self, consumer: Subscription) -> None:
+        """Take note that a consumer has ended because its queue is gone."""
+
+    def failed(self, error: StreamlogError) -> None:
+        """Take note that the channel was closed, for a lost permission or a consumer's timeout."""
+
+
+class Got(NamedTuple):
+    """A single message that a client has asked for."""
+
+    number: int
+    record: Record
+    redelivered: bool
+    messages_left: int
+
+
+class _Origin(NamedTuple):
+    link: Link
+    consumer: Subscription | None
+    due_ms: float
+
+
+class Subscription:
+    """A consumer. It gets no messages until `start` is called."""
+
+    def __init__(
+        self, channel: Channel, link: Link, tag: str, told: pb.Consumer, *, auto_ack: bool
+    ) -> None:
+        self._channel, self.link, self.tag = channel, link, tag
+        self.told, self.auto_ack = told, auto_ack
+        self.prefetch = self.unsettled = self._received = self._received_bytes = 0
+        self.timeout_ms, self.is_running = link.options.consumer_timeout_ms, False
+        self.waiting: deque[pb.Delivery] = deque()
+        """The messages for which the channel's own prefetch has no room yet."""
+
+    def start(self, prefetch: int = 0) -> None:
+        """Let the messages flow, or change the prefetch of a running consumer."""
+        self.prefetch, self.is_running = prefetch, True
+        self.link.renew_credit(self)
+
+    def credit(self, *, is_new_link: bool = False) -> pb.Credit:
+        if is_new_link:
+            self._received = self._received_bytes = 0
+        room, channel = WINDOW_MESSAGES, self._channel
+        if not self.auto_ack:
+            room = min(room, channel.room, (self.prefetch or UNSETTLED_MAX) - self.unsettled)
+        if self.waiting or not (
+            self.is_running and channel.is_active and channel.flow.may_receive()
+        ):
+            room = 0
+        return pb.Credit(
+            consumer=self.told.id,
+            messages=self._received + max(0, room),
+            size_bytes=self._received_bytes + WINDOW_BYTES,
+        )
+
+    def receive(self, delivery: pb.Delivery) -> None:
+        self._received += len(delivery.receipts)
+        self._received_bytes += delivery.size_bytes
+        self.told.was_active = True
+        self._channel.session.guard.charge(Usage.FETCH, delivery.size_bytes)
+        self.waiting.append(delivery)
+        self._channel.hand_over(self)
+
+    def lost(self) -> None:
+        self._channel.forget(self)
+        self._channel.listener.cancelled(self)
+
+
+class Channel:
+    """An ordered stream of publishes and deliveries. Its methods raise StreamlogError."""
+
+    def __init__(
+        self, session: Definitions, flow: Flow, siblings: dict[Channel, None], listener: Listener
+    ) -> None:
+        self.session, self.listener, self._core = session, listener, session.core
+        self.flow, self._siblings = flow, siblings
+        self.publisher = Publisher(session, flow, listener.confirmed)
+        self.consumers: dict[Subscription, None] = {}
+        self.unsettled: dict[int, tuple[bytes, _Origin]] = {}
+        self.is_active, self.is_closed = True, False
+        self._prefetch, self._delivered = UNSETTLED_MAX, 0
+        self._unflushed: dict[Link, None] = {}
+
+    @property
+    def room(self) -> int:
+        """The number of further messages that the channel's prefetch allows."""
+        return self._prefetch - len(self.unsettled)
+
+    def limit(self, *, prefetch: int | None = None, is_active: bool | None = None) -> None:
+        """Change the prefetch of the whole channel, or pause or resume its consumers."""
+        if prefetch is not None:
+            self._prefetch = min(prefetch or UNSETTLED_MAX, UNSETTLED_MAX)
+        self.is_active = self.is_active if is_active is None else is_active
+        for each in list(self.consumers):
+            self.hand_over(each)
+
+    # Consumers.
+
+    async def consume(
+        self,
+        name: str,
+        tag: str,
+        *,
+        auto_ack: bool = False,
+        exclusive: bool = False,
+        arguments: Table | None = None,
+    ) -> Subscription:
+        """Add a consumer to a queue. The tag is only a label for the adapter and for operators."""
+        core, given = self._core, arguments or {}
+        priority = argument(given, "x-priority", range(-(1 << 63), 1 << 63), 0)
+        timeout_ms = argument(given, "x-consumer-timeout", range(1, 1 << 63))
+        self.flow.check_room_for_consumer()
+        if name == names.REPLY_TO:
+            queue = self._reply_queue(auto_ack=auto_ack)
+        else:
+            queue = await self.session.find(name, "take from", may_be_native=True)
+        told = pb.Consumer(id=next(core.destinations.ids), priority=priority, exclusive=exclusive)
+        consumer = Subscription(self, core.destinations.link(queue), tag, told, auto_ack=auto_ack)
+        consumer.timeout_ms, link = timeout_ms or consumer.timeout_ms, consumer.link
+        try:
+            await link.subscribe(consumer)
+            ends_unused = queue.auto_delete or link.options.expires_ms
+            if ends_unused and not (queue.node or queue.was_consumed):  # The next host must know.
+                await core.mirror.execute(catalog.ACTION_UPDATE, queue._replace(was_consumed=True))
+            self._check_reader(link)
+        except BaseException:
+            self.forget(consumer)
+            raise
+        self.consumers[consumer] = None
+        core.consumers.take(self.session.guard.user)
+        return consumer
+
+    def _reply_queue(self, *, auto_ack: bool) -> Queue:
+        if not auto_ack or self.publisher.reply_queue:
+            why = "reply consumer already set" if auto_ack else "reply consumer cannot acknowledge"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        node_id, session = self._core.mirror.caller.node, self.session
+        name = names.reply_queue_name(node_id, self._core.random.getrandbits(128))
+        self.publisher.reply_queue = name
+        queue = Queue(session.vhost, name, node=node_id, owner=session.guard.user)
+        return self._core.hosts.reply_queues.setdefault(name, queue)
+
+    async def cancel(self, consumer: Subscription) -> None:
+        """End a consumer after the deliveries that are under way. They stay unsettled."""
+        consumer.is_running = False
+        consumer.link.renew_credit(consumer)
+        await self._flush(consumer.link)
+        self.forget(consumer)
+        await self._flush(consumer.link)
+
+    def forget(self, consumer: Subscription) -> None:
+        """End a consumer at once."""
+        if consumer in self.consumers:
+            del self.consumers[consumer]
+            self._core.consumers.give(self.session.guard.user)
+        consumer.link.unsubscribe(consumer)
+        self._unflushed[consumer.link] = None
+        while consumer.waiting:
+            consumer.link.settle(consumer.waiting.popleft().receipts[:], "unseen")
+        if consumer.link.queue.name == self.publisher.reply_queue:
+            del self._core.hosts.reply_queues[self.publisher.reply_queue]
+            self.publisher.reply_queue = ""
+
+    # Deliveries.
+
+    def hand_over(self, consumer: Subscription) -> None:
+        """Give the adapter a consumer's waiting messages, as far as the channel's prefetch allows."""
+        link = consumer.link
+        while consumer.waiting and (consumer.auto_ack or self.room > 0):
+            try:
+                self._check_reader(link)
+            except StreamlogError as error:
+                self.fail(error)
+                return
+            delivery, count = consumer.waiting[0], None if consumer.auto_ack else self.room
+            receipts, records = delivery.receipts[:count], delivery.records[:count]
+            if len(receipts) == len(delivery.receipts):
+                consumer.waiting.popleft()
+            else:
+                del delivery.receipts[:count], delivery.records[:count]
+            first = self._number(link, consumer, receipts, auto_ack=consumer.auto_ack)
+            self.listener.deliver(consumer, first, records, redelivered=delivery.redelivered)
+        link.renew_credit(consumer)
+
+    async def get(self, name: str, *, auto_ack: bool = False) -> Got | None:
+        """Take one message from a queue, or return None if it has none."""
+        if len(self.unsettled) >= UNSETTLED_MAX:
+            why = f"the channel has reached its limit of {UNSETTLED_MAX:,} unacknowledged messages"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        await self.session.guard.wait(Usage.FETCH)
+        queue = await self.session.find(name, "take from", may_be_native=True)
+        response = await (link := self._core.destinations.link(queue)).call(query=pb.QUERY_GET)
+        for delivery in response.deliveries:
+            try:
+                self._check_reader(link)
+            except StreamlogError:
+                link.settle(delivery.receipts[:], "unseen")
+                raise
+            self.session.guard.charge(Usage.FETCH, delivery.size_bytes)
+            number = self._number(link, None, delivery.receipts[:], auto_ack=auto_ack)
+            return Got(number, delivery.records[0], delivery.redelivered, response.messages)
+        return None
+
+    def _check_reader(self, link: Link) -> None:
+        guard, queue = self.session.guard, link.queue
+        if self.is_closed or link.failure:
+            raise link.failure or StreamlogError(Reason.INVALID_REQUEST, "the channel is closed")
+        if queue.queue_id:
+            guard.check("take from", QUEUE, queue.name)
+        elif not queue.node:
+            guard.check("take from", NATIVE_QUEUE, queue.name.removeprefix(names.NATIVE_PREFIX))
+            for each in link.topics:
+                guard.check("take from", TOPIC, each)
+
+    def _number(
+        self, link: Link, consumer: Subscription | None, receipts: list[bytes], *, auto_ack: bool
+    ) -> int:
+        first, self._delivered = self._delivered + 1, self._delivered + len(receipts)
+        self._core.destinations.counters["delivered"] += len(receipts)
+        if auto_ack:
+            self._settle_at(link, receipts, "acknowledged")
+            return first
+        timeout_ms = consumer.timeout_ms if consumer else link.options.consumer_timeout_ms
+        origin = _Origin(link, consumer, self._core.clock.monotonic_ms() + timeout_ms)
+        self.unsettled.update(enumerate([(each, origin) for each in receipts], first))
+        if consumer:
+            consumer.unsettled += len(receipts)
+        return first
+
+    # Settlements.
+
+    def numbers_through(self, last: int) -> list[int]:
+        """Return the numbers of the unsettled deliveries up to and including this one."""
+        return list(takewhile(last.__ge__, self.unsettled))
+
+    def settle(self, numbers: Iterable[int], outcome: Outcome) -> None:
+        """Settle deliveries, whose numbers must be in `unsettled`. One call for many is cheaper."""
+        was_limited = self.room < WINDOW_MESSAGES
+        by_origin: dict[_Origin, list[bytes]] = {}
+        for receipt, origin in map(self.unsettled.pop, numbers):
+            by_origin.setdefault(origin, []).append(receipt)
+        for (link, consumer, _), receipts in by_origin.items():
+            self._settle_at(link, receipts, outcome)
+            if consumer:
+                consumer.unsettled -= len(receipts)
+                link.renew_credit(consumer)
+        if was_limited:
+            self.limit()
+
+    def _settle_at(self, link: Link, receipts: list[bytes], outcome: Outcome) -> None:
+        link.settle(receipts, outcome)
+        self._unflushed[link] = None
+        if outcome != "rejected":  # The host counts those, with the other dead messages.
+            self._core.destinations.counters[outcome] += len(receipts)
+
+    async def flush(self) -> None:
+        """Wait until all messages so far are stored, and all settlements are committed."""
+        await self.publisher.until_stored()
+        for link in list(self._unflushed):
+            await self._flush(link)
+            if link.has_unconfirmed:  # Deliveries that were under way have been returned.
+                await self._flush(link)
+            if not link.has_unconfirmed:
+                self._unflushed.pop(link, None)
+
+    async def _flush(self, link: Link) -> None:
+        try:
+            is_sealed = (await link.call(query=pb.QUERY_FLUSH)).is_sealed
+        except StreamlogError as error:
+            if error.reason is not Reason.UNKNOWN_QUEUE:
+                raise
+        else:
+            if is_sealed:
+                await self._core.mirror.execute(catalog.ACTION_DELETE, link.queue)
+
+    # The end.
+
+    def close(self) -> None:
+        """Cancel the consumers and return their messages. `flush` waits until that is done."""
+        self.is_closed, self.publisher.confirm = True, lambda *_: None
+        self._siblings.pop(self, None)
+        for each in list(self.consumers):
+            self.forget(each)
+        self.settle(list(self.unsettled), "requeued")
+
+    def fail(self, error: StreamlogError) -> None:
+        """Close the channel, and tell the adapter why."""
+        if not self.is_closed:
+            self.close()
+            self.listener.failed(error)
+
+    def check_timeouts(self, now_ms: float) -> None:
+        """Close the channel if its oldest delivery has not been settled in time."""
+        self._unflushed = {link: None for link in self._unflushed if link.has_unconfirmed}
+        with suppress(StopIteration):
+            if (oldest := next(iter(self.unsettled.values()))[1]).due_ms < now_ms:
+                why = f"delivery acknowledgement timed out for queue {oldest.link.queue.name!r}"
+                hint = "acknowledge sooner, or raise the argument x-consumer-timeout"
+                self.fail(StreamlogError(Reason.INVALID_REQUEST, f"{why}; {hint}"))

@@ -1,0 +1,68 @@
+"""Creates and connects the parts of the messaging core that all sessions of a node share."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from replication.group import GroupHost
+from replication.log import EntryCodec
+from replication.ports import Clock, Ports
+from replication.tasks import TaskOwner
+from streamlog.access.access import Access
+from streamlog.cluster.cluster import Cluster
+from streamlog.messaging.catalog.leader import CatalogReplicas, log_failure
+from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.catalog.topology import Topology
+from streamlog.messaging.destinations import Destinations
+from streamlog.messaging.forwarding import Forwarder
+from streamlog.messaging.hosts.hosts import Hosts, Switchboard
+from streamlog.messaging.hosts.storage import Storage
+from streamlog.messaging.wires import Wires
+from streamlog.model.cluster_version import MESSAGING, version_needed
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings.live import LiveSettings
+from streamlog.model.shares import Shares
+from streamlog.partitions.data_plane import DataPlane
+from streamlog.queues.queues import Queues
+
+CONSUMERS_MAX: Final = 100_000
+"""The most consumers of one node. Their users divide this limit."""
+
+
+class Core:
+    """The shared parts. `streamlog.messaging.messaging` starts and stops them."""
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        ports: Ports,
+        clock: Clock,
+        cluster: Cluster,
+        raft: GroupHost,
+        codec: EntryCodec,
+        data: DataPlane,
+        queues: Queues,
+        access: Access,
+    ) -> None:
+        node_id, calls, random = settings.now.node_id, data.leader_calls, ports.random
+        self.view, self.clock, self.random, self.access = cluster.view, clock, random, access
+        self.tasks = tasks = TaskOwner(log_failure)
+        self.replicas = CatalogReplicas(settings, cluster, raft, codec, clock, ports.worker, calls)
+        self.mirror = mirror = Mirror(node_id, self.replicas.topic, calls, ports.worker)
+        self.storage = storage = Storage(cluster, queues, mirror)
+        wires = Wires(node_id, calls, lambda send: Switchboard(self.hosts, send), tasks)
+        self.service = wires.service
+        self.destinations = Destinations(
+            cluster, raft, data, queues, mirror, storage, wires, clock, random, tasks
+        )
+        forwarder = Forwarder(cluster.view, mirror, self.destinations, clock)
+        self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock)
+        self.consumers = Shares(CONSUMERS_MAX)
+
+    async def current(self) -> Topology:
+        """Return the current catalog, which is created on first use. Raises StreamlogError."""
+        assert self.view.state is not None
+        if (version := self.view.state.cluster_version) < MESSAGING:
+            why = version_needed("exchanges and their queues", MESSAGING, version)
+            raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
+        return await self.mirror.current()

@@ -1,0 +1,135 @@
+"""Keeps one node's outlets, and accounts for the messages that are on their way through them."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Sequence
+from itertools import count
+from typing import Final
+
+from replication.group import GroupHost
+from replication.ports import Clock, Random
+from replication.tasks import TaskOwner
+from streamlog.cluster.cluster import Cluster
+from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.catalog.topology import unknown_queue
+from streamlog.messaging.hosts.storage import Storage, native_name
+from streamlog.messaging.link import Link, Surroundings
+from streamlog.messaging.outlets import DelayOutlet, Epochs, Outlet, Refusals, TopicOutlet
+from streamlog.messaging.waiting import Changes
+from streamlog.messaging.wires import Wire, Wires
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.log_limit import LogLimit
+from streamlog.model.messaging import names
+from streamlog.model.messaging.entries import QUEUE, TOPIC, Binding, Entry, Queue
+from streamlog.model.shares import Shares
+from streamlog.partitions.data_plane import DataPlane
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.queues.queues import Queues
+
+UNSTORED_BYTES_MAX: Final = 128 << 20
+"""Publishers wait while a node has this many bytes of messages that are not stored yet."""
+MESSAGE_OVERHEAD_BYTES: Final = 200
+
+_LOG = logging.getLogger(__name__)
+
+
+class Destinations:
+    """Creates outlets when they are needed, and discards the idle ones."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        raft: GroupHost,
+        data: DataPlane,
+        queues: Queues,
+        mirror: Mirror,
+        storage: Storage,
+        wires: Wires,
+        clock: Clock,
+        random: Random,
+        tasks: TaskOwner,
+    ) -> None:
+        self._raft, self._data, self._queues, self._mirror = raft, data, queues, mirror
+        self._storage, self._wires, self._clock, self._random = storage, wires, clock, random
+        self.ids = count(1)
+        self._node = Surroundings(tasks, Epochs(cluster), self.ids, self._connect)
+        self._links: dict[tuple[str, str, int], Link] = {}
+        self._others: dict[tuple[str, str], Outlet] = {}
+        self.unstored, self.changes = Shares(UNSTORED_BYTES_MAX), Changes()
+        self.counters: Counter[str] = Counter()
+        """The number of messages since the node started, by what has happened to them."""
+        self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
+        mirror.watchers.append(self._follow)
+
+    def link(self, queue: Queue) -> Link:
+        """Return the link to a queue. Use it before the next `await`, or it may be discarded."""
+        if (link := self._links.get(queue[:3])) is None or link.failure:
+            link = self._links[queue[:3]] = Link(queue, self._node)
+        return link
+
+    def put(
+        self, to: Binding, records: Sequence[bytes], user: str, done: Callable[[Refusals], None]
+    ) -> int:
+        """Store records in a binding's destination, and return the memory that they count as."""
+        size_bytes = sum(map(len, records)) + MESSAGE_OVERHEAD_BYTES * len(records)
+
+        def stored(refusals: Refusals) -> None:
+            self.unstored.give(user, size_bytes)
+            if refusals:
+                self.refused(to, len(refusals), next(iter(refusals.values())))
+            done(refusals)
+            self.changes.notify()
+
+        self.unstored.take(user, size_bytes)
+        self._outlet(to).put(records, stored)
+        return size_bytes
+
+    def refused(self, to: Binding, messages: int, error: StreamlogError) -> None:
+        """Count and log a refusal, because a publisher without confirms never learns of it."""
+        self.counters["refused"] += messages
+        if self._log_limit.allows(to.destination, error.reason.name):
+            _LOG.warning(
+                "messages_refused",
+                extra={"vhost": to.vhost, "destination": to.destination, "reason": error.message},
+            )
+
+    def _outlet(self, to: Binding) -> Outlet:
+        name, tasks = to.destination, self._node.tasks
+        if to.kind == QUEUE:
+            queue = self._mirror.topology.queues.get((to.vhost, name))
+            return self.link(queue or Queue(to.vhost, name, node=names.node_of_reply_queue(name)))
+        key = to.kind, name if to.kind == TOPIC else names.stored_name(to.vhost, name)
+        if key not in self._others and to.kind == TOPIC:
+            parts = self._queues, self._data.appender, self._node.epochs, self._clock
+            self._others[key] = TopicOutlet(name, tasks, *parts)
+        elif key not in self._others:
+            self._others[key] = DelayOutlet(key[1], tasks, self._queues, self._random)
+        return self._others[key]
+
+    def discard_idle(self) -> None:
+        """Forget the outlets that nobody uses at the moment."""
+        self._others = {key: each for key, each in self._others.items() if not each.is_idle}
+        for key in [key for key, each in self._links.items() if each.is_idle]:
+            self._links.pop(key).end(StreamlogError(Reason.UNKNOWN_QUEUE, "the link was idle"))
+
+    async def _connect(self, queue: Queue) -> tuple[Wire, int]:
+        if queue.queue_id:
+            exists = self._mirror.topology.queues.get(queue[:2], ())[:3] == queue[:3]
+        else:
+            is_native = queue.name.startswith(names.NATIVE_PREFIX)
+            exists = is_native or queue.node in self._raft.live_nodes()
+        if not exists:
+            raise unknown_queue(queue.vhost, queue.name)
+        node_id = queue.node or self._data.leader_calls.leader_of(
+            await self._storage.partition_of(native_name(queue))
+        )
+        if node_id is None:
+            raise unavailable(f"no node coordinates queue {queue.name!r} at the moment")
+        return self._wires.to(node_id), self._mirror.caller.member
+
+    def _follow(self, old: Entry | None, new: Entry | None) -> None:
+        is_deleted = isinstance(old, Queue) and (new or ())[:3] != old[:3]
+        if is_deleted and isinstance(old, Queue) and (link := self._links.pop(old[:3], None)):
+            link.end(unknown_queue(old.vhost, old.name))

@@ -1,0 +1,76 @@
+"""Decides when one connection may publish, and when its consumers may get messages."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from streamlog.messaging.core import Core
+from streamlog.messaging.guard import Guard
+from streamlog.model.access.rules import Usage
+from streamlog.model.errors import Reason, StreamlogError
+
+SESSION_BYTES_MAX: Final = 2 << 20
+"""A connection is not read while this much of what it has published is not stored yet."""
+
+
+class Flow:
+    """The flow control of one session. It calls `review_credit` when `may_receive` may have changed."""
+
+    def __init__(self, core: Core, guard: Guard, review_credit: Callable[[], None]) -> None:
+        self._core, self._guard, self._review_credit = core, guard, review_credit
+        self.unstored_bytes = 0
+        self._is_writable = True
+        self._throttled: asyncio.Task[None] | None = None
+
+    @property
+    def may_publish(self) -> bool:
+        """Whether the messages that have arrived so far may be published now."""
+        return not self.why_blocked()
+
+    def why_blocked(self) -> str:
+        """Return why `may_publish` is false, or "" if it is true."""
+        if not self._core.mirror.is_current:
+            return "this node cannot reach a majority of the cluster"
+        if not self._has_room():
+            return "earlier messages are not stored yet"
+        return "" if self._guard.is_within(Usage.PRODUCE) else "the user has reached its quota"
+
+    async def until_may_publish(self) -> None:
+        """Wait, without a time limit, until the messages that have arrived may be published."""
+        mirror = self._core.mirror
+        await self._guard.wait(Usage.PRODUCE)
+        await self._core.destinations.changes.until(self._has_room)
+        await mirror.changes.until(lambda: mirror.is_current)
+
+    def _has_room(self) -> bool:
+        unstored = self._core.destinations.unstored
+        return self.unstored_bytes < SESSION_BYTES_MAX and unstored.fits(self._guard.user)
+
+    def set_writable(self, *, is_writable: bool) -> None:
+        """Pause or resume the consumers. Messages that are under way still arrive."""
+        self._is_writable = is_writable
+        self._review_credit()
+
+    def may_receive(self) -> bool:
+        """Return whether consumers may get more messages. If not, they are asked again later."""
+        if self._throttled is None and not self._guard.is_within(Usage.FETCH):
+            self._throttled = self._core.tasks.start(self._wait_for_quota(), "wait for a quota")
+        return self._is_writable and self._throttled is None
+
+    async def _wait_for_quota(self) -> None:
+        await self._guard.wait(Usage.FETCH)
+        self._throttled = None
+        self._review_credit()
+
+    def check_room_for_consumer(self) -> None:
+        """Raise OVERLOADED if the node has too many consumers."""
+        if not (consumers := self._core.consumers).fits(self._guard.user):
+            why = f"the node has reached its limit of {consumers.limit:,} consumers"
+            raise StreamlogError(Reason.OVERLOADED, why + consumers.explain(self._guard.user))
+
+    def close(self) -> None:
+        """Stop waiting for quotas."""
+        if self._throttled is not None:
+            self._throttled.cancel()

@@ -1,0 +1,129 @@
+"""Publishes the messages that leave a queue: dead letters, a topic's records, and delayed messages.
+
+This work outlasts the call that set it up, so each batch needs the permissions of the queue's owner.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from replication.ports import Clock
+from streamlog.cluster.view import ClusterView
+from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.catalog.router import delay_ms, route
+from streamlog.messaging.destinations import Destinations
+from streamlog.messaging.guard import check_owner, check_topic
+from streamlog.messaging.outlets import Refusals
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.arguments import DELAY_HEADER, queue_options
+from streamlog.model.messaging.deaths import TOO_LONG, dead_letter
+from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Queue
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.v1.record_pb2 import Record
+
+FORWARDED: Final = "forwarded"
+"""The reason why a message leaves a queue that exists only to feed an exchange."""
+TOPICS_HEADER: Final = "streamlog.topics"
+"""It lists the topics from which a message was forwarded. It is not stored in those again."""
+RETRY_S: Final = 1.0
+_PASSING: Final = (Reason.UNKNOWN_TOPIC, Reason.RESTORE_IN_PROGRESS, Reason.SCHEDULE_FULL)
+
+
+class Forwarder:
+    """Routes and stores messages on behalf of the queues that one node hosts."""
+
+    def __init__(
+        self, view: ClusterView, mirror: Mirror, destinations: Destinations, clock: Clock
+    ) -> None:
+        self._view, self._mirror, self._clock = view, mirror, clock
+        self._destinations, self.counters = destinations, destinations.counters
+
+    async def forward(
+        self,
+        queue: Queue,
+        letters: Sequence[tuple[Record, str]],
+        report: Callable[[StreamlogError], None],
+    ) -> None:
+        """Return when each record, which comes with its reason, is stored or can never be stored.
+
+        It waits for a full queue or a missing topic, and tells `report` so. Raises StreamlogError if
+        nothing was sent.
+        """
+        await asyncio.sleep(0)
+        await self._destinations.changes.until(
+            lambda: self._destinations.unstored.fits(queue.owner)
+        )
+        await self._mirror.current()
+
+        async def insist(to: Binding, records: list[bytes]) -> None:
+            answers: asyncio.Queue[Refusals] = asyncio.Queue()
+            while records:
+                self._destinations.put(to, records, queue.owner, answers.put_nowait)
+                refusals = await answers.get()
+                again = [i for i, e in refusals.items() if e.retry_after_ms or e.reason in _PASSING]
+                if records := [records[index] for index in sorted(again)]:
+                    report(refusals[again[0]])
+                    await asyncio.sleep(RETRY_S)
+                    with suppress(StreamlogError):
+                        records = records if to in self._routed(queue, letters) else []
+
+        await asyncio.gather(*(insist(*each) for each in self._routed(queue, letters).items()))
+
+    def pass_on(self, queue: Queue, records: Sequence[Record]) -> None:
+        """Try once to send the messages that a full queue has refused to its dead-letter exchange."""
+        has_exchange = queue_options(queue.arguments).dead_letter_exchange is not None
+        if has_exchange and self._destinations.unstored.fits(queue.owner):
+            with suppress(StreamlogError):
+                for to, parcel in self._routed(queue, [(r, TOO_LONG) for r in records]).items():
+                    self._destinations.put(to, parcel, queue.owner, lambda _: None)
+
+    def _routed(
+        self, queue: Queue, letters: Sequence[tuple[Record, str]]
+    ) -> dict[Binding, list[bytes]]:
+        topology, options = self._mirror.topology, queue_options(queue.arguments)
+        queue = topology.queues.get(queue[:2], queue)  # It may have another owner by now.
+        start = queue.forward_to or options.dead_letter_exchange or ""
+        if not queue.forward_to:
+            check_owner(self._view, queue, "take from", QUEUE, queue.name)
+        if start and (queue.source_topic or not queue.forward_to):
+            check_owner(self._view, queue, "send to", EXCHANGE, start)
+        parcels: dict[Binding, list[bytes]] = {}
+        checked: dict[Binding, None] = {}
+        for record, reason in letters:
+            message, queues = Envelope.of(record), list[str]()
+            if reason == FORWARDED:
+                message = _forwarded(message, queue)
+            else:
+                now_ms = self._clock.wall_ms()
+                message, queues = dead_letter(message, queue.name, options, reason, now_ms)
+            avoided, data = (
+                {QUEUE: queues, TOPIC: _topics_of(message)},
+                message.record(record.value),
+            )
+            for to in route(topology, queue.vhost, message, start):
+                if to.destination not in avoided.get(to.kind, ()):
+                    checked[to] = None
+                    parcels.setdefault(Binding(to.vhost, "", *to[2:4]), []).append(data)
+        for to in checked:
+            if to.kind == TOPIC:
+                check_topic(to.destination)
+            if to.kind == TOPIC or not to.source:
+                check_owner(self._view, to if to.source else queue, "send to", *to[2:4])
+        return parcels
+
+
+def _forwarded(message: Envelope, queue: Queue) -> Envelope:
+    headers = dict(message.headers or {})
+    if not queue.source_topic:  # RabbitMQ's plugin also marks a served delay by negating it.
+        return replace(message, headers={**headers, DELAY_HEADER: -(delay_ms(headers) % (1 << 62))})
+    headers[TOPICS_HEADER] = ",".join([*_topics_of(message), queue.source_topic])
+    return replace(message, exchange=queue.forward_to, headers=headers)
+
+
+def _topics_of(message: Envelope) -> list[str]:
+    listed = (message.headers or {}).get(TOPICS_HEADER)
+    return listed.split(",") if isinstance(listed, str) else []

@@ -1,0 +1,10 @@
+"""Runs each queue on one node, its *host*, which all publishers and consumers of the queue reach.
+
+The host of a stored or a native queue is that queue's coordinator. The host of a transient queue is
+the node that declared it.
+
+- `hosts` starts and ends a node's hosts, and `storage` creates and deletes their topics.
+- `host` answers the links to one queue, and `consumers` decides whose turn it is.
+- `backlog` applies a queue's limits, expiry and dead-lettering to either kind of store.
+- `store` is the interface of `log_store` and `memory_store`.
+"""

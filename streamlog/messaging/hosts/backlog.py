@@ -1,0 +1,234 @@
+"""Applies a queue's arguments to its messages: length limits, expiry, delivery limit, dead letters.
+
+As in RabbitMQ, limits count the ready messages only, and a message expires when it is the next one.
+
+Invariant: a dead or forwarded message stays taken until all its destinations have stored it, so a
+failure can repeat it but cannot lose it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from itertools import accumulate, islice, takewhile
+from math import inf
+from typing import Final
+
+from replication.ports import Clock
+from replication.tasks import TaskOwner
+from streamlog.messaging.forwarding import FORWARDED, Forwarder
+from streamlog.messaging.hosts.store import Store, Taken
+from streamlog.messaging.v1 import links_pb2 as pb
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.arguments import queue_options
+from streamlog.model.messaging.deaths import DELIVERY_LIMIT, EXPIRED, REJECTED, TOO_LONG
+from streamlog.model.messaging.entries import Queue
+from streamlog.model.messaging.envelope import Envelope, expiration_ms
+from streamlog.queues.core.dispatcher import RECEIVE_BYTES
+from streamlog.serving.error_mapping import to_proto
+from streamlog.v1.queue_service_pb2 import (
+    DISPOSITION_ACK,
+    DISPOSITION_NACK,
+    DISPOSITION_REJECT,
+    DISPOSITION_RELEASE,
+    Disposition,
+)
+from streamlog.v1.record_pb2 import Record
+
+STEP: Final = 250
+"""The most messages that are expired, dropped or forwarded at a time."""
+RETRY_MS: Final = 1_000
+
+
+class Backlog:
+    """The messages of one queue. Only `publish` may run at the same time as another method."""
+
+    def __init__(
+        self,
+        queue: Queue,
+        store: Store,
+        forwarder: Forwarder,
+        clock: Clock,
+        tasks: TaskOwner,
+        wake: Callable[[], None],
+    ) -> None:
+        self._queue, self.store, self._forwarder = queue, store, forwarder
+        self._clock, self._tasks, self._wake = clock, tasks, wake
+        self._options = options = queue_options(queue.arguments)
+        self._length_max = inf if options.max_length is None else options.max_length
+        self._bytes_max = inf if options.max_length_bytes is None else options.max_length_bytes
+        self._ttl_ms = inf if options.message_ttl_ms is None else options.message_ttl_ms
+        self.is_limited = min(self._length_max, self._bytes_max) < inf
+        self._ready_bytes = 0
+        """The size of the ready bodies. It is exact only if the queue has a limit on it."""
+        self._admission = asyncio.Lock()
+        self.leaving: deque[tuple[bytes, str]] = deque()
+        """The receipt of each message that is to be forwarded, and the reason."""
+        self.problem = ""
+
+    async def measure(self) -> None:
+        """Find out how much of its limits the queue uses."""
+        if self.is_limited:
+            await self.store.catch_up()
+        if self._bytes_max < inf:
+            self._ready_bytes = await self.store.ready_bytes()
+
+    async def publish(self, batch: pb.Publish) -> pb.CarryResponse:
+        """Store as many of the first records as the limits allow."""
+        records, now_ms = list(map(Record.FromString, batch.records)), self._clock.wall_ms()
+        for each in records:
+            each.timestamp_delta_ms = now_ms
+        if not self.is_limited:
+            await self.store.append(records, batch.producer_id, batch.epoch)
+            return pb.CarryResponse(messages=len(records))
+        async with self._admission:
+            count = self._admissible(records)
+            if count:
+                await self.store.append(records[:count], batch.producer_id, batch.epoch)
+                self._ready_bytes += sum([len(each.value) for each in records[:count]])
+        if count == len(records):
+            return pb.CarryResponse(messages=count)
+        if is_passed_on := self._options.overflow == "reject-publish-dlx":
+            self._forwarder.pass_on(self._queue, records[count:])
+        why = f"queue {self._queue.name!r} has reached its x-max-length or x-max-length-bytes"
+        full = StreamlogError(Reason.QUEUE_FULL, why, retry_after_ms=RETRY_MS * (not is_passed_on))
+        return pb.CarryResponse(messages=count, refusal=to_proto(full))
+
+    def _admissible(self, records: Sequence[Record]) -> int:
+        if self._options.overflow == "drop-head":
+            return len(records)
+        sizes = accumulate(len(each.value) for each in records)
+        fitting = sum(self._ready_bytes + size <= self._bytes_max for size in sizes)
+        return int(max(0, min(fitting, self._length_max - self.store.ready)))
+
+    async def take(self, count: int, as_of_ms: int) -> list[Taken]:
+        """Take up to `count` messages for consumers, without those that had expired at that time."""
+        while taken := await self._take(count):
+            alive, expired = list[Taken](), list[bytes]()
+            for each in taken:
+                if self._expiry_ms(each.record, each.stored_at_ms) < as_of_ms:
+                    expired.append(each.receipt)
+                else:
+                    alive.append(each if each.deliveries < 2 else self._with_count(each))
+            self._send_away(expired, EXPIRED)
+            if alive:
+                return alive
+            await asyncio.sleep(0)
+        return []
+
+    async def _take(self, count: int) -> list[Taken]:
+        taken = await self.store.take(count) if self.store.has_offers else []
+        if self._bytes_max < inf:
+            self._ready_bytes -= sum([len(each.record.value) for each in taken])
+        return taken
+
+    def _expiry_ms(self, record: Record, stored_at_ms: int) -> float:
+        own_ms = expiration_ms(record)
+        return stored_at_ms + (self._ttl_ms if own_ms is None else min(own_ms, self._ttl_ms))
+
+    def _with_count(self, taken: Taken) -> Taken:
+        if self._options.type != "quorum":
+            return taken
+        envelope = Envelope.of(taken.record)
+        headers = {**(envelope.headers or {}), "x-delivery-count": taken.deliveries - 1}
+        data = replace(envelope, headers=headers).record(taken.record.value)
+        return taken._replace(record=Record.FromString(data))
+
+    async def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
+        """Apply a consumer's settlement. It may be repeated after an error."""
+        limit = self._options.delivery_limit
+        if how == DISPOSITION_REJECT:
+            self._send_away(receipts, REJECTED)
+        elif how == DISPOSITION_ACK or (limit < 0 and self._bytes_max == inf):
+            self.store.settle(receipts, how)
+        else:
+            for number, receipt in enumerate(receipts, 1):
+                taken = await self.store.taken(receipt)
+                if taken and how == DISPOSITION_NACK and 0 <= limit < taken.deliveries:
+                    self._send_away([receipt], DELIVERY_LIMIT)
+                elif taken:
+                    self._ready_bytes += len(taken.record.value)
+                    self.store.settle([receipt], how)
+                if not number % STEP:
+                    await asyncio.sleep(0)
+
+    async def tidy(self) -> float:
+        """Remove what has overflowed or expired, and return the time at which to look again."""
+        store, drops_head = self.store, self.is_limited and self._options.overflow == "drop-head"
+        if self._queue.forward_to:
+            if len(self.leaving) < STEP:
+                self._send_away([each.receipt for each in await self._take(STEP)], FORWARDED)
+            return inf
+        while store.has_offers:
+            now_ms, reason = self._clock.wall_ms(), TOO_LONG
+            if not (count := drops_head and await self._excess()):
+                if not (first := await store.peek(1)):
+                    break
+                if (next_ms := self._expiry_ms(*first[0])) > now_ms:
+                    return next_ms
+                times = [self._expiry_ms(*each) - now_ms for each in await store.peek(STEP)]
+                count, reason = len(list(takewhile(lambda ms: ms <= 0, times))), EXPIRED
+            if not (taken := await self._take(count)):
+                return now_ms + RETRY_MS  # The native queue is paused.
+            for each in taken:  # A message of a higher priority may have arrived since the peek.
+                if reason == EXPIRED and self._expiry_ms(each.record, each.stored_at_ms) > now_ms:
+                    await self.settle([each.receipt], DISPOSITION_RELEASE)
+                else:
+                    self._send_away([each.receipt], reason)
+            await asyncio.sleep(0)
+        if self.is_limited and not (store.ready or self._admission.locked()):
+            self._ready_bytes = 0  # A repeated batch, or a native worker, makes the sum drift.
+        return inf
+
+    async def _excess(self) -> int:
+        count = int(max(0, min(self.store.ready - self._length_max, STEP)))
+        if (excess_bytes := self._ready_bytes - self._bytes_max) > 0:
+            sizes = accumulate(len(record.value) for record, _ in await self.store.peek(STEP))
+            count = max(count, 1 + sum(size < excess_bytes for size in sizes))
+        return count
+
+    def purge(self) -> int:
+        """Drop the ready messages, and return their number."""
+        count, self._ready_bytes = self.store.ready, 0
+        self.store.purge()
+        return count
+
+    def _send_away(self, receipts: Sequence[bytes], reason: str) -> None:
+        if not receipts:
+            return
+        self._forwarder.counters[reason] += len(receipts)
+        if reason != FORWARDED and self._options.dead_letter_exchange is None:
+            self.store.settle(receipts, DISPOSITION_REJECT)
+            return
+        if not self.leaving:
+            self._tasks.start(self._forward(), "forward a queue's messages")
+        self.leaving += [(each, reason) for each in receipts]
+
+    async def _forward(self) -> None:
+        while self.leaving:
+            try:
+                await self._forward_some()
+                self.problem = ""
+            except StreamlogError as error:
+                self._report(error)
+                await asyncio.sleep(RETRY_MS / 1_000)
+            self._wake()
+
+    async def _forward_some(self) -> None:
+        letters: dict[bytes, tuple[Record, str]] = {}
+        count, room = 0, RECEIVE_BYTES
+        for receipt, reason in list(islice(self.leaving, STEP)):
+            count += 1
+            if taken := await self.store.taken(receipt):
+                letters[receipt] = taken.record, reason
+                if (room := room - taken.record.ByteSize()) <= 0:
+                    break
+        await self._forwarder.forward(self._queue, list(letters.values()), self._report)
+        self.store.settle(list(letters), DISPOSITION_ACK)
+        for _ in range(count):
+            self.leaving.popleft()
+
+    def _report(self, error: StreamlogError) -> None:
+        self.problem = f"messages wait to be forwarded: {error.message}"

@@ -1,0 +1,115 @@
+"""Keeps the consumers of one queue, and divides messages among them.
+
+Consumers of the highest priority that have credit take turns. With a single active consumer, only
+the one that came first gets messages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final, TypeVar
+
+from streamlog.messaging.v1 import links_pb2 as pb
+
+ONE_BY_ONE: Final = 32
+"""More messages than this are dealt out in blocks, which are much cheaper to acknowledge."""
+
+T = TypeVar("T")
+
+
+@dataclass(slots=True, eq=False)
+class Attachment:
+    """The host's end of one node's link."""
+
+    link: int
+    member: int
+    send: Callable[[pb.CarryResponse], None]
+    consumers: dict[int, Consumer] = field(default_factory=dict)
+    held: dict[bytes, None] = field(default_factory=dict)
+    """The receipts of the messages that the node has not settled."""
+    settled: int = 0
+    """The number of the last settlements that were applied."""
+    is_confirming: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class Consumer:
+    """A consumer, with what it has received and what it accepts since its link began."""
+
+    attachment: Attachment
+    id: int
+    priority: int
+    exclusive: bool
+    messages: int = 0
+    messages_max: int = 0
+    size_bytes: int = 0
+    size_bytes_max: int = 0
+
+    @property
+    def credit(self) -> int:
+        """The number of further messages that it accepts."""
+        return max(0, self.messages_max - self.messages) * (self.size_bytes < self.size_bytes_max)
+
+
+class Consumers:
+    """The consumers of one queue, on all nodes."""
+
+    def __init__(self, *, single_active: bool) -> None:
+        self._single_active = single_active
+        self.all: dict[Consumer, None] = {}
+        self._lines: dict[int, dict[Consumer, None]] = {}
+        """The consumers that have credit, by priority and in turn."""
+
+    def add(self, attachment: Attachment, told: pb.Consumer) -> bool:
+        """Add a consumer without credit. Return False if it or another one must be alone."""
+        if told.id in attachment.consumers:
+            return True
+        if self.all and (told.exclusive or next(iter(self.all)).exclusive):
+            return False
+        consumer = Consumer(attachment, told.id, told.priority, told.exclusive)
+        attachment.consumers[told.id] = consumer
+        if told.was_active and self._single_active and not any(c.messages for c in self.all):
+            self.all = {consumer: None, **self.all}
+        self.all[consumer] = None
+        return True
+
+    def remove(self, consumer: Consumer) -> None:
+        """Remove a consumer. Its messages stay with its attachment."""
+        consumer.messages_max = 0
+        self.review(consumer)
+        del self.all[consumer], consumer.attachment.consumers[consumer.id]
+
+    def review(self, consumer: Consumer, *, was_served: bool = False) -> None:
+        """Follow a change of a consumer's credit. One that was served goes to the end of its line."""
+        line = self._lines.setdefault(consumer.priority, {})
+        if was_served or not consumer.credit:
+            line.pop(consumer, None)
+        if consumer.credit:
+            line[consumer] = None
+        elif not line:
+            del self._lines[consumer.priority]
+
+    def next(self, count: int) -> list[Consumer]:
+        """Return up to `count` consumers whose turn it is."""
+        if self._single_active:
+            return [each for each in islice(self.all, 1) if each.credit]
+        return list(islice(self._lines[max(self._lines)], count)) if self._lines else []
+
+
+def deal(messages: Sequence[T], consumers: Sequence[Consumer]) -> dict[Consumer, list[T]]:
+    """Divide messages among consumers that have enough credit. The one served last comes last."""
+    block = 1 if len(messages) <= ONE_BY_ONE else -(-len(messages) // len(consumers))
+    hands: dict[Consumer, list[T]] = {}
+    position, turns = 0, list(consumers)
+    for consumer in turns:
+        if position >= len(messages):
+            break
+        hand = hands[consumer] = hands.pop(consumer, [])
+        count = min(block, consumer.credit - len(hand))
+        hand += messages[position : position + count]
+        position += count
+        if len(hand) < consumer.credit:
+            turns.append(consumer)
+    return hands

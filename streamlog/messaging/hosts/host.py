@@ -1,0 +1,367 @@
+"""Answers the links of all nodes to one queue, and delivers that queue's messages.
+
+Publishes are stored as they arrive. All other requests are handled one after another, by a task that
+exists only while there is work. No consumer can therefore come or go in the middle of a delivery.
+
+Invariant: every taken message is held by one attachment, or is leaving through the backlog.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from itertools import groupby
+from math import inf
+from operator import attrgetter
+from typing import Final, Protocol
+
+from replication.ports import Clock
+from replication.tasks import TaskOwner
+from streamlog.messaging.catalog.leader import SILENCE_S, log_failure
+from streamlog.messaging.forwarding import Forwarder
+from streamlog.messaging.hosts.backlog import Backlog
+from streamlog.messaging.hosts.consumers import Attachment, Consumers, deal
+from streamlog.messaging.hosts.store import Store, Taken
+from streamlog.messaging.v1 import links_pb2 as pb
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.arguments import queue_options
+from streamlog.model.messaging.entries import Queue
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.serving.error_mapping import to_proto
+from streamlog.v1 import queue_service_pb2 as native
+
+DELIVERY_MESSAGES: Final = 1_000
+RETRY_MS: Final = 100
+STORING_MS: Final = 1_000
+"""A message does not expire in this time if a consumer was waiting for it, even with a TTL of 0."""
+RETURN_MS: Final = 1_000 * SILENCE_S
+"""After a failure, consumers have this time to return before their queue counts as unused."""
+TIMER_MS_MAX: Final = 60_000
+"""The longest sleep until an expiry, because the wall clock may be corrected meanwhile."""
+
+
+class Surroundings(Protocol):
+    """The services that a node gives its hosts."""
+
+    clock: Clock
+    forwarder: Forwarder
+
+    async def open_store(self, queue: Queue, wake: Callable[[], None]) -> Store: ...
+
+    def delete_soon(self, queue: Queue) -> None: ...
+
+    def ended(self, host: Host, error: StreamlogError) -> None: ...
+
+
+class Host:
+    """One queue at its host."""
+
+    _backlog: Backlog
+
+    def __init__(self, queue: Queue, node: Surroundings) -> None:
+        self.queue, self._node, self._clock = queue, node, node.clock
+        self._options = queue_options(queue.arguments)
+        self.consumers = Consumers(single_active=self._options.single_active_consumer)
+        self.attachments: dict[Attachment, None] = {}
+        self.tasks = TaskOwner(log_failure)
+        self._inbox: deque[Callable[[], Awaitable[None]]] = deque()
+        self._is_open = self._is_running = self._is_woken = self._is_sealed = False
+        self.has_ended, self._was_consumed, self._publishes = False, False, 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_ms = self._waiting_since_ms = inf
+        self._used_ms = self._paused_until_ms = self._clock.monotonic_ms()
+        self._kept_until_ms = self._used_ms + RETURN_MS * queue.was_consumed
+        self._is_measured = False
+        self.wake()
+
+    @property
+    def backlog(self) -> Backlog | None:
+        """The queue's messages, once its store is open."""
+        return self._backlog if self._is_open else None
+
+    def receive(self, attachment: Attachment, request: pb.CarryRequest) -> None:
+        """Take a link's next request."""
+        match request.WhichOneof("action"):
+            case "publish":
+                self.tasks.start(self._call(self._publish, attachment, request), "publish")
+                return
+            case "attach":
+                self.attachments[attachment] = None
+                self._inbox.append(partial(self._attach, attachment, request))
+            case "update":
+                self._inbox.append(partial(self._update, attachment, request.update))
+            case None:
+                self._inbox.append(partial(self._detach, attachment))
+            case _:
+                self._inbox.append(partial(self._call, self._answer, attachment, request))
+        self.wake()
+
+    def wake(self) -> None:
+        """Have the host look for work."""
+        self._is_woken = True
+        if not (self._is_running or self.has_ended):
+            self._is_running = True
+            self.tasks.start(self._run(), "host of a queue")
+
+    def end(self, error: StreamlogError) -> None:
+        """End all links with this error. The node then stops `tasks`."""
+        if self.has_ended:
+            return
+        self.has_ended = True
+        for each in self.attachments:
+            each.send(pb.CarryResponse(link=each.link, error=to_proto(error)))
+        if self._timer is not None:
+            self._timer.cancel()
+        self._node.ended(self, error)
+
+    async def _run(self) -> None:
+        while self._is_woken and not self.has_ended:
+            self._is_woken = False
+            try:
+                await self._turn()
+            except StreamlogError as error:
+                if not self._is_open or self._backlog.store.has_ended:
+                    self.end(unavailable(error.message) if self._is_open else error)
+                    return
+                self._is_woken = True
+                await asyncio.sleep(RETRY_MS / 1_000)
+        self._is_running = False
+
+    async def _turn(self) -> None:
+        if not self._is_open:
+            store, node = await self._node.open_store(self.queue, self.wake), self._node
+            parts = node.forwarder, self._clock, self.tasks, self.wake
+            self._backlog, self._is_open = Backlog(self.queue, store, *parts), True
+            self._paused_until_ms = self._clock.monotonic_ms() + 1_000 * store.grace_s
+        self._check_store()
+        if not self._is_measured and self._clock.monotonic_ms() >= self._paused_until_ms:
+            await self._backlog.measure()
+            self._is_measured = True
+        for _ in range(len(self._inbox)):
+            await self._inbox[0]()  # After an error, the next turn repeats it.
+            self._inbox.popleft()
+        if not self._is_measured:
+            self._wake_at(self._paused_until_ms)
+        elif not self._is_sealed:
+            await self._deliver()
+            if (next_ms := await self._backlog.tidy()) < inf:
+                self._wake_at(self._clock.monotonic_ms() + next_ms - self._clock.wall_ms())
+            self._end_if_unused()
+
+    def _check_store(self) -> None:
+        if self._backlog.store.has_ended:
+            self.wake()
+            raise unavailable(f"queue {self.queue.name!r} is moving to another node")
+
+    def _wake_at(self, time_ms: float) -> None:
+        def ring() -> None:
+            self._timer_ms = inf
+            self.wake()
+
+        if time_ms < self._timer_ms:
+            if self._timer is not None:
+                self._timer.cancel()
+            left_ms = min(max(1, time_ms - self._clock.monotonic_ms()), TIMER_MS_MAX)
+            self._timer_ms = time_ms
+            self._timer = asyncio.get_running_loop().call_later(left_ms / 1_000, ring)
+
+    # Deliveries.
+
+    async def _deliver(self) -> None:
+        store, now_ms = self._backlog.store, self._clock.wall_ms()
+        while store.has_offers and (turn := self.consumers.next(store.ready)):
+            count = min(sum([each.credit for each in turn]), DELIVERY_MESSAGES)
+            as_of_ms = int(max(min(self._waiting_since_ms, now_ms), now_ms - STORING_MS))
+            if not (taken := await self._backlog.take(count, as_of_ms)):
+                self._wake_at(self._clock.monotonic_ms() + RETRY_MS)  # It may be paused.
+                break
+            self._check_store()
+            responses: dict[Attachment, pb.CarryResponse] = {}
+            for consumer, hand in deal(taken, turn).items():
+                to = consumer.attachment
+                response = responses.setdefault(to, pb.CarryResponse(link=to.link))
+                consumer.messages += len(hand)
+                consumer.size_bytes += _hand_over(to, response, consumer.id, hand)
+                self.consumers.review(consumer, was_served=True)
+            for to, response in responses.items():
+                to.send(response)
+            if store.has_offers:
+                await asyncio.sleep(0)
+        is_waiting = bool(self.consumers.next(1))
+        self._waiting_since_ms = min(self._waiting_since_ms, now_ms) if is_waiting else inf
+
+    # Links.
+
+    async def _attach(self, attachment: Attachment, request: pb.CarryRequest) -> None:
+        told, store = request.attach, self._backlog.store
+        attachment.held = dict.fromkeys(told.held)
+        for earlier in list(self.attachments):  # This host may not know yet that it has broken.
+            if earlier.member == attachment.member and earlier.link < attachment.link:
+                earlier.held = {r: None for r in earlier.held if r not in attachment.held}
+                await self._detach(earlier)
+        await store.claim(told.held[:])
+        refused = [each.id for each in told.consumers if not self.consumers.add(attachment, each)]
+        self._was_consumed |= bool(told.consumers)
+        self._reply(attachment, request, pb.CarryResponse(topics=store.topics, cancelled=refused))
+
+    async def _detach(self, attachment: Attachment) -> None:
+        for consumer in list(attachment.consumers.values()):
+            self.consumers.remove(consumer)
+            self._used_ms = self._clock.monotonic_ms()
+            self._kept_until_ms = self._used_ms + RETURN_MS
+        if attachment.held:
+            await self._backlog.settle(list(attachment.held), native.DISPOSITION_NACK)
+        attachment.held = {}
+        self.attachments.pop(attachment, None)
+
+    async def _update(self, attachment: Attachment, update: pb.Update) -> None:
+        if attachment not in self.attachments:
+            return
+        for consumer in filter(None, map(attachment.consumers.get, update.cancelled)):
+            self.consumers.remove(consumer)
+            self._used_ms = self._clock.monotonic_ms()
+        for credit in update.credits:
+            if (each := attachment.consumers.get(credit.consumer)) is not None:
+                each.messages_max, each.size_bytes_max = credit.messages, credit.size_bytes
+                self.consumers.review(each)
+        if not update.number:
+            return
+        for told, how in (
+            (update.acknowledged, native.DISPOSITION_ACK),
+            (update.requeued, native.DISPOSITION_NACK),
+            (update.unseen, native.DISPOSITION_RELEASE),
+            (update.rejected, native.DISPOSITION_REJECT),
+        ):
+            if receipts := told[:]:
+                await self._backlog.settle(receipts, how)
+                for receipt in receipts:
+                    attachment.held.pop(receipt, None)
+        attachment.settled = update.number
+        if not attachment.is_confirming:
+            self._confirm(attachment, pb.CarryRequest(), pb.CarryResponse())
+
+    def _confirm(
+        self, to: Attachment, request: pb.CarryRequest, response: pb.CarryResponse
+    ) -> None:
+        """Send a response once the settlements so far are committed."""
+
+        def committed() -> None:
+            if not self._backlog.store.has_ended:
+                to.is_confirming = False
+                self._reply(to, request, response)
+                if to.settled > response.settled and not request.call:
+                    self._confirm(to, request, pb.CarryResponse())
+
+        response.settled, to.is_confirming = to.settled, to.is_confirming or not request.call
+        self._backlog.store.when_committed(committed, at_once=bool(request.call))
+
+    # Calls.
+
+    async def _call(
+        self,
+        answer: Callable[[Attachment, pb.CarryRequest], Awaitable[pb.CarryResponse | None]],
+        attachment: Attachment,
+        request: pb.CarryRequest,
+    ) -> None:
+        if self.has_ended or attachment not in self.attachments:
+            return
+        try:
+            self._check_store()
+            response = await answer(attachment, request)
+        except StreamlogError as error:
+            response = pb.CarryResponse(error=to_proto(error))
+        if response is not None:
+            self._reply(attachment, request, response)
+
+    def _reply(self, to: Attachment, request: pb.CarryRequest, response: pb.CarryResponse) -> None:
+        response.link, response.call, response.is_sealed = to.link, request.call, self._is_sealed
+        response.consumers = len(self.consumers.all)
+        to.send(response)
+
+    def _check_usable(self, *, needs_counts: bool) -> None:
+        if self._is_sealed:
+            raise unavailable(f"queue {self.queue.name!r} is being deleted")
+        if needs_counts and not self._is_measured:
+            raise unavailable(f"queue {self.queue.name!r} waits for its consumers after a failover")
+
+    async def _publish(self, _: Attachment, request: pb.CarryRequest) -> pb.CarryResponse:
+        self._check_usable(needs_counts=self._backlog.is_limited)
+        self._publishes += 1
+        try:
+            return await self._backlog.publish(request.publish)
+        finally:
+            self._publishes -= 1
+            if self._backlog.store.has_offers:
+                self.wake()
+
+    async def _answer(self, to: Attachment, request: pb.CarryRequest) -> pb.CarryResponse | None:
+        backlog, store, response = self._backlog, self._backlog.store, pb.CarryResponse()
+        if request.query == pb.QUERY_FLUSH:
+            self._end_if_unused()
+            self._confirm(to, request, response)
+            return None
+        self._check_usable(needs_counts=True)
+        await store.catch_up()
+        await self._deliver()
+        await backlog.tidy()
+        if request.query == pb.QUERY_PURGE:
+            self._confirm(to, request, pb.CarryResponse(messages=backlog.purge()))
+            return None
+        if request.HasField("seal"):
+            self._seal(request.seal)
+        elif request.HasField("consume"):
+            if not self.consumers.add(to, request.consume):
+                raise self._refusal(Reason.RESOURCE_RESERVED, "in exclusive use")
+            self._was_consumed = True
+        elif request.query == pb.QUERY_GET:
+            _hand_over(to, response, 0, await backlog.take(1, self._clock.wall_ms()))
+            self._check_store()
+        self._used_ms, response.messages = self._clock.monotonic_ms(), store.ready
+        return response
+
+    # The end of the queue.
+
+    def _end_if_unused(self) -> None:
+        if self.consumers.all or self._is_sealed:
+            return
+        if not self.queue.queue_id:  # Only its links keep a queue without an entry here.
+            if not self.attachments or (self.queue.node and self._was_consumed):
+                self.end(self._refusal(Reason.UNKNOWN_QUEUE, "has ended"))
+            return
+        is_abandoned = self.queue.auto_delete and (self._was_consumed or self.queue.was_consumed)
+        unused_ms = 0 if is_abandoned else self._options.expires_ms or inf
+        end_ms = max(self._used_ms + unused_ms, self._kept_until_ms)
+        if end_ms <= self._clock.monotonic_ms():
+            self._seal(pb.Seal())
+        else:
+            self._wake_at(end_ms)
+
+    def _seal(self, seal: pb.Seal) -> None:
+        if seal.if_unused and self.consumers.all:
+            raise self._refusal(Reason.DECLARATION_CONFLICT, "in use")
+        if seal.if_empty and (self._backlog.store.ready or self._publishes):
+            raise self._refusal(Reason.DECLARATION_CONFLICT, "not empty")
+        self._is_sealed = True
+        self._node.delete_soon(self.queue)
+
+    def _refusal(self, reason: Reason, why: str) -> StreamlogError:
+        queue = self.queue
+        return StreamlogError(reason, f"queue {queue.name!r} in vhost {queue.vhost!r} {why}")
+
+
+def _hand_over(
+    to: Attachment, response: pb.CarryResponse, consumer: int, messages: Sequence[Taken]
+) -> int:
+    """Add messages to a response, and return their size."""
+    size_bytes = 0
+    for redelivered, group in groupby(messages, attrgetter("redelivered")):
+        receipts, records, *_ = zip(*group, strict=True)
+        to.held |= dict.fromkeys(receipts)
+        added = response.deliveries.add(
+            consumer=consumer, receipts=receipts, records=records, redelivered=redelivered
+        )
+        added.size_bytes = added.ByteSize()
+        size_bytes += added.size_bytes
+    return size_bytes

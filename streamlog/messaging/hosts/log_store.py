@@ -1,0 +1,133 @@
+"""Keeps the messages of a stored queue in a native queue, and trims that queue's own topic."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from itertools import repeat
+from typing import Final
+
+from streamlog.messaging.hosts.store import Store, Taken
+from streamlog.model.errors import StreamlogError
+from streamlog.model.partitioning import PartitionId
+from streamlog.queues.deliveries import Delivered
+from streamlog.queues.local_worker import GRACE_MS
+from streamlog.queues.queue import Queue
+from streamlog.queues.rows import numbered, priority_of
+from streamlog.queues.topic_access import TopicAccess
+from streamlog.queues.v1.queues_pb2 import Outbox
+from streamlog.v1.queue_service_pb2 import Disposition
+from streamlog.v1.record_pb2 import Record
+
+TRIM_S: Final = 5.0
+"""Settled messages are deleted from the topic after this time."""
+SCAN_RECORDS: Final = 32
+
+
+class LogStore(Store):
+    """Works on a running native queue. `own` is the partition that belongs to it, if it has one."""
+
+    def __init__(
+        self,
+        queue: Queue,
+        topic_access: TopicAccess,
+        own: PartitionId | None,
+        wake: Callable[[], None],
+    ) -> None:
+        self._queue, self._topic_access, self._own = queue, topic_access, own
+        self._worker, self.topics = queue.local_worker(wake), queue.topics
+        self._trimmed_to, self._is_trim_due = 0, False
+        self._grace: asyncio.TimerHandle | None = None
+        if self._worker.may_have_inherited:
+            loop, grace_s = asyncio.get_running_loop(), GRACE_MS / 1_000
+            self._grace = loop.call_later(grace_s, self._worker.end_grace)
+            # The pause keeps the order. A queue that native workers share has no order to keep.
+            self.grace_s = 1.05 * grace_s if own else 0
+        self._trim_soon()
+
+    @property
+    def ready(self) -> int:
+        return self._worker.ready
+
+    @property
+    def has_offers(self) -> bool:
+        return self._worker.has_offers
+
+    @property
+    def has_ended(self) -> bool:
+        is_deleted = self._own is not None and not self._topic_access.view.topic_by_id(self._own[0])
+        return self._worker.commits.has_ended or is_deleted or self._queue.topics != self.topics
+
+    async def append(self, records: Sequence[Record], producer_id: int, epoch: int) -> None:
+        assert self._own is not None  # No message is routed to any other queue.
+        to = Outbox(topic_id=self._own[0], producer_id=producer_id, epoch=epoch)
+        self._worker.appended(self._own, await self._topic_access.append(to, records))
+
+    async def take(self, count: int) -> list[Taken]:
+        return [each for run in await self._worker.lease(count) for each in _one_by_one(run)]
+
+    async def peek(self, count: int) -> list[tuple[Record, int]]:
+        return [each for _, each in numbered(await self._worker.peek(count))]
+
+    async def taken(self, receipt: bytes) -> Taken | None:
+        found = await self._worker.leased(receipt)
+        return found and next(iter(_one_by_one(found)))
+
+    def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
+        self._worker.settle(receipts, how)
+        self._trim_soon()
+
+    def purge(self) -> None:
+        self._worker.purge()
+        self._trim_soon()
+
+    async def ready_bytes(self) -> int:
+        total = 0
+        for row, cursor in self._worker.waiting_rows():
+            for first in range(0, row.length, SCAN_RECORDS):
+                part = row.part(first, min(SCAN_RECORDS, row.length - first))
+                for index, (record, _) in numbered((await self._topic_access.records([part]))[0]):
+                    if not cursor or part.offset + index >= cursor[priority_of(record)]:
+                        total += len(record.value)
+                await asyncio.sleep(0)
+        return total
+
+    def close(self) -> None:
+        if self._grace is not None:
+            self._grace.cancel()
+        self._worker.close()
+
+    def when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
+        commits = self._worker.commits
+        commits.call_at(commits.next_revision, call)
+        commits.soon(at_once=at_once)
+
+    async def claim(self, receipts: Sequence[bytes]) -> None:
+        await self._worker.claim(receipts)
+
+    async def catch_up(self) -> None:
+        if self._own is not None:
+            self._worker.appended(self._own, await self._topic_access.end(self._own))
+        await self._queue.catch_up()
+
+    def _trim_soon(self) -> None:
+        if self._own is not None and not self._is_trim_due:
+            self._is_trim_due = True
+            self._queue.workers.start_task(self._trim(self._own), "trim a stored queue")
+
+    async def _trim(self, partition: PartitionId) -> None:
+        """Delete the records below the oldest message that is not settled."""
+        await asyncio.sleep(TRIM_S)
+        while (before := self._worker.first_unfinished(partition)) > self._trimmed_to:
+            with suppress(StreamlogError):
+                await self._worker.commits.wait()  # The next coordinator must not miss them.
+                await self._topic_access.trim(partition, before)
+                self._trimmed_to = before
+            await asyncio.sleep(TRIM_S)
+        self._is_trim_due = False
+
+
+def _one_by_one(run: Delivered) -> Iterable[Taken]:
+    history = repeat(run.deliveries), repeat(run.redelivered)
+    return map(Taken, run.receipts, run.records, run.timestamps_ms, *history)

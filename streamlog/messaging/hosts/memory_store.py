@@ -1,0 +1,124 @@
+"""Keeps the messages of a transient queue in its host's memory."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from itertools import islice
+from typing import Final, NamedTuple
+
+from sortedcontainers import SortedList
+
+from streamlog.messaging.hosts.store import Store, Taken
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.shares import Shares
+from streamlog.queues.core.dispatcher import RECEIVE_BYTES
+from streamlog.v1 import queue_service_pb2 as pb
+from streamlog.v1.record_pb2 import Record
+
+QUEUE_BYTES_MAX: Final = 64 << 20
+NODE_BYTES_MAX: Final = 256 << 20
+OVERHEAD_BYTES: Final = 300
+PRODUCERS_MAX: Final = 1_000
+_RECEIPT: Final = struct.Struct(">QQ")
+
+
+class _Message(NamedTuple):
+    """A message. The first two fields are its place in the order."""
+
+    negated_priority: int
+    id: int
+    data: bytes
+    deliveries: int = 0
+    takes: int = 0
+
+
+class MemoryStore(Store):
+    """The messages count against their owner's share of the node's memory for transient queues."""
+
+    def __init__(self, max_priority: int, memory: Shares, owner: str) -> None:
+        self._max_priority, self._memory, self._owner = max_priority, memory, owner
+        self._ready: SortedList[_Message] = SortedList()
+        self._taken: dict[bytes, _Message] = {}
+        self._epochs: dict[int, int] = {}
+        self._last_id = self._size_bytes = 0
+
+    @property
+    def ready(self) -> int:
+        return len(self._ready)
+
+    async def append(self, records: Sequence[Record], producer_id: int, epoch: int) -> None:
+        if epoch <= self._epochs.get(producer_id, 0):
+            return
+        encoded = [each.SerializeToString() for each in records]
+        size = sum(map(len, encoded)) + OVERHEAD_BYTES * len(encoded)
+        if self._size_bytes + size > QUEUE_BYTES_MAX or not self._memory.fits(self._owner, size):
+            raise StreamlogError(
+                Reason.QUEUE_FULL,
+                f"a transient queue holds at most {QUEUE_BYTES_MAX >> 20} MiB, and those of one node"
+                f" hold {NODE_BYTES_MAX >> 20} MiB together",
+            )
+        self._count(size)
+        self._epochs.pop(producer_id, None)
+        self._epochs[producer_id] = epoch
+        if len(self._epochs) > PRODUCERS_MAX:
+            del self._epochs[next(iter(self._epochs))]
+        for record, data in zip(records, encoded, strict=True):
+            priority = self._max_priority and Envelope.of(record).properties.get("priority", 0)
+            self._last_id += 1
+            self._ready.add(_Message(-min(priority, self._max_priority), self._last_id, data))
+
+    async def take(self, count: int) -> list[Taken]:
+        taken = []
+        for each in self._next(count):
+            del self._ready[0]
+            receipt = _RECEIPT.pack(each.id, each.takes)
+            self._taken[receipt] = each
+            taken.append(_as_taken(receipt, each))
+        return taken
+
+    async def peek(self, count: int) -> list[tuple[Record, int]]:
+        return [_as_taken(b"", each)[1:3] for each in self._next(count)]
+
+    def _next(self, count: int) -> list[_Message]:
+        found, room = [], RECEIVE_BYTES
+        for each in islice(self._ready, count):
+            found.append(each)
+            if (room := room - len(each.data)) <= 0:
+                break
+        return found
+
+    async def taken(self, receipt: bytes) -> Taken | None:
+        return _as_taken(receipt, self._taken[receipt]) if receipt in self._taken else None
+
+    def settle(self, receipts: Sequence[bytes], how: pb.Disposition) -> None:
+        settled = [self._taken.pop(each) for each in receipts if each in self._taken]
+        if how in (pb.DISPOSITION_ACK, pb.DISPOSITION_REJECT):
+            self._count(-sum([len(each.data) + OVERHEAD_BYTES for each in settled]))
+            return
+        for each in settled:
+            deliveries = each.deliveries + (how == pb.DISPOSITION_NACK)
+            self._ready.add(each._replace(deliveries=deliveries, takes=each.takes + 1))
+
+    def purge(self) -> None:
+        self._count(-sum([len(each.data) + OVERHEAD_BYTES for each in self._ready]))
+        self._ready.clear()
+
+    async def ready_bytes(self) -> int:
+        return sum(len(Record.FromString(each.data).value) for each in self._ready)
+
+    def close(self) -> None:
+        self._count(-self._size_bytes)
+        self._ready.clear()
+        self._taken.clear()
+
+    def _count(self, size_bytes: int) -> None:
+        self._size_bytes += size_bytes
+        self._memory.take(self._owner, size_bytes)
+
+
+def _as_taken(receipt: bytes, message: _Message) -> Taken:
+    record = Record.FromString(message.data)
+    stored_at_ms = record.timestamp_delta_ms
+    return Taken(receipt, record, stored_at_ms, message.deliveries + 1, message.takes > 0)

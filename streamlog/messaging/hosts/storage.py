@@ -1,0 +1,168 @@
+"""Creates and deletes the topic and the native queue behind a stored queue, at its coordinator.
+
+The catalog is the truth. Whoever hosts a queue creates what is missing, so no step needs to be
+atomic. All methods may be repeated, and raise StreamlogError.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from replication.errors import ReplicationError
+from streamlog.cluster.cluster import Cluster
+from streamlog.cluster.metadata.records import Assignment
+from streamlog.coordinators.internal_topic import partition_of
+from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.hosts.log_store import LogStore
+from streamlog.messaging.v1 import catalog_pb2
+from streamlog.messaging.waiting import is_temporary
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.arguments import queue_options
+from streamlog.model.messaging.entries import Leftover, Queue, key_of
+from streamlog.model.messaging.names import NATIVE_PREFIX
+from streamlog.model.partitioning import PartitionId
+from streamlog.model.settings.queue import PRIORITIES
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.queues.coordinator import QueueCoordinator, unknown_queue
+from streamlog.queues.queue import Queue as NativeQueue
+from streamlog.queues.queues import Queues
+from streamlog.queues.v1.owner_pb2 import Owner
+from streamlog.serving.error_mapping import to_streamlog_error
+from streamlog.v1 import queue_service_pb2 as pb
+
+SEGMENT_BYTES: Final = 15 << 20
+UNSETTLED_MAX: Final = 50_000
+_TOPIC_SETTINGS: Final = {
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "segment.bytes": str(SEGMENT_BYTES),
+}
+_QUEUE_SETTINGS: Final = {
+    "max.deliveries": "-1",
+    "breaker.percent": "-1",
+    "backoff.ms": "0",
+    "max.open": str(UNSETTLED_MAX),
+}
+NEW_TOPIC_MS: Final = 5_000
+
+
+def native_name(queue: Queue) -> str:
+    """Return the name of the native queue that has a queue's messages."""
+    return queue.stored_name if queue.queue_id else queue.name.removeprefix(NATIVE_PREFIX)
+
+
+class Storage:
+    """Finds, creates and deletes native queues and their topics for one node."""
+
+    def __init__(self, cluster: Cluster, queues: Queues, mirror: Mirror) -> None:
+        self._cluster, self._view, self._mirror = cluster, cluster.view, mirror
+        self._coordinators, self._topic_access = queues.coordinators, queues.topic_access
+
+    async def partition_of(self, name: str) -> PartitionId:
+        """Return the partition of `__queues` whose leader coordinates a native queue."""
+        topic = await self._coordinators.topic.ensured()
+        return topic.topic_id, partition_of(name, len(topic.partitions))
+
+    def coordinator(self, partition: PartitionId) -> QueueCoordinator | None:
+        """Return this node's coordinator of that partition, if it leads."""
+        placed = self._view.partition(*partition)
+        found = placed and self._coordinators.coordinator(placed.group_id)
+        return found if found and found.leads else None
+
+    def check_unused(self, queue: Queue) -> None:
+        """Refuse a new queue whose topic somebody else has created, because it would consume that."""
+        topic = self._view.topic(queue.stored_name)
+        if topic and (len(topic.partitions) > 1 or topic.config.segment_bytes != SEGMENT_BYTES):
+            why = f"queue {queue.name!r} needs the topic {topic.name}, which has another purpose"
+            raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
+
+    async def open(self, queue: Queue, wake: Callable[[], None]) -> LogStore:
+        """Return the store of a stored queue, or of a native one, which has no id."""
+        name = native_name(queue)
+        native = await self._native(name)
+        if not queue.queue_id:
+            if native is None:
+                raise unknown_queue(name)
+            return LogStore(native, self._topic_access, None, wake)
+        topic_name = queue.source_topic or name
+        if not queue.source_topic and (native is None or self._view.topic(name) is None):
+            await self._create_topic(name, queue.owner)
+        if native is None:
+            native = await self._native(name, queue)
+        if native is None or (topic := self._view.topic(topic_name)) is None:
+            raise unavailable(f"the topic {topic_name} or its queue does not exist")
+        if native.topics != [topic_name]:
+            why = f"the native queue {name} must read the topic {topic_name} and no other"
+            raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
+        own = None if queue.source_topic else (topic.topic_id, 0)
+        return LogStore(native, self._topic_access, own, wake)
+
+    async def _native(self, name: str, new: Queue | None = None) -> NativeQueue | None:
+        """Return a running native queue, after creating it if `new` is given."""
+        if (coordinator := self.coordinator(await self.partition_of(name))) is None:
+            raise unavailable(f"the coordinator of queue {name} is changing")
+        try:
+            if new is not None:
+                await coordinator.create(*_creation(new))
+                await asyncio.sleep(0)  # The queue's task starts.
+            return await coordinator.queue(name)
+        except (StreamlogError, ReplicationError) as failure:
+            if (error := to_streamlog_error(failure)).reason is not Reason.UNKNOWN_QUEUE:
+                raise error from None
+        return None
+
+    async def _create_topic(self, name: str, user: str) -> None:
+        """Prefer the nodes of the queue's coordinator, which saves each message two network hops."""
+        beside = self._view.partition(*await self.partition_of(name))
+        nodes = beside.node_ids if beside else ()
+        fits = len(nodes) == self._cluster.operations.default_replication_factor
+        for assigned in ([Assignment(name, 0, nodes)] * fits, []):
+            try:
+                await self._cluster.create_topic(
+                    name, partition_count=1, overrides=_TOPIC_SETTINGS, assigned=assigned, user=user
+                )
+                break
+            except StreamlogError as error:
+                if error.reason is Reason.TOPIC_EXISTS:
+                    break
+                if is_temporary(error) or not assigned:
+                    raise
+        with suppress(StreamlogError):
+            await self._cluster.wait_for_topic(name, NEW_TOPIC_MS)
+
+    async def delete(self, leftover: Leftover) -> None:
+        """Delete what a queue has left, and then its entry, which frees the queue's name."""
+        name, mirror = leftover.stored_name, self._mirror
+        native, topic = await self._native(name), self._view.topic(name)
+        # If the entry still exists after this, neither belongs to a later queue of the same name.
+        await mirror.execute(catalog_pb2.ACTION_UNSPECIFIED)
+        if mirror.topology.entries.get(key_of(leftover)) != leftover:
+            return
+        if native is not None:
+            await native.delete(pb.DeleteQueueRequest())
+        if leftover.has_topic and topic is not None:
+            await self._cluster.delete_topic(name, topic_id=topic.topic_id)
+        elif leftover.has_topic:  # This fails if this node merely has not heard of the topic yet.
+            try:
+                await self._cluster.create_topic(name, partition_count=1, validate_only=True)
+            except StreamlogError as error:
+                if is_temporary(error) or error.reason is Reason.TOPIC_EXISTS:
+                    raise
+        await mirror.execute(catalog_pb2.ACTION_DELETE, leftover)
+
+
+def _creation(queue: Queue) -> tuple[pb.CreateQueueRequest, Owner]:
+    """Describe the native queue. It needs its owner's permissions only to read another's topic."""
+    levels = min(queue_options(queue.arguments).max_priority + 1, PRIORITIES)
+    definition = pb.QueueDefinition(
+        bindings=[pb.Binding(topic=queue.source_topic or queue.stored_name)],
+        settings={**_QUEUE_SETTINGS, "priority.levels": str(levels)},
+    )
+    request = pb.CreateQueueRequest(
+        queue=queue.stored_name, definition=definition, from_end=bool(queue.source_topic)
+    )
+    owner = Owner(user=queue.owner, given_roles=queue.owner_roles)
+    return request, owner if queue.source_topic else Owner()

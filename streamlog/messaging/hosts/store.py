@@ -1,0 +1,93 @@
+"""Defines what a host needs from the place that keeps its queue's messages."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from streamlog.v1.queue_service_pb2 import Disposition
+from streamlog.v1.record_pb2 import Record
+
+
+class Taken(NamedTuple):
+    """A message that waits for its settlement."""
+
+    receipt: bytes
+    record: Record
+    stored_at_ms: int
+    deliveries: int
+    """How often it has been delivered, including this time."""
+    redelivered: bool
+
+
+class Store(ABC):
+    """Keeps messages in order of priority and arrival. Its coroutines raise StreamlogError.
+
+    The methods with a body here are those that have nothing to do in a store without a log.
+    """
+
+    topics: Sequence[str] = ()
+    """The topics that a consumer of a native queue must be allowed to read."""
+    grace_s = 0.0
+    """How long to wait for the consumers of the former host, before delivering to anybody."""
+
+    @property
+    @abstractmethod
+    def ready(self) -> int:
+        """The number of messages that are not taken."""
+
+    @property
+    def has_offers(self) -> bool:
+        """Whether some of the ready messages can be taken now. The store wakes its host for the rest."""
+        return self.ready > 0
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the queue has moved to another node."""
+        return False
+
+    @abstractmethod
+    async def append(self, records: Sequence[Record], producer_id: int, epoch: int) -> None:
+        """Store records, unless this producer has already stored a batch of this or a later epoch.
+
+        Each record's `timestamp_delta_ms` is its time of arrival.
+        """
+
+    @abstractmethod
+    async def take(self, count: int) -> list[Taken]:
+        """Take up to `count` messages, and about a mebibyte at most."""
+
+    @abstractmethod
+    async def peek(self, count: int) -> list[tuple[Record, int]]:
+        """Return up to `count` of the next records, each with its time of arrival."""
+
+    @abstractmethod
+    async def taken(self, receipt: bytes) -> Taken | None:
+        """Return a taken message again, unless the receipt is no longer valid."""
+
+    @abstractmethod
+    def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
+        """Settle taken messages. Those that return keep their place in the order."""
+
+    @abstractmethod
+    def purge(self) -> None:
+        """Drop the ready messages."""
+
+    @abstractmethod
+    async def ready_bytes(self) -> int:
+        """Add up the sizes of the ready messages' bodies."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Release everything, because the host has ended."""
+
+    def when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
+        """Call a function when the settlements so far are safe, or when the store has ended."""
+        call()
+
+    async def claim(self, receipts: Sequence[bytes]) -> None:  # noqa: B027
+        """Keep messages that were taken at the former host."""
+
+    async def catch_up(self) -> None:  # noqa: B027
+        """Offer the messages that were stored before this call."""

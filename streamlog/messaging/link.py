@@ -1,0 +1,286 @@
+"""Connects one node's publishers and consumers of a queue to that queue's host.
+
+The link outlives the host. After a failover it attaches to the new host with its consumers and
+their messages, and repeats what was not confirmed, so that clients notice only a pause.
+
+Invariant: a settlement is kept until the host has confirmed its commit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from typing import Any, Final, Literal, NamedTuple, Protocol
+
+from replication.tasks import TaskOwner
+from streamlog.messaging.outlets import Epochs, Outlet, Refusals
+from streamlog.messaging.v1 import links_pb2 as pb
+from streamlog.messaging.waiting import OPERATION_S, Changes, is_temporary, retrying
+from streamlog.messaging.wires import Wire
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.arguments import queue_options
+from streamlog.model.messaging.entries import Queue
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.serving.error_mapping import from_proto
+
+CALLS_MAX: Final = 10_000
+Outcome = Literal["acknowledged", "requeued", "rejected", "unseen"]
+"""These are the fields of `Update` that settle messages."""
+
+
+class Subscriber(Protocol):
+    """A consumer, as its link sees it."""
+
+    told: pb.Consumer
+
+    def receive(self, delivery: pb.Delivery) -> None: ...
+
+    def credit(self, *, is_new_link: bool = False) -> pb.Credit: ...
+
+    def lost(self) -> None: ...
+
+
+class Surroundings(NamedTuple):
+    """The services that a node gives its links."""
+
+    tasks: TaskOwner
+    epochs: Epochs
+    ids: Iterator[int]
+    connect: Callable[[Queue], Awaitable[tuple[Wire, int]]]
+    """Returns the wire to a queue's host, and this node's id as a member of the catalog."""
+
+
+class Link(Outlet):
+    """One node's link to one queue."""
+
+    def __init__(self, queue: Queue, node: Surroundings) -> None:
+        super().__init__(node.tasks)
+        self.queue, self.options, self._node = queue, queue_options(queue.arguments), node
+        self.topics: Sequence[str] = ()
+        self.subscribers: dict[int, Subscriber] = {}
+        self.failure: StreamlogError | None = None
+        """Why the link has ended for good."""
+        self._loop, self._changes = asyncio.get_running_loop(), Changes()
+        self._wire: Wire | None = None
+        self._id = self._callers = 0
+        self._is_attached = self._is_attaching = False
+        self._why_detached = f"the node of queue {queue.name!r} does not answer"
+        self._calls: dict[int, asyncio.Future[pb.CarryResponse]] = {}
+        self._held: dict[bytes, None] = {}
+        self._update: pb.Update | None = None
+        self._credited: dict[int, None] = {}
+        self._unconfirmed: deque[pb.Update] = deque()
+
+    @property
+    def is_idle(self) -> bool:
+        is_used = self.subscribers or self._held or self._callers or self.has_unconfirmed
+        return not (self._is_sending or is_used)
+
+    @property
+    def has_unconfirmed(self) -> bool:
+        """Whether some settlements or cancellations may not have taken effect yet."""
+        return bool(self._unconfirmed) or self._update is not None
+
+    def end(self, error: StreamlogError) -> None:
+        """End the link for good, and cancel its consumers."""
+        self.failure = error
+        self._detach(error)
+        self._held.clear()
+        self._unconfirmed.clear()
+        self._update = None
+        for each in list(self.subscribers.values()):
+            each.lost()
+        self._changes.notify()
+
+    # Calls.
+
+    async def call(self, timeout_s: float = OPERATION_S, **action: Any) -> pb.CarryResponse:
+        """Make a request that follows all earlier settlements. Raises StreamlogError."""
+        self._callers += 1
+        try:
+            return await retrying(partial(self._attempt, pb.CarryRequest(**action)), timeout_s)
+        finally:
+            self._callers -= 1
+
+    async def subscribe(self, subscriber: Subscriber) -> None:
+        """Add a consumer without credit. Call `unsubscribe` even if this fails."""
+        while (await self.call(consume=subscriber.told)).link != self._id:
+            pass  # The link broke just after the answer.
+        self.subscribers[subscriber.told.id] = subscriber
+
+    async def _store(self, records: list[bytes]) -> Refusals:
+        request = pb.CarryRequest(publish={"records": records})
+        batch = request.publish
+
+        async def attempt() -> pb.CarryResponse:
+            # A queue that refuses messages may take another part of a repeated batch. It must
+            # store that part, even if some of its messages are then doubled.
+            if not batch.epoch or self.options.overflow != "drop-head":
+                batch.producer_id, batch.epoch = await self._node.epochs.next()
+            return await self._attempt(request)
+
+        try:
+            response = await retrying(attempt, None)
+        except StreamlogError as error:
+            if error.reason is Reason.UNKNOWN_QUEUE:
+                return {}  # The messages have gone with their queue.
+            raise
+        refused = range(response.messages, len(records))
+        return dict.fromkeys(refused, from_proto(response.refusal)) if refused else {}
+
+    async def _attempt(self, request: pb.CarryRequest) -> pb.CarryResponse:
+        if not self._is_attached:
+            self._attach_soon()
+            await self._changes.until(lambda: self._is_attached or self.failure, 1)
+            if not self._is_attached:
+                raise self.failure or unavailable(self._why_detached)
+        self._send_update()
+        return await self._ask(request)
+
+    async def _ask(self, request: pb.CarryRequest) -> pb.CarryResponse:
+        if len(self._calls) >= CALLS_MAX:
+            raise unavailable(f"{CALLS_MAX:,} requests wait for queue {self.queue.name!r}")
+        assert self._wire is not None
+        if request.call:  # A host on this node may still have the earlier attempt.
+            request = pb.CarryRequest.FromString(request.SerializeToString())
+        request.link, request.call = self._id, next(self._node.ids)
+        answer = self._calls[request.call] = self._loop.create_future()
+        self._wire.send(request)
+        try:
+            response: pb.CarryResponse = await answer
+        except asyncio.CancelledError:
+            if not answer.cancelled():
+                self._hand_out(answer.result())
+            raise
+        if response.HasField("error"):
+            raise from_proto(response.error)
+        if not response.link:
+            raise self.failure or unavailable(self._why_detached)
+        return response
+
+    # Updates, which are gathered until the end of the event loop's turn.
+
+    def settle(self, receipts: Sequence[bytes], outcome: Outcome) -> None:
+        """Settle delivered messages."""
+        if self.failure is None:
+            update = self._next_update()
+            update.number = update.number or next(self._node.ids)
+            getattr(update, outcome).extend(receipts)
+            for each in receipts:
+                self._held.pop(each, None)
+
+    def renew_credit(self, subscriber: Subscriber) -> None:
+        """Have the host told how much a consumer accepts."""
+        if self.failure is None:
+            self._credited[subscriber.told.id] = None
+            self._next_update()
+
+    def unsubscribe(self, subscriber: Subscriber) -> None:
+        """Remove a consumer. Messages that are on their way to it return to the queue."""
+        self.subscribers.pop(subscriber.told.id, None)
+        if self.failure is None:
+            self._next_update().cancelled.append(subscriber.told.id)
+
+    def _next_update(self) -> pb.Update:
+        if self._update is None:
+            self._update = pb.Update()
+            self._loop.call_soon(self._send_update)
+        return self._update
+
+    def _send_update(self) -> None:
+        update, self._update = self._update, None
+        if update is None:
+            return
+        if update.number:
+            self._unconfirmed.append(update)
+        credited, self._credited = self._credited, {}
+        if self._wire is not None:
+            request = pb.CarryRequest(link=self._id, update=update)
+            subscribers = filter(None, map(self.subscribers.get, credited))
+            request.update.credits.extend([each.credit() for each in subscribers])
+            self._wire.send(request)
+
+    # The connection to the host.
+
+    def _attach_soon(self) -> None:
+        if not (self._is_attaching or self.failure):
+            self._is_attaching = True
+            self._tasks.start(self._stay_attached(), "attach to a queue's host")
+
+    async def _stay_attached(self) -> None:
+        try:
+            while not self._is_attached:
+                await retrying(self._attach, None)
+        except StreamlogError as error:
+            self.end(error)
+        self._is_attaching = False
+
+    async def _attach(self) -> None:
+        try:
+            wire, member = await self._node.connect(self.queue)
+        except StreamlogError as error:
+            self._why_detached = error.message
+            raise self.failure or error from None
+        if self.failure:
+            raise self.failure
+        self._send_update()
+        told = pb.Attach(
+            vhost=self.queue.vhost,
+            queue=self.queue.name,
+            queue_id=self.queue.queue_id,
+            member=member,
+            consumers=[each.told for each in self.subscribers.values()],
+            held=list(self._held),
+        )
+        for each in self._unconfirmed:
+            told.held.extend([*each.acknowledged, *each.requeued, *each.rejected, *each.unseen])
+        self._wire, self._id = wire, next(self._node.ids)
+        wire.links[self._id] = self._receive
+        wire.send(pb.CarryRequest(link=self._id, call=self._id, attach=told))
+        grants = [each.credit(is_new_link=True) for each in self.subscribers.values()]
+        for each in (*self._unconfirmed, pb.Update(credits=grants)):
+            wire.send(pb.CarryRequest(link=self._id, update=each))
+        await self._changes.until(lambda: self._is_attached or self._wire is None)
+        if not self._is_attached:
+            raise self.failure or unavailable(self._why_detached)
+
+    def _detach(self, error: StreamlogError) -> None:
+        if self._wire is not None:
+            del self._wire.links[self._id]
+            self._wire.send(pb.CarryRequest(link=self._id))
+        self._wire, self._id, self._is_attached, self._why_detached = None, 0, False, error.message
+        calls, self._calls = self._calls, {}
+        for answer in calls.values():
+            if not answer.done():
+                answer.set_result(pb.CarryResponse())
+        self._changes.notify()
+
+    def _receive(self, response: pb.CarryResponse) -> None:
+        while self._unconfirmed and self._unconfirmed[0].number <= response.settled:
+            self._unconfirmed.popleft()
+        for delivery in response.deliveries:
+            self._held |= dict.fromkeys(delivery.receipts)
+        if response.call == self._id:
+            self._is_attached, self.topics = True, response.topics[:]
+            for each in filter(None, map(self.subscribers.get, response.cancelled)):
+                each.lost()
+            self._changes.notify()
+        elif (answer := self._calls.pop(response.call, None)) and not answer.done():
+            answer.set_result(response)
+        elif response.call or not response.HasField("error"):
+            self._hand_out(response)
+        elif is_temporary(error := from_proto(response.error)):
+            self._detach(error)
+            if not self.is_idle:
+                self._attach_soon()
+        else:
+            self.end(error)
+
+    def _hand_out(self, response: pb.CarryResponse) -> None:
+        for delivery in response.deliveries:
+            if subscriber := self.subscribers.get(delivery.consumer):
+                subscriber.receive(delivery)
+            else:
+                self.settle(delivery.receipts[:], "unseen")

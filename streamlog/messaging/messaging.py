@@ -1,0 +1,85 @@
+"""Runs the messaging core on a node, and keeps that node's sessions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from replication.intervals import run_rounds
+from replication.ports import Call
+from streamlog.messaging.core import Core
+from streamlog.messaging.session import Session
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import Entry, Member, Queue, VirtualHost, key_of
+from streamlog.partitions.leader_calls import unavailable
+
+TIDY_MS: Final = 5_000
+STOP_S: Final = 2.0
+"""How long a stopping node waits for the messages that it has accepted to be stored."""
+
+
+class Messaging:
+    """The messaging core of one node. It does nothing until the cluster has a catalog."""
+
+    def __init__(self, core: Core) -> None:
+        self.core, self.sessions = core, dict[int, Session]()
+        core.mirror.watchers.append(self._follow)
+
+    async def start(self) -> None:
+        """Take part as soon as the catalog exists. The node must know its metadata."""
+        await self.core.replicas.start()
+        self.core.tasks.start(self._take_part(), "follow the messaging catalog")
+
+    async def stop(self) -> None:
+        """End the sessions and the hosts, and leave the catalog."""
+        for session in list(self.sessions.values()):
+            session.end(unavailable("the node is stopping"))
+        await self.core.destinations.changes.until(
+            lambda: not self.core.destinations.unstored.used, STOP_S
+        )
+        await self.core.tasks.stop()
+        await self.core.mirror.leave()
+        await self.core.hosts.stop()
+        await self.core.replicas.stop()
+
+    async def open(
+        self,
+        call: Call,
+        vhost: str,
+        details: Mapping[str, str],
+        on_end: Callable[[StreamlogError], None],
+    ) -> Session:
+        """Implement `streamlog.messaging.session.Sessions`."""
+        session = Session(self.core, self.sessions, call, vhost, details, on_end)
+        (await self.core.current()).require_vhost(vhost)
+        self.sessions[session.id] = session
+        return session
+
+    async def _take_part(self) -> None:
+        while (topic := self.core.replicas.topic.known) is None:
+            await self.core.view.changed()
+        self.core.mirror.caller.member = self.core.random.getrandbits(63) + 1
+        self.core.tasks.start(self.core.hosts.run(), "hosts of queues")
+        self.core.tasks.start(run_rounds(self._tidy, lambda: TIDY_MS), "idle links and timeouts")
+        await self.core.mirror.follow(topic.topic_id)
+
+    async def _tidy(self) -> None:
+        now_ms = self.core.clock.monotonic_ms()
+        for channel in [each for session in self.sessions.values() for each in session.channels]:
+            channel.check_timeouts(now_ms)
+        self.core.destinations.discard_idle()
+
+    def _follow(self, old: Entry | None, new: Entry | None) -> None:
+        """End the sessions that have lost their ground, and the queues that have lost their session."""
+        member = self.core.mirror.caller.member
+        if isinstance(old, VirtualHost) and new is None:
+            deleted = StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {old.name!r} was deleted")
+            for session in [each for each in self.sessions.values() if each.vhost == old.name]:
+                session.end(deleted)
+        elif isinstance(old, Queue) and (owner := self.sessions.get(old.session)):
+            if key_of(Member(member)) not in self.core.mirror.topology.entries:
+                owner.end(unavailable("this node was cut off, and has lost its exclusive queues"))
+        elif isinstance(new, Queue) and new.member == member:
+            self.core.hosts.start(new)
+            if new.session and new.session not in self.sessions:
+                self.core.hosts.delete_soon(new)

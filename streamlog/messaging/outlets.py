@@ -1,0 +1,188 @@
+"""Stores routed messages in one destination, in batches that all publishers of a node share.
+
+An outlet has one batch under way, and repeats it until it gets a definite answer. Each batch has a
+new epoch of the node's producer id, by which the destination recognizes a repetition. So a failover
+neither loses, doubles nor reorders messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final
+
+from replication.ports import Clock, Random
+from replication.tasks import TaskOwner
+from streamlog.cluster.cluster import Cluster
+from streamlog.messaging.catalog.router import delay_ms
+from streamlog.messaging.waiting import is_temporary, retrying
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.partitioning import default_partitioner
+from streamlog.partitions.append import Appender
+from streamlog.partitions.keys import missing_key
+from streamlog.queues.queues import Queues
+from streamlog.queues.topics import require_topics
+from streamlog.queues.v1.queues_pb2 import Outbox
+from streamlog.storage.validation import SEQUENCE_MAX
+from streamlog.v1.record_pb2 import Record
+from streamlog.v1.schedule_service_pb2 import DueTime, ScheduleRequest
+
+BATCH_RECORDS: Final = 1_000
+BATCH_BYTES: Final = 512 << 10
+"""A batch takes no further parcels once it has reached either size. Parcels are limited likewise."""
+
+Refusals = Mapping[int, StreamlogError]
+"""The reason for each record that was not stored, by its index."""
+
+
+class Epochs:
+    """Issues the producer id and the rising epochs of one node's batches."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster, self._renewal = cluster, asyncio.Lock()
+        self._producer_id, self._epoch = 0, SEQUENCE_MAX
+
+    async def next(self) -> tuple[int, int]:
+        """Return a producer id and an epoch that no batch has had."""
+        if self._epoch >= SEQUENCE_MAX:
+            async with self._renewal:
+                if self._epoch >= SEQUENCE_MAX:
+                    self._producer_id = await retrying(self._cluster.allocate_producer_id, None)
+                    self._epoch = 0
+        self._epoch += 1
+        return self._producer_id, self._epoch
+
+
+class Outlet(ABC):
+    """The way from one node to one destination."""
+
+    def __init__(self, tasks: TaskOwner) -> None:
+        self._tasks, self._is_sending = tasks, False
+        self._parcels: deque[tuple[Sequence[bytes], Callable[[Refusals], None]]] = deque()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the outlet may be discarded."""
+        return not self._is_sending
+
+    def put(self, records: Sequence[bytes], done: Callable[[Refusals], None]) -> None:
+        """Store a parcel of serialized records after all earlier ones, and then call `done`."""
+        self._parcels.append((records, done))
+        if not self._is_sending:
+            self._is_sending = True
+            self._tasks.start(self._send(), "store messages")
+
+    @abstractmethod
+    async def _store(self, records: list[bytes]) -> Refusals:
+        """Store a batch, or raise the StreamlogError that applies to all its records."""
+
+    async def _send(self) -> None:
+        while self._parcels:
+            batch, waiting, size_bytes = list[bytes](), [], 0
+            while self._parcels and len(batch) < BATCH_RECORDS and size_bytes < BATCH_BYTES:
+                records, done = self._parcels.popleft()
+                waiting.append((range(len(batch), len(batch) + len(records)), done))
+                batch += records
+                size_bytes += sum(map(len, records))
+            try:
+                refusals = await self._store(batch)
+            except StreamlogError as error:
+                refusals = dict.fromkeys(range(len(batch)), error)
+            for places, done in waiting:
+                done(refusals and {i - places.start: refusals[i] for i in places if i in refusals})
+        self._is_sending = False
+
+
+class TopicOutlet(Outlet):
+    """Appends messages to a topic, whose partitions are chosen by key as a producer would."""
+
+    def __init__(
+        self,
+        name: str,
+        tasks: TaskOwner,
+        queues: Queues,
+        appender: Appender,
+        epochs: Epochs,
+        clock: Clock,
+    ) -> None:
+        super().__init__(tasks)
+        self._name, self._access, self._appender = name, queues.topic_access, appender
+        self._epochs, self._clock, self._batches = epochs, clock, 0
+
+    async def _store(self, records: list[bytes]) -> Refusals:
+        await require_topics(self._access.view, [self._name])
+        topic = self._access.view.topic(self._name)
+        assert topic is not None
+        parsed, config = list(map(Record.FromString, records)), topic.config
+
+        async def validate() -> dict[int, StreamlogError]:
+            found = await self._appender.schemas.refusals(topic, parsed, "the message")
+            for error in filter(is_temporary, found.values()):
+                raise error
+            return found
+
+        refusals = await retrying(validate, None) if config.validates_schemas else {}
+        by_partition: dict[int, list[int]] = {}
+        self._batches, now_ms = self._batches + 1, self._clock.wall_ms()
+        for index, record in enumerate(parsed):
+            if (size := len(records[index])) > config.max_batch_bytes:
+                why = (
+                    f"the message has {size:,} bytes, which exceeds max.batch.bytes of {topic.name}"
+                )
+                refusals[index] = StreamlogError(Reason.BATCH_TOO_LARGE, why)
+            elif config.compacts and not record.key:
+                refusals[index] = missing_key(topic.name, "a message without a routing key")
+            elif index not in refusals:
+                record.timestamp_delta_ms = now_ms
+                choice = default_partitioner(record.key) if record.key else self._batches
+                by_partition.setdefault(choice % len(topic.partitions), []).append(index)
+        producer_id, epoch = await self._epochs.next()
+
+        async def append(number: int) -> None:
+            to = Outbox(
+                topic_id=topic.topic_id, partition=number, producer_id=producer_id, epoch=epoch
+            )
+            try:
+                if self._access.is_deleted(topic.topic_id):
+                    raise StreamlogError(Reason.UNKNOWN_TOPIC, f"topic {topic.name} was deleted")
+                await self._access.append(to, [parsed[index] for index in by_partition[number]])
+            except StreamlogError as error:
+                if is_temporary(error):
+                    raise
+                refusals.update(dict.fromkeys(by_partition[number], error))
+
+        await asyncio.gather(*(retrying(partial(append, each), None) for each in by_partition))
+        return refusals
+
+
+class DelayOutlet(Outlet):
+    """Schedules messages into the topic of the queue that feeds a delayed exchange."""
+
+    def __init__(self, topic: str, tasks: TaskOwner, queues: Queues, random: Random) -> None:
+        super().__init__(tasks)
+        self._topic, self._schedule, self._random = topic, queues.schedule_service.schedule, random
+
+    async def _store(self, records: list[bytes]) -> Refusals:
+        refusals: dict[int, StreamlogError] = {}
+
+        async def schedule(index: int) -> None:
+            record = Record.FromString(records[index])
+            request = ScheduleRequest(
+                topic=self._topic,
+                id=f"{self._random.getrandbits(96):x}",
+                due=DueTime(delay_ms=min(delay_ms(Envelope.of(record).headers or {}), 1 << 62)),
+                key=record.key or None,
+                value=record.value,
+                headers=record.headers,
+            )
+            try:
+                await retrying(partial(self._schedule, request), None)
+            except StreamlogError as error:
+                refusals[index] = error
+
+        await asyncio.gather(*map(schedule, range(len(records))))
+        return refusals

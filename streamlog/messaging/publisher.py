@@ -1,0 +1,167 @@
+"""Routes the messages of one channel, and reports when they are stored.
+
+Consecutive messages with the same destinations form a *parcel*, which is sent and confirmed as one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import groupby
+
+from streamlog.messaging.catalog.router import route
+from streamlog.messaging.definitions import Definitions
+from streamlog.messaging.flow import Flow
+from streamlog.messaging.guard import check_owner, check_topic
+from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
+from streamlog.model.access.rules import Usage
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging import names
+from streamlog.model.messaging.arguments import TTL_MS_MAX
+from streamlog.model.messaging.entries import EXCHANGE, TOPIC, Binding
+from streamlog.model.messaging.envelope import Envelope
+
+
+@dataclass(slots=True)
+class _Parcel:
+    first: int
+    destinations: list[Binding]
+    records: list[bytes] = field(default_factory=list)
+    size_bytes: int = 0
+    waiting: int = 1
+    """The number of destinations that have not answered, plus one until all were asked."""
+    refusals: dict[int, StreamlogError] = field(default_factory=dict)
+
+
+class Publisher:
+    """Numbers its messages from 1. Each number is passed to `confirm` once, in any order."""
+
+    def __init__(
+        self,
+        session: Definitions,
+        flow: Flow,
+        confirm: Callable[[range, StreamlogError | None], None],
+    ) -> None:
+        self._session, self._core, self.confirm = session, session.core, confirm
+        self._flow, self._loop = flow, asyncio.get_running_loop()
+        self.published = self._unstored = self._version = 0
+        self.reply_queue = ""
+        """The channel's address for direct replies, while it consumes them."""
+        self._parcel: _Parcel | None = None
+        self._last: Envelope | None = None
+        """The envelope of the previous message of this turn, which need not be routed again."""
+        self._stored_as, self._destinations = Envelope(), list[Binding]()
+
+    def publish(self, message: Envelope, body: bytes) -> bool:
+        """Send a message, and return whether it has a destination. Raises StreamlogError.
+
+        `Flow.may_publish` must have been true since the message arrived. The message is confirmed
+        only after this call has returned, even if it has no destination.
+        """
+        if message is not self._last or self._version != self._core.mirror.version:
+            self._destinations, self._stored_as = self._routed(message), self._prepared(message)
+            self._last, self._version = message, self._core.mirror.version
+        parcel = self._parcel
+        if (
+            parcel is None
+            or parcel.destinations != self._destinations
+            or parcel.size_bytes >= BATCH_BYTES
+            or len(parcel.records) >= BATCH_RECORDS
+        ):
+            if parcel is None:
+                self._loop.call_soon(self._end_turn)
+            else:
+                self._send(parcel)
+            parcel = self._parcel = _Parcel(self.published + 1, self._destinations)
+            self._unstored += 1
+        parcel.records.append(data := self._stored_as.record(body))
+        parcel.size_bytes += len(data)
+        self.published += 1
+        return bool(self._destinations)
+
+    async def until_stored(self) -> None:
+        """Wait until all messages so far are confirmed or refused."""
+        await self._core.destinations.changes.until(lambda: not self._unstored)
+
+    def _routed(self, message: Envelope) -> list[Binding]:
+        topology, vhost, guard = (
+            self._core.mirror.topology,
+            self._session.vhost,
+            self._session.guard,
+        )
+        if message.exchange:
+            guard.check("send to", EXCHANGE, message.exchange)
+            if topology.require_exchange(vhost, message.exchange).internal:
+                why = f"cannot publish to internal exchange {message.exchange!r} in vhost {vhost!r}"
+                raise StreamlogError(Reason.RESOURCE_RESERVED, why)
+        destinations = route(topology, vhost, message, message.exchange)
+        for to in destinations:
+            # An address for direct replies is a secret, and whoever knows it may use it.
+            if guard.user and not to.source and not names.node_of_reply_queue(to.destination):
+                guard.check("send to", to.kind, to.destination)
+        return destinations
+
+    def _prepared(self, message: Envelope) -> Envelope:
+        """Validate an envelope, and return the form in which consumers get it."""
+        properties, headers = message.properties, message.headers or {}
+        ttl = properties.get("expiration")
+        if ttl is not None and not (ttl.isascii() and ttl.isdigit() and int(ttl) <= TTL_MS_MAX):
+            why = f"invalid expiration {ttl!a}: it must be 0 to {TTL_MS_MAX:,} milliseconds"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        for name in ("CC", "BCC") if headers else ():
+            if not isinstance(headers.get(name, []), list):
+                why = f"invalid message: the header {name} must be an array of routing keys"
+                raise StreamlogError(Reason.INVALID_REQUEST, why)
+        if "BCC" in headers:
+            message = replace(message, headers={k: v for k, v in headers.items() if k != "BCC"})
+        if properties.get("reply_to") != names.REPLY_TO:
+            return message
+        if not self.reply_queue:
+            why = f"fast reply consumer does not exist: first consume from {names.REPLY_TO}"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        return replace(message, properties={**properties, "reply_to": self.reply_queue})
+
+    def _end_turn(self) -> None:
+        parcel, self._parcel, self._last = self._parcel, None, None
+        assert parcel is not None
+        self._send(parcel)
+
+    def _send(self, parcel: _Parcel) -> None:
+        destinations, guard, count = (
+            self._core.destinations,
+            self._session.guard,
+            len(parcel.records),
+        )
+        destinations.counters["published"] += count
+        destinations.counters["unroutable"] += 0 if parcel.destinations else count
+        guard.charge(Usage.PRODUCE, parcel.size_bytes)
+        parcel.size_bytes, done = 0, partial(self._stored, parcel)
+        for to in parcel.destinations:
+            try:
+                if to.kind == TOPIC:
+                    check_topic(to.destination)
+                    check_owner(self._core.view, to, "send to", TOPIC, to.destination)
+            except StreamlogError as error:
+                parcel.refusals = dict.fromkeys(range(count), error)
+                destinations.refused(to, count, error)
+            else:
+                parcel.waiting += 1
+                parcel.size_bytes += destinations.put(to, parcel.records, guard.user, done)
+        self._flow.unstored_bytes += parcel.size_bytes
+        done({})
+        if not parcel.waiting:
+            destinations.changes.notify()
+
+    def _stored(self, parcel: _Parcel, refusals: Refusals) -> None:
+        parcel.refusals |= refusals
+        parcel.waiting -= 1
+        if parcel.waiting:
+            return
+        self._unstored -= 1
+        self._flow.unstored_bytes -= parcel.size_bytes
+        first = parcel.first
+        for error, indexes in groupby(range(len(parcel.records)), parcel.refusals.get):
+            numbers = range(first, first := first + len(list(indexes)))
+            self.confirm(numbers, error)

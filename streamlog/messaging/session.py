@@ -1,0 +1,116 @@
+"""The interface between the messaging core and a protocol adapter.
+
+An adapter decodes bytes and keeps the state of its protocol. It must do the following:
+
+1. Open one session for each connection after its login, and close it when the connection ends.
+2. Check `flow.may_publish` after reading from the connection, and before publishing what was read. If it
+   is false, stop reading and wait with `flow.until_may_publish`.
+3. Wait for `Publisher.until_stored` before an operation that must see a channel's earlier messages.
+4. Call `flow.set_writable` when the connection's output fills up or drains.
+
+Any coroutine may be cancelled. One that fails with a retriable error has already been retried for a
+minute.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Protocol
+
+from replication.ports import Call
+from streamlog.messaging.channel import Channel, Got, Listener, Subscription
+from streamlog.messaging.core import Core
+from streamlog.messaging.definitions import Definitions, QueueCounts
+from streamlog.messaging.flow import Flow
+from streamlog.messaging.link import Outcome
+from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.entries import Queue
+
+__all__ = [
+    "Channel", "Got", "Listener", "Outcome", "QueueCounts", "Session", "Sessions", "Subscription"
+]  # fmt: skip
+
+
+class Sessions(Protocol):
+    """The messaging core, as an adapter gets it from its node."""
+
+    async def open(
+        self,
+        call: Call,
+        vhost: str,
+        details: Mapping[str, str],
+        on_end: Callable[[StreamlogError], None],
+    ) -> Session:
+        """Open a session. Raises StreamlogError, such as UNKNOWN_VIRTUAL_HOST.
+
+        Args:
+            call: The connection, with its user's principal and permit.
+            vhost: The virtual host.
+            details: What operators see of the connection: "protocol", "name" and "client".
+            on_end: Called if the core closes the session. The adapter then closes the connection.
+        """
+        ...
+
+
+class Session(Definitions):
+    """One client's connection to a virtual host."""
+
+    def __init__(
+        self,
+        core: Core,
+        sessions: dict[int, Session],
+        call: Call,
+        vhost: str,
+        details: Mapping[str, str],
+        on_end: Callable[[StreamlogError], None],
+    ) -> None:
+        super().__init__(core, call, vhost)
+        self.id, self.details, self._on_end = core.random.getrandbits(63) + 1, details, on_end
+        self.opened_at_ms = core.clock.wall_ms()
+        self.channels: dict[Channel, None] = {}
+        self._sessions, self.flow = sessions, Flow(core, self.guard, self._review_credit)
+
+    def channel(self, listener: Listener) -> Channel:
+        """Open a channel."""
+        self.channels[channel := Channel(self, self.flow, self.channels, listener)] = None
+        return channel
+
+    def _review_credit(self) -> None:
+        for each in list(self.channels):
+            each.limit()
+
+    # The end.
+
+    def close(self) -> None:
+        """Close the channels, and have the exclusive queues deleted. This may be repeated."""
+        if self._sessions.pop(self.id, None) is None:
+            return
+        self.flow.close()
+        for channel in list(self.channels):
+            channel.close()
+        for queue in self._exclusive_queues():
+            self.core.hosts.delete_soon(queue)
+
+    async def close_and_wait(self) -> None:
+        """Close the session, and wait until every other connection would see all that it did."""
+        channels = list(self.channels)
+        for channel in channels:
+            channel.close()
+        for channel in channels:
+            await channel.flush()
+        queues = self._exclusive_queues()
+        self.close()
+        for queue in queues:
+            await self.core.mirror.execute(ACTION_DELETE, queue)
+
+    def end(self, error: StreamlogError) -> None:
+        """Close the session against the client's will, and tell the adapter why."""
+        if self.id in self._sessions:
+            self.close()
+            self._on_end(error)
+
+    def _exclusive_queues(self) -> list[Queue]:
+        topology = self.core.mirror.topology
+        entries = map(topology.entries.get, topology.children("session", self.id))
+        return [each for each in entries if isinstance(each, Queue)]

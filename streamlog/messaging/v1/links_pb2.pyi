@@ -1,0 +1,156 @@
+from streamlog.v1 import error_pb2 as _error_pb2
+from streamlog.v1 import record_pb2 as _record_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class Query(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    QUERY_UNSPECIFIED: _ClassVar[Query]
+    QUERY_COUNT: _ClassVar[Query]
+    QUERY_GET: _ClassVar[Query]
+    QUERY_PURGE: _ClassVar[Query]
+    QUERY_FLUSH: _ClassVar[Query]
+QUERY_UNSPECIFIED: Query
+QUERY_COUNT: Query
+QUERY_GET: Query
+QUERY_PURGE: Query
+QUERY_FLUSH: Query
+
+class CarryRequest(_message.Message):
+    __slots__ = ("link", "call", "attach", "publish", "update", "consume", "seal", "query")
+    LINK_FIELD_NUMBER: _ClassVar[int]
+    CALL_FIELD_NUMBER: _ClassVar[int]
+    ATTACH_FIELD_NUMBER: _ClassVar[int]
+    PUBLISH_FIELD_NUMBER: _ClassVar[int]
+    UPDATE_FIELD_NUMBER: _ClassVar[int]
+    CONSUME_FIELD_NUMBER: _ClassVar[int]
+    SEAL_FIELD_NUMBER: _ClassVar[int]
+    QUERY_FIELD_NUMBER: _ClassVar[int]
+    link: int
+    call: int
+    attach: Attach
+    publish: Publish
+    update: Update
+    consume: Consumer
+    seal: Seal
+    query: Query
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., attach: _Optional[_Union[Attach, _Mapping]] = ..., publish: _Optional[_Union[Publish, _Mapping]] = ..., update: _Optional[_Union[Update, _Mapping]] = ..., consume: _Optional[_Union[Consumer, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., query: _Optional[_Union[Query, str]] = ...) -> None: ...
+
+class Attach(_message.Message):
+    __slots__ = ("vhost", "queue", "queue_id", "member", "consumers", "held")
+    VHOST_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_ID_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
+    vhost: str
+    queue: str
+    queue_id: int
+    member: int
+    consumers: _containers.RepeatedCompositeFieldContainer[Consumer]
+    held: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, vhost: _Optional[str] = ..., queue: _Optional[str] = ..., queue_id: _Optional[int] = ..., member: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., held: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class Publish(_message.Message):
+    __slots__ = ("producer_id", "epoch", "records")
+    PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    producer_id: int
+    epoch: int
+    records: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class Consumer(_message.Message):
+    __slots__ = ("id", "priority", "exclusive", "was_active")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
+    WAS_ACTIVE_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    priority: int
+    exclusive: bool
+    was_active: bool
+    def __init__(self, id: _Optional[int] = ..., priority: _Optional[int] = ..., exclusive: bool = ..., was_active: bool = ...) -> None: ...
+
+class Credit(_message.Message):
+    __slots__ = ("consumer", "messages", "size_bytes")
+    CONSUMER_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    consumer: int
+    messages: int
+    size_bytes: int
+    def __init__(self, consumer: _Optional[int] = ..., messages: _Optional[int] = ..., size_bytes: _Optional[int] = ...) -> None: ...
+
+class Update(_message.Message):
+    __slots__ = ("cancelled", "credits", "acknowledged", "requeued", "rejected", "unseen", "number")
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    CREDITS_FIELD_NUMBER: _ClassVar[int]
+    ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
+    REQUEUED_FIELD_NUMBER: _ClassVar[int]
+    REJECTED_FIELD_NUMBER: _ClassVar[int]
+    UNSEEN_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    cancelled: _containers.RepeatedScalarFieldContainer[int]
+    credits: _containers.RepeatedCompositeFieldContainer[Credit]
+    acknowledged: _containers.RepeatedScalarFieldContainer[bytes]
+    requeued: _containers.RepeatedScalarFieldContainer[bytes]
+    rejected: _containers.RepeatedScalarFieldContainer[bytes]
+    unseen: _containers.RepeatedScalarFieldContainer[bytes]
+    number: int
+    def __init__(self, cancelled: _Optional[_Iterable[int]] = ..., credits: _Optional[_Iterable[_Union[Credit, _Mapping]]] = ..., acknowledged: _Optional[_Iterable[bytes]] = ..., requeued: _Optional[_Iterable[bytes]] = ..., rejected: _Optional[_Iterable[bytes]] = ..., unseen: _Optional[_Iterable[bytes]] = ..., number: _Optional[int] = ...) -> None: ...
+
+class Seal(_message.Message):
+    __slots__ = ("if_unused", "if_empty")
+    IF_UNUSED_FIELD_NUMBER: _ClassVar[int]
+    IF_EMPTY_FIELD_NUMBER: _ClassVar[int]
+    if_unused: bool
+    if_empty: bool
+    def __init__(self, if_unused: bool = ..., if_empty: bool = ...) -> None: ...
+
+class Delivery(_message.Message):
+    __slots__ = ("consumer", "receipts", "records", "redelivered", "size_bytes")
+    CONSUMER_FIELD_NUMBER: _ClassVar[int]
+    RECEIPTS_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    REDELIVERED_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    consumer: int
+    receipts: _containers.RepeatedScalarFieldContainer[bytes]
+    records: _containers.RepeatedCompositeFieldContainer[_record_pb2.Record]
+    redelivered: bool
+    size_bytes: int
+    def __init__(self, consumer: _Optional[int] = ..., receipts: _Optional[_Iterable[bytes]] = ..., records: _Optional[_Iterable[_Union[_record_pb2.Record, _Mapping]]] = ..., redelivered: bool = ..., size_bytes: _Optional[int] = ...) -> None: ...
+
+class CarryResponse(_message.Message):
+    __slots__ = ("link", "call", "error", "deliveries", "settled", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled")
+    LINK_FIELD_NUMBER: _ClassVar[int]
+    CALL_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    DELIVERIES_FIELD_NUMBER: _ClassVar[int]
+    SETTLED_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+    REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    IS_SEALED_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    link: int
+    call: int
+    error: _error_pb2.Error
+    deliveries: _containers.RepeatedCompositeFieldContainer[Delivery]
+    settled: int
+    messages: int
+    consumers: int
+    refusal: _error_pb2.Error
+    is_sealed: bool
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    cancelled: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ...) -> None: ...

@@ -1,0 +1,70 @@
+"""Waits for conditions, and retries the work that a failover has interrupted."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, TypeVar
+
+from streamlog.model.errors import Reason, StreamlogError
+
+OPERATION_S: Final = 60.0
+"""How long a client's operation is retried. Clients of message brokers do not retry by themselves."""
+PAUSES_S: Final = (0.005, 0.5)
+"""The first and the longest pause between attempts."""
+
+ResultT = TypeVar("ResultT")
+
+
+class Changes:
+    """Wakes each waiting task when its own condition has become true."""
+
+    __slots__ = ("_waiting",)
+
+    def __init__(self) -> None:
+        self._waiting: dict[asyncio.Future[None], Callable[[], object]] = {}
+
+    def notify(self) -> None:
+        """Check the conditions, because something has changed."""
+        for woken, is_met in self._waiting.items():
+            if not woken.done() and is_met():
+                woken.set_result(None)
+
+    async def until(self, is_met: Callable[[], object], timeout_s: float | None = None) -> bool:
+        """Wait until the condition is true or the time is over, and return whether it is true."""
+        if is_met():
+            return True
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not is_met():
+                    self._waiting[woken := asyncio.get_running_loop().create_future()] = is_met
+                    try:
+                        await woken
+                    finally:
+                        del self._waiting[woken]
+        return bool(is_met())
+
+
+def is_temporary(error: StreamlogError) -> bool:
+    """Return whether work that is safe to repeat should be repeated after this error."""
+    return error.reason.info.retriable or error.reason.info.indefinite
+
+
+async def retrying(
+    attempt: Callable[[], Awaitable[ResultT]], timeout_s: float | None = OPERATION_S
+) -> ResultT:
+    """Repeat an attempt while it fails temporarily. Raises its other errors, or REQUEST_TIMED_OUT."""
+    pause_s, why = PAUSES_S[0], "there was no answer"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while True:
+                try:
+                    return await attempt()
+                except StreamlogError as error:
+                    if not is_temporary(error):
+                        raise
+                    why = error.message
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, PAUSES_S[1])
+    raise StreamlogError(Reason.REQUEST_TIMED_OUT, f"the operation timed out: {why}")

@@ -1,0 +1,128 @@
+"""Validates and reads the arguments of exchanges, queues and bindings, which have RabbitMQ's names.
+
+Unknown arguments are kept and have no effect, as in RabbitMQ. The functions raise
+StreamlogError(INVALID_REQUEST) for a known argument with a wrong value.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.names import check_name
+from streamlog.model.messaging.values import Table, plain
+
+ARGUMENTS_BYTES_MAX: Final = 16 << 10
+TTL_MS_MAX: Final = 315_360_000_000
+CONSUMER_TIMEOUT_MS: Final = 30 * 60_000
+QUORUM_DELIVERY_LIMIT: Final = 20
+EXCHANGE_TYPES: Final = ("direct", "fanout", "topic", "headers")
+DELAYED_TYPE: Final = "x-delayed-message"
+DELAY_HEADER: Final = "x-delay"
+
+_Allowed = range | tuple[str, ...] | type
+_QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
+    "x-queue-type": ("classic", "quorum"),
+    "x-message-ttl": range(TTL_MS_MAX + 1),
+    "x-expires": range(1, TTL_MS_MAX + 1),
+    "x-max-length": range(1 << 63),
+    "x-max-length-bytes": range(1 << 63),
+    "x-overflow": ("drop-head", "reject-publish", "reject-publish-dlx"),
+    "x-dead-letter-exchange": str,
+    "x-dead-letter-routing-key": str,
+    "x-max-priority": range(256),
+    "x-single-active-consumer": bool,
+    "x-delivery-limit": range(-1, 1 << 63),
+    "x-consumer-timeout": range(1, 1 << 63),
+}
+"""The arguments of a queue, in the order of the fields of QueueOptions."""
+
+
+class QueueOptions(NamedTuple):
+    """The meaning of a queue's arguments. None stands for no limit, or for no dead-lettering."""
+
+    type: str = "classic"
+    message_ttl_ms: int | None = None
+    expires_ms: int | None = None
+    max_length: int | None = None
+    max_length_bytes: int | None = None
+    overflow: str = "drop-head"
+    dead_letter_exchange: str | None = None
+    dead_letter_routing_key: str | None = None
+    max_priority: int = 0
+    single_active_consumer: bool = False
+    delivery_limit: int = -1
+    """How often a message may be returned to the queue, or -1 for no limit."""
+    consumer_timeout_ms: int = CONSUMER_TIMEOUT_MS
+
+    def by_argument(self) -> dict[str, object]:
+        """Return the values by the names of their arguments."""
+        return dict(zip(_QUEUE_ARGUMENTS, self, strict=True))
+
+
+def arguments_text(arguments: Table | None) -> str:
+    """Return arguments in the form that the catalog stores."""
+    text = json.dumps(plain(arguments or {}), sort_keys=True, separators=(",", ":"))
+    if len(text) > ARGUMENTS_BYTES_MAX:
+        why = f"the arguments have {len(text):,} bytes, and the limit is {ARGUMENTS_BYTES_MAX:,}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    return text
+
+
+@lru_cache(maxsize=256)
+def queue_options(arguments: str) -> QueueOptions:
+    """Return the meaning of a queue's arguments."""
+    given = json.loads(arguments)
+    limit = QUORUM_DELIVERY_LIMIT if given.get("x-queue-type") == "quorum" else -1
+    defaults = QueueOptions(delivery_limit=limit).by_argument()
+    options = QueueOptions._make(
+        argument(given, name, allowed, defaults[name]) for name, allowed in _QUEUE_ARGUMENTS.items()
+    )
+    if options.dead_letter_routing_key is not None and options.dead_letter_exchange is None:
+        why = "invalid arg 'x-dead-letter-routing-key': it also needs x-dead-letter-exchange"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    return options
+
+
+@lru_cache(maxsize=256)
+def exchange_options(type_: str, arguments: str) -> tuple[str, str | None]:
+    """Return the type by which an exchange matches messages, and its alternate exchange."""
+    given = {"x-delayed-type": None, **json.loads(arguments)}
+    if type_ == DELAYED_TYPE:
+        type_ = argument(given, "x-delayed-type", EXCHANGE_TYPES)
+    elif type_ not in EXCHANGE_TYPES:
+        why = f"unknown exchange type {type_!a}; use {', '.join(EXCHANGE_TYPES)} or {DELAYED_TYPE}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    return type_, argument(given, "alternate-exchange", str)
+
+
+def header_conditions(arguments: str) -> tuple[bool, dict[str, Any]]:
+    """Return whether a binding of a headers exchange needs all its headers, and those headers."""
+    given = json.loads(arguments)
+    match = argument(given, "x-match", ("all", "any", "all-with-x", "any-with-x"), "all")
+    given.pop("x-match", None)
+    wanted = {n: v for n, v in given.items() if match.endswith("-x") or not n.startswith("x-")}
+    return match.startswith("all"), wanted
+
+
+def argument(given: Mapping[str, Any], name: str, allowed: _Allowed, default: object = None) -> Any:
+    """Return an argument that is in a range, among some texts or of a type, or else the default."""
+    if name not in given:
+        return default
+    value = plain(given[name])
+    if isinstance(allowed, range):
+        is_valid = type(value) is int and value in allowed
+        expected = f"an integer from {allowed.start:,} to {allowed.stop - 1:,}"
+    elif isinstance(allowed, tuple):
+        is_valid, expected = value in allowed, f"one of {', '.join(allowed)}"
+    else:
+        is_valid, expected = type(value) is allowed, "text" if allowed is str else "true or false"
+    if not is_valid:
+        why = f"invalid arg '{name}': it is {json.dumps(value)[:60]}, but must be {expected}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    if allowed is str:
+        check_name(name, value)
+    return value

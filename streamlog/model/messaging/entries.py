@@ -1,0 +1,117 @@
+"""Defines the entries of the messaging catalog.
+
+Their fields are those of `proto/streamlog/messaging/v1/catalog.proto`. The field `arguments` is a
+JSON object with sorted keys, so that equal arguments have equal text. The field `owner` names the
+user who made the entry, and `owner_roles` has the roles that an identity provider gave that user.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from typing import Final, NamedTuple
+
+from streamlog.model.messaging.names import stored_name
+
+QUEUE: Final = "queue"
+EXCHANGE: Final = "exchange"
+TOPIC: Final = "topic"
+"""These are the kinds of destination that a binding can have."""
+
+
+class VirtualHost(NamedTuple):
+    """A namespace for exchanges and queues."""
+
+    name: str
+    owner: str = ""
+
+
+class Exchange(NamedTuple):
+    """A named set of bindings, with a type that says how messages are matched against them."""
+
+    vhost: str
+    name: str
+    type: str = "direct"
+    durable: bool = True
+    auto_delete: bool = False
+    internal: bool = False
+    arguments: str = "{}"
+    owner: str = ""
+
+
+class Queue(NamedTuple):
+    """A queue. It is transient if it has a `node`, and otherwise stored."""
+
+    vhost: str
+    name: str
+    queue_id: int = 0
+    """A random number, which tells this queue from an earlier one of the same name."""
+    durable: bool = True
+    auto_delete: bool = False
+    arguments: str = "{}"
+    session: int = 0
+    """The id of the only session that may use the queue, or 0 if it is not exclusive."""
+    node: int = 0
+    member: int = 0
+    """The id of the process whose memory holds a transient queue."""
+    was_consumed: bool = False
+    """Whether a stored queue that is deleted when unused has had a consumer."""
+    forward_to: str = ""
+    """The exchange to which the core itself publishes this queue's messages."""
+    source_topic: str = ""
+    """The topic that such a queue reads, if it has no topic of its own."""
+    owner: str = ""
+    owner_roles: tuple[str, ...] = ()
+
+    @property
+    def stored_name(self) -> str:
+        """The name of the queue's topic and native queue."""
+        return stored_name(self.vhost, self.name)
+
+
+class Binding(NamedTuple):
+    """A rule that sends the matching messages of the exchange `source` to a destination."""
+
+    vhost: str
+    source: str
+    kind: str
+    destination: str
+    key: str = ""
+    arguments: str = "{}"
+    owner: str = ""
+    owner_roles: tuple[str, ...] = ()
+
+
+class Member(NamedTuple):
+    """A node's process that follows the catalog."""
+
+    member: int
+    node: int = 0
+    owner: str = ""
+
+
+class Leftover(NamedTuple):
+    """The topic and the native queue of a deleted queue, until they are deleted too."""
+
+    stored_name: str
+    queue_id: int = 0
+    has_topic: bool = True
+    owner: str = ""
+
+
+Entry = VirtualHost | Exchange | Queue | Binding | Member | Leftover
+KINDS: Final[dict[type, tuple[str, int]]] = {
+    VirtualHost: ("vhost", 1),
+    Exchange: ("exchange", 2),
+    Queue: ("queue", 2),
+    Binding: ("binding", 6),
+    Member: ("member", 1),
+    Leftover: ("leftover", 1),
+}
+"""The stored name of each kind of entry, and how many of its first fields identify an entry."""
+
+
+def key_of(entry: Entry) -> bytes:
+    """Return the 16 bytes that identify an entry. They are stored, so they must never change."""
+    kind, count = KINDS[type(entry)]
+    return hashlib.sha256(json.dumps([kind, *entry[:count]]).encode()).digest()[:16]

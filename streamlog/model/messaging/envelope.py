@@ -1,0 +1,133 @@
+"""Stores a message of any protocol as a record, and reads any record as a message.
+
+| part of the message | where the record has it |
+|---|---|
+| body | the value, untouched |
+| routing key | the key, which is null if the routing key is empty |
+| exchange | the header `streamlog.exchange`, unless it is the default exchange |
+| a standard property | a header `streamlog.NAME`. The priority is in `priority`, as queues expect. |
+| an application's header | a header of the same name, with text, bytes, null or else JSON |
+| the types that are not text | the header `streamlog.types`, as a JSON object |
+| headers whose names are taken or invalid, or that are too many | `streamlog.headers`, as JSON |
+
+Invariant: the expiration is the first header, so that a queue finds it without a search.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from streamlog.model.messaging.values import Table, Value, plain, to_bytes, to_text, type_of, typed
+from streamlog.model.settings.queue import PRIORITY_HEADER
+from streamlog.v1.record_pb2 import Header, Record
+
+BODY_BYTES_MAX: Final = 16 << 20
+TEXT_BYTES_MAX: Final = 255
+"""The longest name, routing key or property. A longer one in a topic's record is cut off."""
+OWN_HEADERS_MAX: Final = 200
+"""The most application headers that become headers of their own. A record can have 255 in all."""
+TEXT_PROPERTIES: Final = (
+    *("expiration", "content_type", "content_encoding", "correlation_id", "reply_to"),
+    *("message_id", "type", "user_id", "app_id", "cluster_id"),
+)
+NUMBER_PROPERTIES: Final = {"delivery_mode": 1 << 8, "priority": 1 << 8, "timestamp": 1 << 64}
+"""The exclusive upper bound of each numeric property."""
+
+_HEADER_OF: Final = {name: f"streamlog.{name}" for name in (*TEXT_PROPERTIES, *NUMBER_PROPERTIES)}
+_HEADER_OF["priority"] = PRIORITY_HEADER
+_PROPERTY_OF: Final = {header: name for name, header in _HEADER_OF.items()}
+_EXPIRATION: Final = _HEADER_OF["expiration"]
+_EXCHANGE, _TYPES, _MORE = "streamlog.exchange", "streamlog.types", "streamlog.headers"
+_TAKEN: Final = frozenset((*_PROPERTY_OF, _EXCHANGE, _TYPES, _MORE, ""))
+_to_json = json.JSONEncoder(separators=(",", ":")).encode
+
+
+@dataclass(slots=True)
+class Envelope:
+    """Everything of a message but its body. Reuse one for similar messages, and never change it."""
+
+    exchange: str = ""
+    routing_key: str = ""
+    properties: dict[str, Any] = field(default_factory=dict)
+    """The standard properties that are set, by the names in TEXT_PROPERTIES and NUMBER_PROPERTIES."""
+    headers: Table | None = None
+    _encoded: bytes | None = field(default=None, init=False, repr=False, compare=False)
+
+    def record(self, body: bytes) -> bytes:
+        """Return the serialized Record of the message with this body."""
+        if self._encoded is None:
+            self._encoded = self._without_value().SerializeToString()
+        return self._encoded + Record(value=body).SerializeToString()
+
+    def _without_value(self) -> Record:
+        record = Record(key=to_bytes(self.routing_key) or None)
+        add, properties = record.headers.add, self.properties
+        for name, header in _HEADER_OF.items():
+            if name in properties:
+                add(name=header, value=to_bytes(str(properties[name])))
+        if self.exchange:
+            add(name=_EXCHANGE, value=to_bytes(self.exchange))
+        own: Table = {}
+        more: Table = {}
+        for name, value in (self.headers or {}).items():
+            fits = name not in _TAKEN and name.isprintable() and len(own) < OWN_HEADERS_MAX
+            (own if fits else more)[name] = value
+        if more or self.headers == {}:
+            own[_MORE] = more
+        types = {}
+        for name, value in own.items():
+            if value is None or isinstance(value, str):
+                add(name=name, value=None if value is None else to_bytes(value))
+            else:
+                types[name] = type_of(value)
+                data = value if isinstance(value, bytes) else _to_json(plain(value)).encode()
+                add(name=name, value=data)
+        if types:
+            add(name=_TYPES, value=_to_json(types).encode())
+        return record
+
+    @classmethod
+    def of(cls, record: Record) -> Envelope:
+        """Read any record. A header that is not what it claims to be stays a header with text."""
+        envelope = cls(routing_key=to_text(record.key[:TEXT_BYTES_MAX]))
+        others: dict[str, Header] = {}
+        for header in record.headers:
+            name, data = _PROPERTY_OF.get(header.name), header.value[:TEXT_BYTES_MAX]
+            if header.name == _EXCHANGE:
+                envelope.exchange = to_text(data)
+            elif name and name not in NUMBER_PROPERTIES:
+                envelope.properties[name] = to_text(data)
+            elif name and data.isdigit() and int(data) < NUMBER_PROPERTIES[name]:
+                envelope.properties[name] = int(data)
+            else:
+                others[to_text(header.name.encode()[:TEXT_BYTES_MAX])] = header
+        types = {}
+        with suppress(KeyError, TypeError, ValueError, RecursionError):
+            types = {**json.loads(others[_TYPES].value)}
+            del others[_TYPES]
+        if others:
+            headers = {name: _value_of(each, types.get(name)) for name, each in others.items()}
+            if isinstance(more := headers.get(_MORE), dict):
+                del headers[_MORE]
+                headers |= more
+            envelope.headers = headers
+        return envelope
+
+
+def _value_of(header: Header, kind: object) -> Value:
+    if kind == "bytes":
+        return header.value
+    if kind is not None:
+        with suppress(ValueError, RecursionError):
+            return typed(json.loads(header.value), kind)
+    return to_text(header.value) if header.HasField("value") else None
+
+
+def expiration_ms(record: Record) -> int | None:
+    """Return how long the record's message may wait in a queue, or None if it does not say."""
+    if (headers := record.headers) and (first := headers[0]).name == _EXPIRATION:
+        return int(digits) if (digits := first.value[:20]).isdigit() else None
+    return None

@@ -1,0 +1,74 @@
+"""Defines the special names of the messaging core, and the names under which queues are stored."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from typing import Final
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.values import to_bytes
+
+DEFAULT_VHOST: Final = "/"
+NAME_BYTES_MAX: Final = 255
+STORED_PREFIX: Final = "mq."
+"""The prefix of the topics and native queues that hold stored queues."""
+TOPIC_PREFIX: Final = "streamlog.topic."
+"""With this prefix, a topic can be named as a binding's queue, or as a binding's source exchange."""
+NATIVE_PREFIX: Final = "streamlog.queue."
+"""With this prefix, a consumer names a native queue."""
+FORWARDER_PREFIX: Final = "streamlog.forward."
+"""The prefix of the core's own queues, which feed an exchange from a topic or after a delay."""
+GENERATED_PREFIX: Final = "amq.gen-"
+REPLY_TO: Final = "amq.rabbitmq.reply-to"
+RESERVED_PREFIXES: Final = ("amq.", TOPIC_PREFIX, NATIVE_PREFIX, FORWARDER_PREFIX)
+
+_REPLY_QUEUE: Final = re.compile(re.escape(REPLY_TO) + r"\.([0-9]{1,9})\.[0-9a-f]{32}")
+_HASHED: Final = re.compile(r"--[0-9a-f]{20}\Z")
+
+
+def check_name(what: str, name: str) -> None:
+    """Raise INVALID_REQUEST unless the name is valid UTF-8 of at most NAME_BYTES_MAX bytes."""
+    data = name.encode(errors="replace")
+    if len(data) > NAME_BYTES_MAX or data.decode() != name:
+        why = f"the {what} {name[:300]!a} must be at most {NAME_BYTES_MAX} bytes of valid UTF-8"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+
+def stored_name(vhost: str, queue: str) -> str:
+    """Return `mq.VHOST.QUEUE`, which names a queue's topic, its native queue and its ACLs."""
+    return f"{STORED_PREFIX}{_vhost_part(vhost)}.{_legal(queue, 'a-zA-Z0-9._-', 110)}"
+
+
+def exchange_resource(vhost: str, exchange: str) -> str:
+    """Return `VHOST/EXCHANGE`, by which ACLs name an exchange."""
+    return f"{_vhost_part(vhost)}/{exchange}"
+
+
+def forwarder_name(exchange: str, topic: str = "") -> str:
+    """Return the name of the queue that feeds an exchange from a topic, or else after a delay."""
+    return f"{FORWARDER_PREFIX}{topic}:{exchange}"
+
+
+def reply_queue_name(node_id: int, random_bits: int) -> str:
+    """Return an address for direct replies, given 128 random bits."""
+    return f"{REPLY_TO}.{node_id}.{random_bits:032x}"
+
+
+def node_of_reply_queue(name: str) -> int:
+    """Return the node that an address for direct replies names, or 0 for any other name."""
+    return int(found[1]) if (found := _REPLY_QUEUE.fullmatch(name)) else 0
+
+
+def _vhost_part(vhost: str) -> str:
+    if vhost == DEFAULT_VHOST:
+        return "default"
+    return _legal(vhost, "a-zA-Z0-9_-", 40, is_taken=vhost == "default")
+
+
+def _legal(name: str, alphabet: str, length_max: int, *, is_taken: bool = False) -> str:
+    """Keep a name if possible. Otherwise add a hash, so that no two names become the same."""
+    kept = re.sub(f"[^{alphabet}]", "_", name)[:length_max]
+    if kept == name and not (is_taken or _HASHED.search(name)):
+        return name
+    return f"{kept}--{hashlib.sha256(to_bytes(name)).hexdigest()[:20]}"

@@ -1,0 +1,89 @@
+"""Defines the typed values of headers and arguments, and splits them into JSON and a type.
+
+An `int` stands for a signed 64-bit integer, and a `float` for a double. Text that is not valid
+UTF-8 is kept with Python's "surrogateescape" error handler, so it returns as it was sent.
+"""
+
+from __future__ import annotations
+
+from base64 import b64decode, b64encode
+from typing import Any, Final, NamedTuple, TypeAlias
+
+
+class Scalar(NamedTuple):
+    """A number whose type Python does not have.
+
+    `kind` is a key of INTEGER_RANGES, "float32", or "decimal". A decimal's value is a pair of the
+    number of decimal places and the unscaled, unsigned 32-bit integer.
+    """
+
+    kind: str
+    value: Any
+
+
+Value: TypeAlias = "bool | int | float | str | bytes | Scalar | list[Value] | Table | None"
+Table: TypeAlias = dict[str, Value]
+
+INTEGER_RANGES: Final = {
+    **{f"int{bits}": range(-(1 << bits - 1), 1 << bits - 1) for bits in (8, 16, 32, 64)},
+    **{f"uint{bits}": range(1 << bits) for bits in (8, 16, 32)},
+    "timestamp": range(1 << 64),
+}
+DEPTH_MAX: Final = 40
+"""How deeply stored values may be nested. A protocol's own limit must be at most 32."""
+_FLOAT32_MAX: Final = 3.4028235e38
+_KINDS: Final = {str: "text", bool: "bool", int: "int64", float: "float64", type(None): "null"}
+
+
+def to_bytes(text: str) -> bytes:
+    """Encode text as UTF-8, and restore the invalid bytes that `to_text` has kept."""
+    return text.encode(errors="surrogateescape")
+
+
+def to_text(data: bytes) -> str:
+    """Decode UTF-8 without losing invalid bytes."""
+    return data.decode(errors="surrogateescape")
+
+
+def plain(value: Value) -> Any:
+    """Return the value as JSON can hold it. Bytes become Base64."""
+    if isinstance(value, Scalar):
+        return list(value.value) if value.kind == "decimal" else value.value
+    if isinstance(value, dict):
+        return {name: plain(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [plain(each) for each in value]
+    return b64encode(value).decode() if isinstance(value, bytes) else value
+
+
+def type_of(value: Value) -> Any:
+    """Return what `typed` needs in order to undo `plain`: a name, or a list or dict of types."""
+    if isinstance(value, Scalar):
+        return value.kind
+    if isinstance(value, dict):
+        return {name: type_of(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [type_of(each) for each in value]
+    return "bytes" if isinstance(value, bytes) else _KINDS[type(value)]
+
+
+def typed(value: Any, kind: Any, depth: int = 0) -> Value:
+    """Undo `plain`. Any producer can write a record, so this raises ValueError for a mismatch."""
+    match kind, value:
+        case "text", str():
+            return to_text(to_bytes(value))
+        case ("null", None) | ("bool", bool()) | ("float64", float()):
+            return value  # type: ignore[no-any-return]
+        case str(), int() if value in INTEGER_RANGES.get(kind, ()):
+            return int(value) if kind == "int64" else Scalar(kind, int(value))
+        case "float32", float() if not _FLOAT32_MAX < abs(value) < float("inf"):
+            return Scalar(kind, value)
+        case "decimal", [int(places), int(digits)] if not (places >> 8 or digits >> 32):
+            return Scalar(kind, (places, digits))
+        case "bytes", str():
+            return b64decode(value)
+        case list(), list() if depth < DEPTH_MAX:
+            return [typed(each, its, depth + 1) for each, its in zip(value, kind, strict=True)]
+        case dict(), dict() if depth < DEPTH_MAX and all(len(to_bytes(n)) < 1 << 8 for n in value):
+            return {name: typed(each, kind.get(name), depth + 1) for name, each in value.items()}
+    raise ValueError("a value does not have its stated type")

@@ -1,0 +1,144 @@
+"""Drives the messaging core of whole nodes in virtual time, as a protocol adapter would."""
+
+from functools import partial
+from inspect import isawaitable
+from typing import NamedTuple
+
+from replication.ports import ANONYMOUS, Call
+from streamlog.access.authenticator import Identity
+from streamlog.model.access.rules import Rule
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.names import stored_name
+from tests.support.simulated.queue_world import QueueWorld
+
+
+class Received(NamedTuple):
+    number: int
+    body: bytes
+    envelope: Envelope
+    redelivered: bool
+    tag: str = ""
+
+
+class MessagingWorld(QueueWorld):
+    """A secured cluster that also has the topics "t" and "dlq"."""
+
+    def on(self, node, function, *arguments, **options):
+        """Call a function or a coroutine function on a node's event loop."""
+
+        async def work():
+            result = function(*arguments, **options)
+            return await result if isawaitable(result) else result
+
+        return self.scheduler.complete(self.node(node).life.loop.create_task(work()), 200)
+
+    def connect(self, node=1, user="admin", vhost="/"):
+        return Client(self, node, user, vhost)
+
+    def caller(self, node, user):
+        call = Call("/Test/Connection", ANONYMOUS, "clients", "ipv4:127.0.0.1:1")
+        login = self.parts(node).access.session(call)
+        login.logged_in(call, Identity(user, "certificate"))
+        return login.call(call.method, Rule(), "")
+
+    def host_of(self, queue):
+        return self.ask("DescribeQueue", stored_name("/", queue)).queue.status.coordinator
+
+
+class Client:
+    """A session with one channel. Other methods than its own are those of the session."""
+
+    def __init__(self, world, node, user, vhost):
+        self.world, self.do = world, partial(world.on, node)
+        self.received, self.outcomes, self.ended = [], {}, []
+        core, call = world.parts(node).messaging, world.caller(node, user)
+        self.session = self.do(core.open, call, vhost, {"protocol": "test"}, self.failed)
+        self.channel = self.do(self.session.channel, self)
+
+    def __getattr__(self, name):
+        return partial(self.do, getattr(self.session, name))
+
+    def queue(self, name="q", *, transient=False, **arguments):
+        """Declare a queue. `max_length=1` stands for the argument x-max-length."""
+        told = {f"x-{key.replace('_', '-')}": value for key, value in arguments.items()}
+        return self.declare_queue(
+            name, durable=not transient, auto_delete=transient, arguments=told
+        )
+
+    def send(self, *bodies, key="q", exchange="", headers=None, **properties):
+        """Publish without waiting, and return whether the messages have a destination."""
+        envelope = Envelope(exchange, key, properties, headers)
+
+        async def work():
+            await self.session.flow.until_may_publish()
+            return [self.channel.publisher.publish(envelope, body) for body in bodies]
+
+        return all(self.do(work))
+
+    def publish(self, *bodies, **options):
+        """Publish, and return "OK" or the reason of the refusal for each message."""
+        first = self.channel.publisher.published + 1
+        self.send(*bodies, **options)
+        self.do(self.channel.publisher.until_stored)
+        return [self.outcomes[first + index] for index in range(len(bodies))]
+
+    def consume(self, queue="q", prefetch=0, tag="", **options):
+        consumer = self.do(self.channel.consume, queue, tag, **options)
+        self.do(consumer.start, prefetch)
+        return consumer
+
+    def get(self, queue="q", **options):
+        got = self.do(self.channel.get, queue, **options)
+        return got and Received(
+            got.number, got.record.value, Envelope.of(got.record), got.redelivered
+        )
+
+    def drain(self, queue="q"):
+        return bodies(iter(partial(self.get, queue, auto_ack=True), None))
+
+    def take(self, seconds=0.2):
+        """Let time pass, and return what has been delivered since the last call."""
+        self.world.run(seconds)
+        taken, self.received = self.received, []
+        return taken
+
+    def settle(self, messages, outcome="acknowledged"):
+        self.do(self.channel.settle, [each.number for each in messages], outcome)
+
+    def flush(self):
+        self.do(self.channel.flush)
+
+    # The channel's listener.
+
+    def confirmed(self, numbers, refusal):
+        assert self.outcomes.keys().isdisjoint(numbers)
+        self.outcomes |= dict.fromkeys(numbers, refusal.reason.name if refusal else "OK")
+
+    def deliver(self, consumer, first, records, *, redelivered):
+        for number, each in enumerate(records, first):
+            envelope = Envelope.of(each)
+            self.received.append(Received(number, each.value, envelope, redelivered, consumer.tag))
+
+    def cancelled(self, consumer):
+        self.ended.append("cancelled")
+
+    def failed(self, error):
+        self.ended.append(error.reason.name)
+
+
+def bodies(messages):
+    return [each.body for each in messages]
+
+
+def numbered(start, stop):
+    return [b"%d" % number for number in range(start, stop)]
+
+
+def reason_of(function, *arguments, **options):
+    """Return the reason with which a call fails, or "OK"."""
+    try:
+        function(*arguments, **options)
+    except StreamlogError as error:
+        return error.reason.name
+    return "OK"

@@ -1,0 +1,26 @@
+import pytest
+
+from jepsen_like.sim.ports.scheduler import silence
+from tests.support.simulated.messaging_world import MessagingWorld
+
+
+def _world(nodes):
+    with silence():
+        world = MessagingWorld(nodes=nodes)
+        yield world
+        world.dispose()
+
+
+@pytest.fixture
+def world():
+    yield from _world(1)
+
+
+@pytest.fixture
+def three():
+    yield from _world(3)
+
+
+@pytest.fixture
+def client(world):
+    return world.connect()

@@ -27,6 +27,7 @@ Invariant: `replay` is total. It accepts any record that `decide` ever produced,
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import assert_never
 
@@ -60,7 +61,7 @@ from streamlog.cluster.metadata.records import (
     SetReplicationFactor,
     SettlePartitions,
 )
-from streamlog.cluster.metadata.replay import replay
+from streamlog.cluster.metadata.replay import replay, replay_all
 from streamlog.cluster.metadata.state import BootstrapRecord, MetadataState, initial_state
 from streamlog.model.errors import Reason, StreamlogError
 
@@ -137,6 +138,11 @@ class MetadataMachine(StateMachine[MetadataState, Command, Record]):
 
     def replay(self, state: MetadataState, record: Record, offset: Position) -> MetadataState:
         return replay(state, record, offset)
+
+    def replay_all(
+        self, state: MetadataState, records: Sequence[tuple[Position, Record]]
+    ) -> MetadataState:
+        return replay_all(state, records)
 
 
 def _allocate_producer_ids(state: MetadataState, command: AllocateProducerIds) -> Decision[Record]:

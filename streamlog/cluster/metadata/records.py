@@ -419,3 +419,16 @@ Record = (
     | PartitionsSettled
     | AccessChanged
 )
+
+
+def topics_changed_by(record: Record) -> list[int]:
+    """Return the ids of the topics that a record creates, changes or deletes."""
+    match record:
+        case TopicCreated() | TopicConfigured() | PartitionsAdded() | TopicDeleted():
+            return [record.topic_id]
+        case PartitionsReassigned():
+            return [each.topic_id for each in record.reassignments]
+        case PartitionsSettled():
+            return [topic_id for topic_id, _ in record.partitions]
+        case _:
+            return []

@@ -5,9 +5,9 @@ Invariant: replay is total. It accepts any record that was ever decided, in any 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import assert_never
+from typing import assert_never, cast
 
 from replication.types import NodeId, Position, Replica
 from streamlog.cluster.metadata.records import (
@@ -27,6 +27,7 @@ from streamlog.cluster.metadata.records import (
     TopicConfigured,
     TopicCreated,
     TopicDeleted,
+    topics_changed_by,
 )
 from streamlog.cluster.metadata.state import (
     RECENT_REQUESTS_MAX,
@@ -37,8 +38,8 @@ from streamlog.cluster.metadata.state import (
     Partition,
     Topic,
     changed_loads,
+    config_of,
 )
-from streamlog.model.settings.topic import TopicConfig
 
 
 def was_done(state: MetadataState, request_id: int) -> bool:
@@ -88,7 +89,7 @@ def new_topic(record: TopicCreated, offset: Position) -> Topic:
         record.topic_id,
         record.name,
         _partitions(record.topic_id, record.partitions, 0, offset),
-        TopicConfig.from_stored(dict(record.overrides)),
+        config_of(record.overrides),
         record.overrides,
         1,
         record.request_id,
@@ -121,6 +122,24 @@ def _with_created(
 
 def replay(state: MetadataState, record: Record, offset: Position) -> MetadataState:
     """Return the state after a record. See StateMachine.replay."""
+    return replay_all(state, [(offset, record)])
+
+
+def replay_all(state: MetadataState, records: Sequence[tuple[Position, Record]]) -> MetadataState:
+    """Return the state after several records, which share one copy of the tables of topics."""
+    if any(topics_changed_by(record) for _, record in records):
+        state = replace(state, topics=dict(state.topics), topics_by_name=dict(state.topics_by_name))
+    for offset, record in records:
+        state = _applied(state, record, offset)
+    return state
+
+
+def _tables_of(state: MetadataState) -> tuple[dict[int, Topic], dict[str, Topic]]:
+    """Return the topics by id and by name. They may be changed, because `replay_all` copied them."""
+    return cast("dict[int, Topic]", state.topics), cast("dict[str, Topic]", state.topics_by_name)
+
+
+def _applied(state: MetadataState, record: Record, offset: Position) -> MetadataState:
     match record:
         case NodeRegistered():
             return _with_registration(state, record)
@@ -132,7 +151,7 @@ def replay(state: MetadataState, record: Record, offset: Position) -> MetadataSt
             topic = state.topics.get(record.topic_id)
             if topic is None:
                 return state
-            config = TopicConfig.from_stored(dict(record.overrides))
+            config = config_of(record.overrides)
             altered = replace(topic, overrides=record.overrides, config=config)
             return _with_request_id(_with_topic(state, altered), record.request_id)
         case PartitionsAdded():
@@ -292,7 +311,7 @@ def _find(state: MetadataState, topic_id: int, number: int) -> Partition | None:
 
 def _with_partitions(state: MetadataState, changed: list[Partition]) -> MetadataState:
     """Return the state with these existing partitions replaced. Each may occur only once."""
-    topics, by_name = dict(state.topics), dict(state.topics_by_name)
+    topics, by_name = _tables_of(state)
     loads, moving = state.loads, dict(state.moving)
     by_topic: dict[int, dict[int, Partition]] = {}
     for partition in changed:
@@ -306,7 +325,7 @@ def _with_partitions(state: MetadataState, changed: list[Partition]) -> Metadata
         loads = changed_loads(loads, numbers.values())
         partitions = tuple(numbers.get(each.number, each) for each in topic.partitions)
         topics[topic_id] = by_name[topic.name] = replace(topic, partitions=partitions)
-    return replace(state, topics=topics, topics_by_name=by_name, loads=loads, moving=moving)
+    return replace(state, loads=loads, moving=moving)
 
 
 # Topics.
@@ -317,10 +336,10 @@ def _with_topic(state: MetadataState, topic: Topic) -> MetadataState:
     present = len(before.partitions) if before else 0
     more = topic.partitions[present:]
     new_groups = (partition.group_id for partition in more)
+    topics, by_name = _tables_of(state)
+    topics[topic.topic_id] = by_name[topic.name] = topic
     return replace(
         state,
-        topics={**state.topics, topic.topic_id: topic},
-        topics_by_name={**state.topics_by_name, topic.name: topic},
         next_topic_id=max(state.next_topic_id, topic.topic_id + 1),
         next_group_id=max(state.next_group_id, max(new_groups, default=0) + 1),
         partition_count=state.partition_count + len(more),
@@ -332,13 +351,11 @@ def _without_topic(state: MetadataState, topic_id: int) -> MetadataState:
     topic = state.topics.get(topic_id)
     if topic is None:
         return state
-    topics, by_name = dict(state.topics), dict(state.topics_by_name)
+    topics, by_name = _tables_of(state)
     del topics[topic_id]
     del by_name[topic.name]
     return replace(
         state,
-        topics=topics,
-        topics_by_name=by_name,
         partition_count=state.partition_count - len(topic.partitions),
         loads=changed_loads(state.loads, topic.partitions, -1),
         moving={

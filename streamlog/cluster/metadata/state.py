@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
+from functools import lru_cache
 
 from replication.types import DirectoryId, GroupId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.model.access.entries import AccessEntry
@@ -268,6 +269,12 @@ class MetadataState:
                 replica.node_id in node_ids for replica in (*partition.replicas, *partition.leaving)
             )
         ]
+
+
+@lru_cache(maxsize=256)
+def config_of(overrides: tuple[tuple[str, str], ...]) -> TopicConfig:
+    """Return the settings for stored overrides. Topics with equal overrides share the result."""
+    return TopicConfig.from_stored(dict(overrides))
 
 
 def initial_state(bootstrap_record: BootstrapRecord) -> MetadataState:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from replication.types import GroupId, Position
 from replication.v1.membership_mapping import replica_from_proto
-from streamlog.cluster.metadata.state import CreatedPartitions, Partition, Topic
+from streamlog.cluster.metadata.state import CreatedPartitions, Partition, Topic, config_of
 from streamlog.cluster.v1 import metadata_pb2 as pb
-from streamlog.model.settings.topic import TopicConfig
 
 
 def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
@@ -19,7 +18,7 @@ def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
             partition_from_proto(message.topic_id, number, each)
             for number, each in enumerate(message.partitions)
         ),
-        TopicConfig.from_stored(dict(overrides)),
+        config_of(overrides),
         overrides,
         message.routing_epoch,
         message.request_id,

@@ -278,16 +278,17 @@ def groups_to_refresh(
     include unaffected groups, but never omits an affected one.
     """
     earlier = before.by_name if before is not None else {}
-    changed = {
-        name: None
-        for name in (*after.by_name, *earlier)
-        if after.by_name.get(name) != earlier.get(name)
-    }
-    patterns = {
-        text: None
+    subscriptions = dict.fromkeys(
+        member.info.subscription
         for group in state.groups.values()
         for member in group.members.values()
-        if (text := member.info.subscription.pattern)
+    )
+    patterns = {each.pattern: None for each in subscriptions if each.pattern}
+    subscribed = (name for each in subscriptions for name in each.topics)
+    changed = {
+        name: None
+        for name in ({**after.by_name, **earlier} if patterns else subscribed)
+        if (now := after.by_name.get(name)) is not (then := earlier.get(name)) and now != then
     }
     matching = {text: _matches_any(text, changed) for text in patterns}
     return tuple(

@@ -183,6 +183,7 @@ class Cluster:
         self.caught_up = self._registration.caught_up
         self.saw_creation = self._registration.saw_creation
         self.on_replicas_changed = self._replicas.on_changed
+        self.on_replica_removed = self._replicas.on_removed
         self.runtime: MetadataRuntime | None = None
         """The local replica of the metadata, or None before the node has joined."""
         self._tasks: list[Task[None]] = []

@@ -104,6 +104,7 @@ class LocalReplicas:
         damaged journal forgot their creation.
         """
         self._listeners: list[Callable[[], None]] = []
+        self._removal_listeners: list[Callable[[GroupId], None]] = []
 
     @property
     def lost(self) -> Sequence[Partition]:
@@ -148,6 +149,10 @@ class LocalReplicas:
         If the metadata log was damaged, a replica can be here before its topic is known.
         """
         self._listeners.append(listener)
+
+    def on_removed(self, listener: Callable[[GroupId], None]) -> None:
+        """Call `listener` with the Raft group of each replica that this node has tried to remove."""
+        self._removal_listeners.append(listener)
 
     def records_applied(
         self, records: Sequence[tuple[Position, Record]], state: MetadataState, end: Position
@@ -208,6 +213,9 @@ class LocalReplicas:
         if removals:
             await self._save(end, creations)
         failures = await self._carry_out([partial(self._remove, *each) for each in removals])
+        for listener in self._removal_listeners:
+            for _, group_id in removals:
+                listener(group_id)
         if removals:
             self._notify_changed()
         followed = [each for each in creations if not self._shall_lead(each)]

@@ -18,6 +18,7 @@ from streamlog.cluster.metadata.hosts import host_count
 from streamlog.cluster.metadata.records import Record
 from streamlog.cluster.metadata.state import MetadataState, Node, Partition, Topic
 from streamlog.cluster.remembered_nodes import RememberedAddress
+from streamlog.cluster.topic_changes import TopicChanges
 from streamlog.model.access.policy import Policy
 from streamlog.model.cluster_version import CONTROLLER_REPORTS
 from streamlog.model.settings.address import CLIENTS
@@ -61,6 +62,7 @@ class ClusterView:
         self._waiting: dict[Future[None], None] = {}
         """The futures that wait for the next change."""
         self._policy_watchers: list[Callable[[], None]] = []
+        self.topic_changes = TopicChanges()
         self.addresses = NodeAddresses(self)
         self._list_others()
 
@@ -190,14 +192,22 @@ class ClusterView:
     def records_applied(
         self, records: Sequence[tuple[Position, Record]], state: MetadataState, end: Position
     ) -> None:
-        del records
-        self.update(state, end)
+        self.update(state, end, [record for _, record in records])
 
     def state_replaced(self, state: MetadataState, end: Position) -> None:
         self.update(state, end)
 
-    def update(self, state: MetadataState, offset: Position) -> None:
-        """Switch to a newer applied state, and notify watchers and waiters."""
+    def update(
+        self, state: MetadataState, offset: Position, records: Sequence[Record] | None = None
+    ) -> None:
+        """Switch to a newer applied state, and notify watchers and waiters.
+
+        Pass the `records` that have led to this state, if they are known.
+        """
+        if records is None or self._state is None:
+            self.topic_changes.add_unknown()
+        else:
+            self.topic_changes.add(records, self._state, state)
         nodes_changed = self._state is None or self._state.nodes is not state.nodes
         access_changed = self._state is None or self._state.access is not state.access
         self._state, self._metadata_offset = state, offset

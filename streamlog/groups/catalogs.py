@@ -5,7 +5,7 @@ Internal topics are omitted, because no consumer group reads them.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from consumer_groups.types import PartitionSerial, TopicCatalog, TopicId, TopicView
@@ -19,12 +19,23 @@ def same_topics(one: TopicCatalog, other: TopicCatalog) -> bool:
     return one.by_name is other.by_name
 
 
+def _view_of(topic: Topic | None) -> TopicView | None:
+    if topic is None or is_internal(topic.name):
+        return None
+    return TopicView(TopicId(topic.topic_id), topic.name, len(topic.partitions))
+
+
+def _serials_of(topic: Topic) -> Sequence[PartitionSerial]:
+    """Return the partitions' Raft group ids, which increase, are unique and survive moves."""
+    return tuple(PartitionSerial(partition.group_id) for partition in topic.partitions)
+
+
 class Catalogs:
     """Builds catalogs from the applied metadata, and reuses their contents until topics change."""
 
     def __init__(self, view: ClusterView) -> None:
         self._view = view
-        self._topics: Mapping[int, Topic] = {}
+        self._mark = 0
         self._catalog = TopicCatalog.of(0, ())
 
     def current(self) -> TopicCatalog:
@@ -34,34 +45,32 @@ class Catalogs:
         if state is None:
             return self._catalog
         next_serial = PartitionSerial(state.next_group_id)
-        if state.topics is not self._topics:
-            made = self._updated(state.topics)
-            self._topics = state.topics
-            if made.by_name != self._catalog.by_name:
-                self._catalog = made
+        if self._mark != (changes := self._view.topic_changes).mark:
+            changed, self._mark = changes.since(self._mark), changes.mark
+            topic_ids = {*self._catalog.by_id, *state.topics} if changed is None else changed
+            self._catalog = self._updated(state.topics, map(TopicId, sorted(topic_ids)))
         if (self._catalog.version, self._catalog.next_serial) != (version, next_serial):
             self._catalog = replace(self._catalog, version=version, next_serial=next_serial)
         return self._catalog
 
-    def _updated(self, topics: Mapping[int, Topic]) -> TopicCatalog:
-        """Return a catalog of these topics, which reuses the entries of those that are unchanged."""
-        before = self._topics
-        views, serials = dict(self._catalog.by_id), dict(self._catalog.serials)
-        for topic_id in [each for each in views if each not in topics]:
-            del views[topic_id], serials[topic_id]
-        for topic in [each for id_, each in topics.items() if before.get(id_) is not each]:
-            if not is_internal(topic.name):
-                topic_id = TopicId(topic.topic_id)
-                views[topic_id] = TopicView(topic_id, topic.name, len(topic.partitions))
-                serials[topic_id] = self._serials(topic)
-        return TopicCatalog.of(0, views.values(), serials)
+    def _updated(self, topics: Mapping[int, Topic], topic_ids: Iterable[TopicId]) -> TopicCatalog:
+        """Return a catalog in which these topics are current, or the same one if they already are.
 
-    def _serials(self, topic: Topic) -> Sequence[PartitionSerial]:
-        """Return the partitions' Raft group ids, which increase, are unique and survive moves."""
-        known = self._catalog.serials.get(TopicId(topic.topic_id), ())
-        if len(known) == len(topic.partitions):
-            return known
-        return tuple(PartitionSerial(partition.group_id) for partition in topic.partitions)
+        The ids ascend, so a deleted topic gives up its name before a newer topic takes it.
+        """
+        catalog = self._catalog
+        views = {each: _view_of(topics.get(each)) for each in topic_ids}
+        changed = {each: view for each, view in views.items() if view != catalog.by_id.get(each)}
+        if not changed:
+            return catalog
+        by_name, by_id, serials = dict(catalog.by_name), dict(catalog.by_id), dict(catalog.serials)
+        for topic_id, view in changed.items():
+            if view is None:
+                del by_name[by_id.pop(topic_id).name], serials[topic_id]
+            else:
+                by_name[view.name] = by_id[topic_id] = view
+                serials[topic_id] = _serials_of(topics[topic_id])
+        return TopicCatalog(0, by_name, by_id, serials)
 
     async def changed(self, since: TopicCatalog) -> TopicCatalog:
         """Wait until the topics differ from those of `since`, and return the new catalog."""

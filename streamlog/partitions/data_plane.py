@@ -92,7 +92,7 @@ class DataPlane:
 
     def start(self) -> None:
         """Start retention, the cleaner and tiering. The node must know its metadata."""
-        self._cluster.on_replicas_changed(self.partitions.drop_removed)
+        self._cluster.on_replica_removed(self.partitions.drop_removed)
         self._tasks.start(
             run_rounds(self.retention.round, lambda: self._settings.now.retention_check_ms),
             "retention",

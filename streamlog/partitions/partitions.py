@@ -5,6 +5,7 @@ from __future__ import annotations
 from replication.errors import NotLeader
 from replication.group import GroupHost
 from replication.raft.effects import Role
+from replication.types import GroupId
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
@@ -88,12 +89,12 @@ class Partitions(ByListener):
                 )
         return self._not_leader_error(partition.group.creation.group_id)
 
-    def drop_removed(self) -> None:
-        """Close the partitions whose replicas were removed from this node."""
-        for group_id, partition in list(self._partitions.items()):
-            if self._host.groups.get(partition.group.creation.group_id) is not partition.group:
-                del self._partitions[group_id]
-                partition.close()
+    def drop_removed(self, group_id: GroupId) -> None:
+        """Close the partition of this Raft group, if its replica was removed from this node."""
+        partition = self._partitions.get(group_id)
+        if partition is not None and self._host.groups.get(group_id) is not partition.group:
+            del self._partitions[group_id]
+            partition.close()
 
     def _not_leader_error(self, group_id: int) -> StreamlogError:
         known = known_leader(self._host, self._node_id, group_id)

@@ -1,6 +1,7 @@
 """Finds the queues that a change of the cluster's metadata concerns, without asking each queue.
 
-Queues that read the same topic share one comparison of its old and new description.
+Only the topics that have changed are looked at. Queues that read the same topic share one comparison
+of its old and new description.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ class MetadataWatch:
         self._topic_access, self._view = topic_access, topic_access.view
         self._entries: dict[Subject, _Entry] = {}
         self._subjects: dict[Follower, dict[Subject, None]] = {}
+        self._mark = self._view.topic_changes.mark
 
     def watch(self, follower: Follower, subjects: Iterable[Subject]) -> None:
         """Replace the subjects of a follower, which has just seen their current values."""
@@ -63,7 +65,13 @@ class MetadataWatch:
     def notify(self) -> None:
         """Call each follower of which a subject has changed."""
         concerned: dict[Follower, None] = {}
-        for subject, entry in self._entries.items():
+        changes = self._view.topic_changes
+        changed, self._mark = changes.since(self._mark), changes.mark
+        subjects: Iterable[Subject] = self._entries
+        if changed is not None:
+            subjects = (*changed.values(), *changed, Watched.POLICY, Watched.EVERYTHING)
+        for subject in filter(self._entries.__contains__, subjects):
+            entry = self._entries[subject]
             seen, entry.seen = entry.seen, self._value_of(subject)
             if seen is not entry.seen and seen != entry.seen:
                 concerned |= entry.followers

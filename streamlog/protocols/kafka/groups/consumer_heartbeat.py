@@ -194,7 +194,7 @@ class ConsumerHeartbeats:
             self._catalog, self._matches = catalog, {}
         if text not in self._matches:
             pattern = compile_pattern(_ANCHORS.sub("", text))
-            self._matches[text] = list(filter(pattern.matches, catalog.by_name))
+            self._matches[text] = sorted(filter(pattern.matches, catalog.by_name))
         return self._matches[text]
 
     def _owned(self, body: ConsumerGroupHeartbeatRequest) -> frozenset[TopicPartition] | None:

@@ -113,5 +113,5 @@ def test_a_change_of_one_topic_reuses_the_entries_of_the_others() -> None:
     view.update(state, Position(6))
     later = catalogs.current()
     assert later.by_name["orders"] is first.by_name["orders"]
-    assert (list(later.by_name), later.serials) == (["new", "orders"], {1: (1,), 3: (3,)})
-    assert list(first.by_name) == ["old", "orders"]
+    assert (sorted(later.by_name), later.serials) == (["new", "orders"], {1: (1,), 3: (3,)})
+    assert sorted(first.by_name) == ["old", "orders"]

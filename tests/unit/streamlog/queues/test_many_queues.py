@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from streamlog.cluster.topic_changes import TopicChanges
 from streamlog.queues.metadata_watch import MetadataWatch
 from tests.support.simulated.queue_world import values
 
@@ -86,13 +87,14 @@ def test_a_new_topic_makes_no_call_for_each_queue(world):
 
 
 def test_a_topic_that_came_and_went_between_two_notifications_concerns_a_queue_that_saw_it():
-    topics, followed = {}, []
-    access: Any = SimpleNamespace(view=SimpleNamespace(topic=topics.get))
+    topics, followed, changes = {}, [], TopicChanges()
+    access: Any = SimpleNamespace(view=SimpleNamespace(topic=topics.get, topic_changes=changes))
     watch = MetadataWatch(access)
     watch.watch(lambda: None, ["t"])
     topics["t"] = "described"
     watch.watch(lambda: followed.append("t"), ["t"])
     del topics["t"]
+    changes.add_unknown()
     watch.notify()
     watch.notify()
     assert followed == ["t"]

@@ -48,6 +48,8 @@ from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1 import queue_service_pb2 as pb
 
 RESTART_S: Final = 0.5
+STARTS_AT_ONCE: Final = 10
+"""A new coordinator starts this many queues in each turn of the event loop."""
 IDS_PER_RECOVERY: Final = 1 << 48
 """Each forced recovery starts a new range of this many message ids, because workers may still hold
 receipts for ids that the recovery lost.
@@ -90,17 +92,27 @@ class Leading:
     def end(self, reason: Exception) -> None:
         self._is_on_duty = False
 
-    def start_new(self) -> None:
-        """Start a task for each stored queue that has none."""
-        for name, stored in sorted(self._state().items()) if self._is_on_duty else ():
-            if (queue_id := stored.head.queue_id) not in self._known:
-                self._known[queue_id] = None
-                self._tasks.start(self._run(name, queue_id), f"queue {name}")
+    def start(self, name: str) -> bool:
+        """Start a task for a stored queue. Return False if it has one, or cannot have one now."""
+        queue_id = self._id_of(name)
+        if queue_id is None or queue_id in self._known or not self._is_on_duty:
+            return False
+        self._known[queue_id] = None
+        self._tasks.start(self._run(name, queue_id), f"queue {name}")
+        return True
+
+    def _id_of(self, name: str) -> int | None:
+        stored = self._state().get(name)
+        return None if stored is None else stored.head.queue_id
 
     async def _follow_topics(self) -> None:
         self._is_on_duty = True
         try:
-            self.start_new()
+            for number, name in enumerate(sorted(self._state()), start=1):
+                self.start(name)
+                if number % STARTS_AT_ONCE == 0:
+                    await asyncio.sleep(0)
+                    self._metadata.notify()
             while True:
                 await self._view.changed()
                 self._metadata.notify()
@@ -108,9 +120,9 @@ class Leading:
             await self._tasks.stop()
 
     async def _run(self, name: str, queue_id: int) -> None:
-        while (stored := self._state().get(name)) and stored.head.queue_id == queue_id:
+        while self._id_of(name) == queue_id:
             try:
-                self.running[queue_id] = self._make(stored, self._metadata)
+                self.running[queue_id] = self._make(self._state()[name], self._metadata)
                 await self.running[queue_id].run()
             except Exception as error:
                 if is_defect(error):
@@ -172,8 +184,9 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         return Leading(lambda: self.state, make, self._topic_access)
 
     def follow(self, leading: Leading, records: Sequence[QueueChange], state: State) -> None:
-        if any(each.head.revision == 1 for each in records):
-            leading.start_new()
+        for each in records:
+            if each.head.revision == 1:
+                leading.start(each.head.name)
 
     def machine_failed(self, failure: StateMachineFailed) -> None:
         log_failure(failure)
@@ -213,6 +226,8 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         if stored is None:
             raise unknown_queue(name)
         leading, queue_id = self.leading(), stored.head.queue_id
+        if queue_id not in leading.running and leading.start(name):
+            await asyncio.sleep(0)  # A queue that is asked for starts ahead of the others.
         if queue_id not in leading.running:
             raise unavailable(f"queue {name}: {leading.failures.get(queue_id, 'it is starting')}")
         return leading.running[queue_id]

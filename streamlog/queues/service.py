@@ -60,6 +60,8 @@ from streamlog.v1 import queue_service_pb2 as pb
 SERVICE: Final = "streamlog.v1.QueueService"
 REMEMBERED_MAX: Final = 10_000
 """The most queues whose topics a node caches."""
+LISTED_AT_ONCE: Final = 100
+"""ListQueues describes this many queues in each turn of the event loop."""
 START_S: Final = 10.0
 """How long a Consume stream may take to send its first request."""
 _ABOUT_LEADERSHIP: Final = (Reason.NOT_LEADER, Reason.LEADER_NOT_AVAILABLE, Reason.LEADERSHIP_LOST)
@@ -249,7 +251,9 @@ class QueueService(Forwarding[QueueCoordinator]):
 
     async def _answer_list(self, at: Partition, asked: pb.ListQueuesRequest) -> Message:
         coordinator, response = self._coordinator(at), pb.ListQueuesResponse()
-        for name in await coordinator.read(sorted):
+        for number, name in enumerate(await coordinator.read(sorted), start=1):
+            if number % LISTED_AT_ONCE == 0:
+                await asyncio.sleep(0)
             if name.startswith(asked.prefix) and name in coordinator.state:
                 queue = await coordinator.queue(name)
                 told = queue.description()

@@ -265,6 +265,10 @@ class AddressBook(Protocol):
         """
         ...
 
+    def founded_alone(self, node_id: NodeId) -> bool:
+        """Return whether the node was the only initial member of the cluster."""
+        ...
+
     def nodes(self) -> Sequence[NodeId]:
         """Return the ids of all other known nodes, in ascending order."""
         ...

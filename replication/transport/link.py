@@ -160,6 +160,8 @@ class PeerLink:
                     await channel.close()
             if self._stopping:
                 return
+            if self._addresses.founded_alone(self.node_id):
+                pause_ms = min(pause_ms, self._settings.founder_backoff_max_ms)
             jittered_ms = pause_ms * (0.5 + 0.5 * self._random.random())
             try:
                 async with asyncio.timeout(jittered_ms / 1_000):

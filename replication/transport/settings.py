@@ -19,6 +19,11 @@ class TransportSettings:
     backoff_min_ms: float = 50.0
     """The first pause before reconnecting. It doubles up to `backoff_max_ms`, with 50% jitter."""
     backoff_max_ms: float = 1_000.0
+    founder_backoff_max_ms: float = 200.0
+    """The longest pause before reconnecting to a node that founded the cluster alone.
+
+    If that node has lost its disk, it waits only briefly for a call before it founds another cluster.
+    """
     control_queue_messages_max: int = 50_000
     """The most votes, probes and similar requests that are queued per peer.
 

@@ -51,8 +51,8 @@ DUPLICATE_MS_MIN: Final = 5_000
 CLAIM_WAIT_MS: Final = 500
 """How long a node waits for a membership claim before it bootstraps alone.
 
-This is longer than most pauses between two calls from a member (TransportSettings.backoff_max_ms,
-500 to 1,000 ms for each of a member's two streams), and short enough for the start of a fresh node.
+This is more than twice the longest pause between two calls from a member
+(TransportSettings.founder_backoff_max_ms), and short enough for the start of a fresh node.
 """
 CLAIMS_MAX: Final = 100
 """The number of distinct claims that are accepted per start. Further ones are ignored."""

@@ -44,6 +44,11 @@ class NodeAddresses:
     def registered(self, node_id: NodeId) -> bool:
         return self._view.has_registered(node_id)
 
+    def founded_alone(self, node_id: NodeId) -> bool:
+        state = self._view.state
+        founders = state.bootstrap_record.membership.voters if state else ()
+        return [each.node_id for each in founders] == [node_id]
+
     def nodes(self) -> Sequence[NodeId]:
         return self._view.other_nodes()
 

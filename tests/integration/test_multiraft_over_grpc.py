@@ -56,6 +56,10 @@ class Process:
             on_failed=self.failures.append,
         )
 
+    def founded_alone(self, node_id: NodeId) -> bool:
+        del node_id
+        return False
+
     def registered(self, node_id: NodeId) -> bool:
         del node_id
         return True

@@ -88,6 +88,10 @@ class Node:
         if self.count_events:
             self.events.append(event)
 
+    def founded_alone(self, node_id: NodeId) -> bool:
+        del node_id
+        return False
+
     def registered(self, node_id: NodeId) -> bool:
         del node_id
         return True

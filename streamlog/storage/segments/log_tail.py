@@ -26,8 +26,6 @@ TAIL_BYTES_MAX: Final = 32 * 1024 * 1024
 FRAME_OVERHEAD_BYTES: Final = 400
 """The memory that a frame takes in addition to its bytes."""
 
-_COMPACT_AT: Final = 256
-
 
 @dataclass(slots=True, eq=False)
 class TailFrame:
@@ -184,7 +182,7 @@ class LogTail:
             "frames leave a tail oldest first",
         )
         self._head += 1
-        if self._head >= _COMPACT_AT and self._head * 2 >= len(self._frames):
+        if self._head * 2 >= len(self._frames):
             del self._frames[: self._head], self._bases[: self._head]
             self._written -= self._head
             self._head = 0

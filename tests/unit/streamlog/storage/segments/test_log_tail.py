@@ -29,3 +29,12 @@ def test_what_left_the_budget_is_freed_at_once() -> None:
     assert held <= LIMIT_BYTES
     newest = tails[0].collect(199, 200, 1 << 20)
     assert [len(one) for one in newest] == [FRAME_BYTES]
+
+
+def test_a_tail_keeps_no_object_of_the_frames_that_have_left_it() -> None:
+    """A node has thousands of tails, and the budget does not count such objects."""
+    tail = LogTail(TailMemory(0))
+    for number in range(100):
+        tail.push(frame(number, StateUndo(data_end=0, producer=None)))
+        tail.mark_written(tail.next_run(1 << 40, 1 << 20, 16))
+    assert not tail._frames

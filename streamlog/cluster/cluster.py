@@ -36,7 +36,7 @@ from typing import Any, Final
 from replication.group import GroupHost, ReplicatedGroup
 from replication.intervals import run_rounds
 from replication.log import EntryCodec
-from replication.ports import Clock, Disk, Network, Random, Service
+from replication.ports import Clock, Disk, Network, Random, Service, Worker
 from replication.runtime.limits import RuntimeLimits
 from replication.runtime.runtime import StateMachineRuntime
 from streamlog.cluster.applied_metadata import await_metadata, serve_await_metadata
@@ -91,6 +91,7 @@ class Cluster:
         claims: Claims | None = None,
         problems: NodeProblems | None = None,
         boot_id: int = 0,
+        worker: Worker | None = None,
         on_joined: Callable[[int], None] | None = None,
         on_failure: Callable[[Exception], None] | None = None,
     ) -> None:
@@ -98,7 +99,7 @@ class Cluster:
 
         `claims` delivers the membership claims of other clusters, and `problems` collects what is
         wrong with this node. `boot_id` identifies this start of the process to its peers. If it is
-        0, a random one is used.
+        0, a random one is used. `worker` encodes the snapshots of the metadata.
 
         `start` calls `on_joined` with the cluster id, after the id is on this node's disk and
         before any Raft group is created. Its exceptions propagate from `start`. `on_failure` is
@@ -111,7 +112,7 @@ class Cluster:
         self._settings, self._identity, self.view = settings, identity, view
         self._host, self._codec, self._clock = group_host, codec, clock
         self._on_joined, self._on_failure = on_joined, on_failure
-        self._damage = damage
+        self._damage, self._worker = damage, worker
         self._channels = PeerChannels(network)
         self._local = LocalStateFile(disk)
         self._discovery = Discovery(
@@ -306,6 +307,7 @@ class Cluster:
                 snapshot_records=settings.now.snapshot_records,
             ),
             on_failure=self._fail,
+            worker=self._worker,
         )
         moves = PartitionMoves(self.view, self._host, self._forwarding)
         drain = Drain(settings, self.view, self._host, self._executor)

@@ -192,6 +192,7 @@ class NodeParts:
             claims=claims,
             problems=problems,
             boot_id=boot_id,
+            worker=ports.worker,
             on_joined=on_joined,
             on_failure=on_failure,
         )

@@ -172,6 +172,10 @@ class ClusterMetadata:
         """Return the topic from the cache, or None."""
         return self._topics.get(name)
 
+    def tracks(self, name: str) -> bool:
+        """Return whether this topic is kept fresh, or is being looked for."""
+        return name in self._tracked or name in self._sought
+
     def topic_error(self, name: str) -> ClientError | None:
         """Return the error that the newest response gave for this topic, if any."""
         return self._errors.get(name)

@@ -27,6 +27,7 @@ from streamlog.client.arguments import (
     check_range,
     check_text,
     several,
+    topic_name,
     whole_number,
 )
 from streamlog.client.connections.backoff import Backoff
@@ -895,9 +896,15 @@ class Producer:
         await asyncio.sleep(0)
         await self._accumulator.room()
 
-    def refresh_soon(self) -> None:
-        """Refresh the topics' metadata in the background, for example to find new partitions."""
-        self._metadata.request_refresh()
+    def refresh_soon(self, topic: str | None = None) -> None:
+        """Refresh the topics' metadata in the background, for example to find new partitions.
+
+        Args:
+            topic: The topic that has changed. If it is given and the producer has never used it,
+                nothing is refreshed.
+        """
+        if topic is None or self._metadata.tracks(topic_name(topic)):
+            self._metadata.request_refresh()
 
     @property
     def sent_bytes(self) -> int:

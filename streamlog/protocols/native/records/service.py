@@ -117,10 +117,17 @@ class RecordService:
         )
 
     async def _follow_topics(self) -> None:
-        """Refresh the producer's metadata whenever the node's own metadata changes."""
+        """Refresh the producer's metadata when the nodes or one of its topics have changed."""
+        view = self._view
         while True:
-            await self._view.changed()
-            self._producer.refresh_soon()
+            mark, nodes = view.topic_changes.mark, view.nodes()
+            await view.changed()
+            changed = view.topic_changes.since(mark)
+            if changed is None or nodes != view.nodes():
+                self._producer.refresh_soon()
+            else:
+                for name in filter(None, changed.values()):
+                    self._producer.refresh_soon(name)
 
     def _defect(self, error: BaseException) -> None:
         _LOG.error("gateway_failed", exc_info=error)

@@ -80,6 +80,38 @@ class ReplicaDriver(ABC):
     `_written >= _durable`.
     """
 
+    # With more than 30 attributes, Python would give each replica a dict of 1.6 kB.
+    __slots__ = (
+        "_drafts",
+        "_drafts_control",
+        "_durable",
+        "_events",
+        "_held",
+        "_learned",
+        "_nodes",
+        "_notifications",
+        "_notifying",
+        "_observers",
+        "_received",
+        "_stepping",
+        "_written",
+        "commit_end",
+        "copied",
+        "core",
+        "creation",
+        "established",
+        "failed",
+        "group_id",
+        "leader_replica",
+        "log",
+        "membership",
+        "node",
+        "replica_id",
+        "role",
+        "sender",
+        "term",
+    )
+
     def __init__(self, log: ReplicaLog, node: NodeContext) -> None:
         self.node = node
         self.log = log

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from replication.ports import Clock
+from replication.wakeup import Wakeup
 from streamlog.access.owners import lacking
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.access.entries import Operation, ResourceType
@@ -50,7 +51,7 @@ class DeadLetters:
             clock,
             commit,
         )
-        self._due = asyncio.Event()
+        self._due = Wakeup()
         self.problem = ""
 
     @property
@@ -61,7 +62,7 @@ class DeadLetters:
     def look_for_work(self) -> None:
         """Wake `run` if dead messages are waiting."""
         if self.waiting:
-            self._due.set()
+            self._due.notify()
 
     async def run(self) -> None:
         """Store dead messages until the task is cancelled."""
@@ -75,7 +76,6 @@ class DeadLetters:
                     self._queue.revive(Now(self._clock.monotonic_ms(), self._clock.wall_ms()))
                 else:
                     self.problem = ""
-                    self._due.clear()
                     await self._due.wait()
                     continue
                 await self._commit()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -16,6 +17,7 @@ from itertools import count
 from typing import Final
 
 from replication.tasks import TaskOwner
+from replication.wakeup import Wakeup
 from streamlog.model.cluster_version import QUEUE_RUNS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
@@ -65,8 +67,11 @@ class Intake:
         """The reader tasks, keyed by partition and by the priorities of a level."""
         self._filters: dict[int, list[RecordFilter]] = {}
         """The filters of each topic id. An empty list accepts all records."""
-        self._turns = [asyncio.Lock() for _ in range(PRIORITIES)]
-        self._room = [asyncio.Event() for _ in range(PRIORITIES)]
+        self._turns: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._room: defaultdict[int, Wakeup] = defaultdict(Wakeup)
+        """For each level, the signal for the reader that has the turn and waits for room."""
+        self._resting: asyncio.Future[None] | None = None
+        """The future on which `follow_ends` waits while the queue needs no timer."""
         self.ends: dict[PartitionId, int] = {}
         """The last known end offset of each partition."""
         self.problems: dict[PartitionId, str] = {}
@@ -83,6 +88,7 @@ class Intake:
         """Update cursors and readers after the definition or the cluster's metadata has changed."""
         queue, view = self._queue, self._topic_access.view
         self.wake()
+        self._stop_resting()
         names, self._filters = queue.topics, {}
         for topic in filter(None, map(view.topic, names)):
             filters = [
@@ -134,13 +140,15 @@ class Intake:
     @property
     def waits_for_room(self) -> bool:
         """Whether a reader may be waiting for `look_for_room`."""
-        return any(map(asyncio.Lock.locked, self._turns))
+        return any(map(asyncio.Lock.locked, self._turns.values()))
 
     def look_for_room(self) -> None:
         """Wake the readers of each level that has room again."""
+        if self._resting:
+            self._stop_resting()
         for level in range(self._queue.config.priority_levels):
             if self._queue.open.room(level):
-                self._room[level].set()
+                self._room[level].notify()
 
     async def read_for(self, partitions: frozenset[PartitionId]) -> bool:
         """Read from one of these partitions, ignoring the read-ahead limit.
@@ -224,7 +232,8 @@ class Intake:
     async def follow_ends(self) -> None:
         """Ask for the bounds of the logs while the queue is behind, until this is cancelled.
 
-        Only the readers that wait at the end of a log learn of new records by themselves.
+        Only the readers that wait at the end of a log learn of new records by themselves. A queue
+        without filters that is not behind rests until it reads, runs a round or is changed.
         """
         for turn in count(self._queue.head.queue_id):  # The queues do not all skip at once.
             await asyncio.sleep(ENDS_S)
@@ -237,6 +246,14 @@ class Intake:
                     with suppress(StreamlogError):
                         self.follow_bounds(partition, await self._topic_access.bounds(partition))
                 self._on_read()
+            elif not any(self._filters.values()):
+                self._resting = asyncio.get_running_loop().create_future()
+                await self._resting
+
+    def _stop_resting(self) -> None:
+        resting, self._resting = self._resting, None
+        if resting is not None and not resting.done():
+            resting.set_result(None)
 
     def _is_behind(self) -> bool:
         queue, topics = self._queue, map(self._topic_access.view.topic_by_id, self._filters)
@@ -283,7 +300,6 @@ class Intake:
                         continue
                 async with self._turns[level[0]]:
                     while not self._queue.open.room(level[0]):
-                        room.clear()
                         await room.wait()
                     if self._position(partition, level) < self.ends.get(partition, 0):
                         await self._load(partition, level)
@@ -352,6 +368,8 @@ class Intake:
 
     def _follow_log(self, partition: PartitionId, start: int, end: int) -> None:
         self.ends[partition] = end
+        if self._resting:
+            self._stop_resting()
         # What was deleted before the queue first looked at the log was never its message.
         cursor, unseen = self._queue.cursors[partition], self._queue.head.unseen
         has_looked = True
@@ -383,6 +401,8 @@ class Intake:
         """Open up to `room` messages from the cached batches, and move the level's cursor."""
         queue, offset, now, seen = self._queue, self._position(partition, level), self._now(), 0
         stop, cursor = offset + TURN_RECORDS, queue.cursors[partition]
+        if self._resting:
+            self._stop_resting()
         rows: list[Message] = []
         last = None
         while batch := self._topic_access.cached(partition, offset):

@@ -44,14 +44,15 @@ class QueueSampler:
             if number % QUEUES_AT_ONCE == 0:
                 await asyncio.sleep(0)
             described = queue.description()
-            status, created_ms = described.status, described.created_at_ms
+            # The history keeps the queue's own string, because a description makes a new one.
+            name, status, created_ms = queue.name, described.status, described.created_at_ms
             now = _Totals(self._sampled_ms, status.totals.deliveries, status.totals.acknowledged)
-            self._totals[described.name, created_ms] = now
+            self._totals[name, created_ms] = now
             first = _Totals(created_ms, 0, 0) if created_ms >= before_ms else None
-            if (then := before.get((described.name, created_ms), first)) and then.at_ms < now.at_ms:
+            if (then := before.get((name, created_ms), first)) and then.at_ms < now.at_ms:
                 seconds = (now.at_ms - then.at_ms) / 1_000
-                owners[described.name] = described.owner
-                rows[described.name] = (
+                owners[name] = described.owner
+                rows[name] = (
                     status.backlog,
                     status.leased,
                     max(0, now.deliveries - then.deliveries) / seconds,

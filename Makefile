@@ -17,7 +17,7 @@ RERUNS ?= 0
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install proto kafka-protocol pages proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
-  test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults \
+  test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults exhaustive-sqs \
   test-engines test-kafka test-queues test-sqs test-console docs pictures wheels release sanitize crash-states storm fuzz bench bench-tiered cluster clean
 
 help:
@@ -134,7 +134,7 @@ exhaustive-simulated: install
 	nice -n 19 $(PYTEST) -m exhaustive $(SIMULATED)
 
 exhaustive-real: install
-	$(MAKE) --keep-going --jobs=1 exhaustive-faults test-lowest test-clients test-kafka
+	$(MAKE) --keep-going --jobs=1 exhaustive-faults exhaustive-sqs test-lowest test-clients test-kafka
 
 exhaustive-faults: install
 	$(PYTEST) -m exhaustive $(addprefix --ignore=,$(SIMULATED))
@@ -178,12 +178,17 @@ test-kafka: install
 test-queues: install
 	$(PYTEST) tests/queues
 
-# Test the SQS gateway with moto's suites, Celery and the AWS CLI. Needs awscli and iproute2.
-test-sqs: install
+# Test the SQS gateway with Celery and the AWS CLI, or exhaustively with moto's suites. Needs awscli and iproute2.
+test-sqs: TIER = not exhaustive
+exhaustive-sqs: TIER = exhaustive
+exhaustive-sqs: var/sqs/moto-5.2.7.tar.gz
+test-sqs exhaustive-sqs: install
 	test -x $(VENV)/sqs/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/sqs
 	$(BIN)/uv pip install --quiet --python $(VENV)/sqs --group sqs-clients --editable '.[server]'
-	test -f var/sqs/moto-5.2.7.tar.gz || $(BIN)/pip download --quiet --no-deps --no-binary moto --dest var/sqs moto==5.2.7
-	$(VENV)/sqs/bin/python -m pytest -p no:xdist $(REPORT) tests/sqs
+	$(VENV)/sqs/bin/python -m pytest -p no:xdist $(REPORT) -m "$(TIER)" tests/sqs
+
+var/sqs/moto-5.2.7.tar.gz: | install
+	$(BIN)/pip download --quiet --no-deps --no-binary moto --dest var/sqs moto==5.2.7
 
 # Test the console in a browser. Needs Chromium and nginx.
 test-console: install

@@ -33,10 +33,19 @@ from tests.support.processes.raw_client import RawNode
 from tests.support.tiers import tiered
 
 ARCHIVES = sorted((Path(__file__).parent / "stored").glob("*.tar.xz"))
+NOT_IN_CI = ("format-3.", "format-4.", "version-7.", "version-11.")
+"""CI opens another archive of the same data format instead of each of these."""
 HEALTHY = {"ok", "normal after a crash"}
 
 
-@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name.partition(".")[0])
+@pytest.mark.parametrize(
+    "archive",
+    [
+        pytest.param(path, marks=pytest.mark.exhaustive if path.name.startswith(NOT_IN_CI) else ())
+        for path in ARCHIVES
+    ],
+    ids=lambda path: path.name.partition(".")[0],
+)
 @pytest.mark.parametrize("ended", tiered(["killed", "stopped"], ci=1))
 async def test_stored_data_opens_whole(
     archive: Path, ended: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

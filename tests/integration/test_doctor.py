@@ -113,6 +113,7 @@ def test_a_fresh_dev_cluster_does_not_alarm_and_a_dying_one_is_reported(tmp_path
 
 @proves("certificate_expiring", "certs renew")
 @proves("certificate_expired", "certs renew")
+@pytest.mark.exhaustive
 def test_a_certificate_is_about_to_expire(closed, as_admin, monkeypatch):
     finds([], **as_admin)
     directory.renew(closed.certs, timedelta(minutes=10))

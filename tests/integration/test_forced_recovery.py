@@ -153,6 +153,7 @@ async def recovered(address: str, *command: str) -> dict[str, object]:
     return dict(result)
 
 
+@pytest.mark.exhaustive
 async def test_the_third_node_goes_on(cluster: LocalCluster, tmp_path: Path) -> None:
     """All that it had is there, and it takes records again; also after a restart, and when the
     directories of the dead come back."""

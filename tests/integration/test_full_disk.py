@@ -83,6 +83,7 @@ async def read(cluster: LocalCluster) -> list[tuple[int, bytes]]:
     return found
 
 
+@pytest.mark.exhaustive
 async def test_a_full_disk_refuses_what_it_can_not_keep(
     cluster: LocalCluster, file_system: Path
 ) -> None:

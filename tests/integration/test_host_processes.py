@@ -179,6 +179,7 @@ def test_a_secured_node_becomes_several(hosts_of, tmp_path):
     assert "node 1001 has data" in host.log.read_text()
 
 
+@pytest.mark.exhaustive
 def test_a_removed_node_stays_stopped_and_its_process_gets_a_new_id(hosts_of, tmp_path):
     controller, host = hosts_of(2)
     shell, certs, password = Shell(controller.address, tmp_path), tmp_path / "c", tmp_path / "p"

@@ -212,6 +212,7 @@ def test_a_directory_of_another_cluster_is_refused(tmp_path: Path) -> None:
             node.kill()
 
 
+@pytest.mark.exhaustive
 def test_a_copy_of_a_directory_does_not_run_beside_it(tmp_path: Path) -> None:
     """Refused with the reason, by a lone node's controller and in a cluster; the original serves
     on, and starts again at once after a kill."""

@@ -366,6 +366,7 @@ def work(server: Path, folder: Path, program: str, **environment: str) -> None:
         assert (done.returncode, done.stdout) == (0, "typed\nprogram\n"), done.stderr
 
 
+@pytest.mark.exhaustive
 def test_an_empty_folder_is_all_it_takes(server_from_git: Path, tmp_path: Path) -> None:
     """Whoever installs from the repository's address needs nothing of its files."""
     work(server_from_git, tmp_path, PROGRAM)

@@ -97,6 +97,7 @@ async def until_status(cluster: LocalCluster, wanted: int) -> str:
             await asyncio.sleep(0.1)
 
 
+@pytest.mark.exhaustive
 async def test_a_leader_with_a_wrong_clock(clocks: Clocks, cluster: LocalCluster) -> None:
     """A month ahead while it runs, then at 1970 from its start on; set right, all is well."""
     async with Admin(cluster.bootstrap) as admin, Consumer(cluster.bootstrap) as consumer:

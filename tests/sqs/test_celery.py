@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.processes.cli_shell import TIMEOUT_S
 from tests.support.processes.node_processes import until
+from tests.support.tiers import tiered
 
 HERE = Path(__file__).parent
 
@@ -26,7 +27,7 @@ def worker(**where):
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-@pytest.mark.parametrize("queue", ["celery", "celery.fifo"])
+@pytest.mark.parametrize("queue", tiered(["celery", "celery.fifo"], ci=1))
 def test_every_task_is_done_though_one_fails_and_one_kills_its_worker(variables, tmp_path, queue):
     where = {"cwd": tmp_path, "env": variables | {"PYTHONPATH": str(HERE), "QUEUE": queue}}
     (done := tmp_path / "done").touch()

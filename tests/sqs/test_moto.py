@@ -7,6 +7,8 @@ from importlib.metadata import version
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
+import pytest
+
 from benchmarks.peers.peer import require
 from tests.kafka.test_franz_go import ALONE
 
@@ -83,6 +85,7 @@ DIFFERENT = {
 """Tests that fail, by reason, each with a part of its failure."""
 
 
+@pytest.mark.exhaustive
 def test_all_pass_but_those_that_fail_for_their_reason(tmp_path):
     require("ip", "iproute2")
     name = f"moto-{version('moto')}"

@@ -27,10 +27,13 @@ async def ask(
         channel = grpc.aio.secure_channel(
             address, grpc.ssl_channel_credentials(ca or None), options
         )
-    async with channel:
-        try:
-            return bytes(await channel.unary_unary(method)(request, timeout=timeout_ms / 1_000))
-        except grpc.aio.AioRpcError as error:
-            code, message = StatusCode(error.code().value[0]), error.details()
+    try:
+        return bytes(await channel.unary_unary(method)(request, timeout=timeout_ms / 1_000))
+    except grpc.aio.AioRpcError as error:
+        code, message = StatusCode(error.code().value[0]), error.details()
+    finally:
+        # `channel.close()` would first search the stacks of all tasks for open calls, and a node
+        # can have tens of thousands of tasks. The only call has ended or was cancelled.
+        channel._channel.close()  # noqa: SLF001
     del channel  # The error's traceback would keep the channel alive.
     raise CallFailed(code, f"{address}: {message or code.name}")

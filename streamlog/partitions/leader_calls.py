@@ -184,15 +184,15 @@ class LeaderCalls:
         running: dict[int, asyncio.Task[None] | None] = {}
 
         async def answer(call: CallRequest) -> None:
-            response = CallResponse(id=call.id)
             try:
                 request = parse(self._handlers[call.method][0], call.request)
                 owner = call.owner if call.HasField("owner") else None
                 to = call.topic_id, call.partition
                 result = await self._handle(to, call.method, request, owner)
-                response.response = result.SerializeToString(deterministic=True)
+                data = result.SerializeToString(deterministic=True)
+                response = CallResponse(id=call.id, response=data)
             except Exception as error:
-                response.error.CopyFrom(to_proto(to_streamlog_error(error)))
+                response = CallResponse(id=call.id, error=to_proto(to_streamlog_error(error)))
             running.pop(call.id, None)
             answers.put(response)
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
+from replication.wakeup import Wakeup
 from streamlog.model.errors import StreamlogError
 from streamlog.queues.core.dispatcher import Dispatcher, Now
 from streamlog.queues.core.reservation import WINDOW_MS
@@ -36,7 +37,7 @@ class Inheritance:
     ) -> None:
         self._queue, self._intake, self._now, self._on_change = dispatcher, intake, now, on_change
         self._reservation = dispatcher.reservation
-        self._all_reported = asyncio.Event()
+        self._all_reported = Wakeup()
 
     @property
     def is_open(self) -> bool:
@@ -47,7 +48,7 @@ class Inheritance:
         """Take note that the worker of a former stream has claimed all that it got there."""
         self._reservation.unreported.pop(consumer_id, None)
         if not self._reservation.unreported:
-            self._all_reported.set()
+            self._all_reported.notify()
 
     async def read_for(self, leases: Iterable[Leased]) -> None:
         """Open the messages of these leases if they are reserved. Raises StreamlogError."""

@@ -147,7 +147,7 @@ class Intake:
         if self._resting:
             self._stop_resting()
         for level in range(self._queue.config.priority_levels):
-            if self._queue.open.room(level):
+            if level in self._room and self._queue.open.room(level):
                 self._room[level].notify()
 
     async def read_for(self, partitions: frozenset[PartitionId]) -> bool:
@@ -287,7 +287,7 @@ class Intake:
             queue.counted["purged"] += dropped
 
     async def _read(self, partition: PartitionId, level: range) -> None:
-        pause_s, room = RETRY_S[0], self._room[level[0]]
+        pause_s = RETRY_S[0]
         while True:
             try:
                 # Slow loads happen outside the lock, so they do not block other partitions.
@@ -300,7 +300,7 @@ class Intake:
                         continue
                 async with self._turns[level[0]]:
                     while not self._queue.open.room(level[0]):
-                        await room.wait()
+                        await self._room[level[0]].wait()
                     if self._position(partition, level) < self.ends.get(partition, 0):
                         await self._load(partition, level)
                     self._take_turn(partition, level, self._queue.open.room(level[0]))

@@ -54,7 +54,8 @@ class _Tail:
     offset: int
     start: int
     sleepers: dict[Sleeper, None] = field(default_factory=dict)
-    index: FilterIndex[Sleeper] = field(default_factory=FilterIndex)
+    index: FilterIndex[Sleeper] | None = None
+    """It is None until a sleeper with filters joins."""
     reading: asyncio.Task[None] | None = None
 
 
@@ -75,8 +76,13 @@ class Tails:
             tail.reading = start_background(self._read(partition, tail), "tail of a partition")
         elif tail.offset > sleeper.offset or tail.start > sleeper.start:
             return False
+        if tail.index is None and sleeper.filters:
+            tail.index = FilterIndex()
+            for each in tail.sleepers:
+                tail.index.add(each, ())
         tail.sleepers[sleeper] = None
-        tail.index.add(sleeper, sleeper.filters)
+        if tail.index is not None:
+            tail.index.add(sleeper, sleeper.filters)
         return True
 
     def has_skipped(self, sleeper: Sleeper) -> bool:
@@ -97,7 +103,8 @@ class Tails:
         if tail is None or sleeper not in tail.sleepers:
             return None
         del tail.sleepers[sleeper]
-        tail.index.remove(sleeper)
+        if tail.index is not None:
+            tail.index.remove(sleeper)
         if not tail.sleepers:
             del self._tails[sleeper.partition]
             if tail.reading and tail.reading is not asyncio.current_task():
@@ -142,7 +149,7 @@ def _concerned(tail: _Tail, batch: Batch, end: int) -> list[Sleeper]:
 
     Control entries and holes concern all of them, so that none counts those as filtered records.
     """
-    if not batch.records:
+    if not batch.records or tail.index is None:
         return list(tail.sleepers)
     base = batch.header.base_offset
     return tail.index.concerned(batch.records[tail.offset - base : end - base])

@@ -42,7 +42,9 @@ def add_queues(world, numbers):
         world.create(name, [{"topic": name}])
 
 
-def test_no_line_runs_for_each_other_queue_during_the_life_of_a_queue(world):
+def test_no_line_runs_for_each_other_queue_during_the_life_of_a_queue(make_world):
+    world = make_world(scrub_interval_ms=0, retention_check_ms=600_000)
+
     def live():
         world.call("CreateTopic", world.admin, name="own", partition_count=1)
         world.create("own", [{"topic": "own"}])
@@ -50,9 +52,10 @@ def test_no_line_runs_for_each_other_queue_during_the_life_of_a_queue(world):
         assert world.settle("ACK", world.receive(wait_ms=1_000)) == "OK"
         world.ask("DeleteQueue", "own")
         world.call("DeleteTopic", world.admin, name="own")
+        world.run(0.5)
 
     def least_lines():
-        """Periodic work, such as retention, falls into at most one of the two lives."""
+        """Periodic work, such as a survey, falls into at most one of the two lives."""
         return lines_of(live) & lines_of(live)
 
     world.create()

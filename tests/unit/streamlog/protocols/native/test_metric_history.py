@@ -112,7 +112,7 @@ async def test_an_owner_of_many_full_queues_does_not_push_out_the_queue_of_anoth
         for owner, size in (("a", 6), ("a", 7), ("a", 8), ("a", 9), ("b", 0))
     ]
     sampler = queue_samples.QueueSampler(SimpleNamespace(wall_ms=iter((0, 5)).__next__))
-    running: list[Any] = [SimpleNamespace(description=lambda q=q: q) for q in queues]
+    running: list[Any] = [SimpleNamespace(name=q.name, description=lambda q=q: q) for q in queues]
     sampler.running = lambda: running
     assert list(await sampler.sample()) == ["a9", "b0", "a8"]
 

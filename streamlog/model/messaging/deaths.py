@@ -26,7 +26,7 @@ def dead_letter(
     go round them forever.
     """
     headers, properties = dict(message.headers or {}), dict(message.properties)
-    listed, copies = headers.get("x-death"), headers.get("CC")
+    listed, copies = message.has_died and headers.get("x-death"), headers.get("CC")
     deaths = [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
     death: Table = {
         "count": 1,
@@ -54,5 +54,5 @@ def dead_letter(
     else:
         headers.pop("CC", None)
     unattended = takewhile(lambda each: each.get("reason") != REJECTED, deaths)
-    letter = Envelope(options.dead_letter_exchange or "", key, properties, headers)
+    letter = Envelope(options.dead_letter_exchange or "", key, properties, headers, has_died=True)
     return letter, [str(each.get("queue")) for each in unattended]

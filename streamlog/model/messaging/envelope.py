@@ -7,6 +7,7 @@
 | exchange | the header `streamlog.exchange`, unless it is the default exchange |
 | a standard property | a header `streamlog.NAME`. The priority is in `priority`, as queues expect. |
 | an application's header | a header of the same name, with text, bytes, null or else JSON |
+| the mark of a dead letter | the header `streamlog.died` |
 | the types that are not text | the header `streamlog.types`, as a JSON object |
 | headers whose names are taken or invalid, or that are too many | `streamlog.headers`, as JSON |
 
@@ -41,7 +42,8 @@ _HEADER_OF["priority"] = PRIORITY_HEADER
 _PROPERTY_OF: Final = {header: name for name, header in _HEADER_OF.items()}
 _EXPIRATION: Final = _HEADER_OF["expiration"]
 _EXCHANGE, _TYPES, _MORE = "streamlog.exchange", "streamlog.types", "streamlog.headers"
-_TAKEN: Final = frozenset((*_PROPERTY_OF, _EXCHANGE, _TYPES, _MORE, ""))
+_DIED: Final = "streamlog.died"
+_TAKEN: Final = frozenset((*_PROPERTY_OF, _DIED, _EXCHANGE, _TYPES, _MORE, ""))
 _to_json = json.JSONEncoder(separators=(",", ":")).encode
 
 
@@ -54,6 +56,8 @@ class Envelope:
     properties: dict[str, Any] = field(default_factory=dict)
     """The standard properties that are set, by the names in TEXT_PROPERTIES and NUMBER_PROPERTIES."""
     headers: Table | None = None
+    has_died: bool = False
+    """Whether the core wrote the header `x-death`. One that a client sent has no meaning."""
     _encoded: bytes | None = field(default=None, init=False, repr=False, compare=False)
 
     def record(self, body: bytes) -> bytes:
@@ -70,6 +74,8 @@ class Envelope:
                 add(name=header, value=to_bytes(str(properties[name])))
         if self.exchange:
             add(name=_EXCHANGE, value=to_bytes(self.exchange))
+        if self.has_died:
+            add(name=_DIED)
         own: Table = {}
         more: Table = {}
         for name, value in (self.headers or {}).items():
@@ -98,6 +104,8 @@ class Envelope:
             name, data = _PROPERTY_OF.get(header.name), header.value[:TEXT_BYTES_MAX]
             if header.name == _EXCHANGE:
                 envelope.exchange = to_text(data)
+            elif header.name == _DIED:
+                envelope.has_died = True
             elif name and name not in NUMBER_PROPERTIES:
                 envelope.properties[name] = to_text(data)
             elif name and data.isdigit() and int(data) < NUMBER_PROPERTIES[name]:

@@ -212,3 +212,19 @@ def test_a_consumer_that_never_settles_loses_its_channel(world, client):
     world.run(7)
     assert client.ended == ["INVALID_REQUEST"]
     assert world.connect().get().redelivered
+
+
+def test_the_deaths_that_a_client_lists_do_not_stop_a_dead_letter(world, client, declare):
+    declare(dead=True, message_ttl=0)
+    client.publish(b"again", headers={"x-death": [{"queue": "dead", "reason": "expired"}]})
+    world.run(0.2)
+    assert client.drain("dead") == [b"again"]
+
+
+def test_a_transient_queue_has_a_limit_and_returns_its_memory(world, client, monkeypatch):
+    monkeypatch.setattr("streamlog.messaging.hosts.memory_store.QUEUE_BYTES_MAX", 15_000)
+    client.declare_queue("q", exclusive=True)
+    assert client.publish(bytes(10_000)) + client.publish(bytes(10_000)) == ["OK", "QUEUE_FULL"]
+    client.close()
+    world.run(1)
+    assert world.parts(1).messaging.core.hosts.memory.used == 0

@@ -87,7 +87,9 @@ class Forwarder:
         topology, options = self._mirror.topology, queue_options(queue.arguments)
         queue = topology.queues.get(queue[:2], queue)  # It may have another owner by now.
         start = queue.forward_to or options.dead_letter_exchange or ""
-        if not queue.forward_to:
+        if queue.source_topic:
+            check_owner(self._view, queue, "take from", TOPIC, queue.source_topic)
+        elif not queue.forward_to:
             check_owner(self._view, queue, "take from", QUEUE, queue.name)
         if start and (queue.source_topic or not queue.forward_to):
             check_owner(self._view, queue, "send to", EXCHANGE, start)

@@ -106,7 +106,7 @@ class Storage:
             raise unavailable(f"the coordinator of queue {name} is changing")
         try:
             if new is not None:
-                await coordinator.create(*_creation(new))
+                await coordinator.create(_creation(new), Owner())
                 await asyncio.sleep(0)  # The queue's task starts.
             return await coordinator.queue(name)
         except (StreamlogError, ReplicationError) as failure:
@@ -154,15 +154,13 @@ class Storage:
         await mirror.execute(catalog_pb2.ACTION_DELETE, leftover)
 
 
-def _creation(queue: Queue) -> tuple[pb.CreateQueueRequest, Owner]:
-    """Describe the native queue. It needs its owner's permissions only to read another's topic."""
+def _creation(queue: Queue) -> pb.CreateQueueRequest:
+    """Describe the native queue. It has no owner, because the core checks permissions itself."""
     levels = min(queue_options(queue.arguments).max_priority + 1, PRIORITIES)
     definition = pb.QueueDefinition(
         bindings=[pb.Binding(topic=queue.source_topic or queue.stored_name)],
         settings={**_QUEUE_SETTINGS, "priority.levels": str(levels)},
     )
-    request = pb.CreateQueueRequest(
+    return pb.CreateQueueRequest(
         queue=queue.stored_name, definition=definition, from_end=bool(queue.source_topic)
     )
-    owner = Owner(user=queue.owner, given_roles=queue.owner_roles)
-    return request, owner if queue.source_topic else Owner()

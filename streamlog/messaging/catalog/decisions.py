@@ -36,6 +36,8 @@ from streamlog.model.messaging.names import DEFAULT_VHOST, forwarder_name
 from streamlog.model.shares import Shares
 
 ENTRIES_MAX: Final = 100_000
+STORED_QUEUES_MAX: Final = 12_000
+"""With its reserve, this fits into the default number of queue coordinators."""
 ENTRY_BYTES: Final = 128
 ENTRY_WORDS: Final = 8
 """An entry counts once more for each ENTRY_BYTES of its size, and for this many words of a key."""
@@ -53,9 +55,9 @@ class Draft:
 
     def __init__(self, stored: Stored) -> None:
         self.version, self.topology = stored.version, Topology(stored.entries())
-        self._shares = Shares(ENTRIES_MAX)
+        self._shares, self._stored = Shares(ENTRIES_MAX), Shares(STORED_QUEUES_MAX)
         for each in self.topology.entries.values():
-            self._shares.take(each.owner, _weight(each))
+            self._count(each, 1)
         self._put: dict[bytes, Entry] = {}
         self._removed: dict[bytes, None] = {}
 
@@ -103,9 +105,7 @@ class Draft:
             )
         for each in added:
             self._check_parents(each)
-        if not (isinstance(entry, Member) or self._shares.fits(entry.owner, _weight(entry))):
-            why = f"the cluster has reached its limit of {ENTRIES_MAX:,} exchanges, queues and bindings"
-            raise StreamlogError(Reason.CATALOG_FULL, why + self._shares.explain(entry.owner))
+            self._check_room(each)
         for each in added:
             self._add(each)
         return True
@@ -132,10 +132,23 @@ class Draft:
                 why = f"an earlier queue {entry.name!r} is still being deleted"
                 raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
 
+    def _check_room(self, entry: Entry) -> None:
+        for shares, amount, what in (
+            (self._shares, _weight(entry), "exchanges, queues and bindings"),
+            (self._stored, _is_stored(entry), "stored queues"),
+        ):
+            if not (isinstance(entry, Member) or shares.fits(entry.owner, amount)):
+                why = f"the cluster has reached its limit of {shares.limit:,} {what}"
+                raise StreamlogError(Reason.CATALOG_FULL, why + shares.explain(entry.owner))
+
+    def _count(self, entry: Entry, sign: int) -> None:
+        self._shares.take(entry.owner, sign * _weight(entry))
+        self._stored.take(entry.owner, sign * _is_stored(entry))
+
     def _add(self, entry: Entry) -> None:
         if replaced := self.topology.put(entry):
-            self._shares.give(replaced.owner, _weight(replaced))
-        self._shares.take(entry.owner, _weight(entry))
+            self._count(replaced, -1)
+        self._count(entry, 1)
         self._put[key_of(entry)] = entry
 
     def _remove(self, first: bytes) -> None:
@@ -144,7 +157,7 @@ class Draft:
         for key in keys:
             if (entry := topology.remove(key)) is None:
                 continue
-            self._shares.give(entry.owner, _weight(entry))
+            self._count(entry, -1)
             self._put.pop(key, None)
             self._removed[key] = None
             match entry:
@@ -163,6 +176,10 @@ class Draft:
                 case Binding() if entry[:2] not in topology.matchers:
                     if (source := topology.exchanges.get(entry[:2])) and source.auto_delete:
                         keys.append(key_of(source))
+
+
+def _is_stored(entry: Entry) -> bool:
+    return isinstance(entry, Queue) and not entry.node
 
 
 def _weight(entry: Entry) -> int:

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from replication.ports import ANONYMOUS, Call
 from streamlog.access.authenticator import Identity
+from streamlog.messaging.definitions import Definitions
 from streamlog.model.access.rules import Rule
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.envelope import Envelope
@@ -41,6 +42,12 @@ class MessagingWorld(QueueWorld):
         login = self.parts(node).access.session(call)
         login.logged_in(call, Identity(user, "certificate"))
         return login.call(call.method, Rule(), "")
+
+    def definitions(self, vhost):
+        return Definitions(self.parts(1).messaging.core, self.caller(1, "admin"), vhost)
+
+    def kill(self, node):
+        self.cluster.kill(self.node(node), power_cut=True)
 
     def host_of(self, queue):
         return self.ask("DescribeQueue", stored_name("/", queue)).queue.status.coordinator

@@ -1,0 +1,60 @@
+"""Clients of the surviving nodes notice the loss of a node only as a pause."""
+
+from tests.support.simulated.messaging_world import bodies, numbered, reason_of
+
+
+def beside_the_host(world, **arguments):
+    """Declare "q", and return its host and a client of another node."""
+    world.connect().queue(**arguments)
+    host = world.host_of("q")
+    return host, world.connect(host % 3 + 1)
+
+
+def test_a_consumer_keeps_its_messages_and_their_order(three):
+    host, client = beside_the_host(three)
+    client.consume(prefetch=5)
+    client.publish(*numbered(0, 10))
+    held = client.take()
+    three.kill(host)
+    client.settle(held[:2])
+    assert client.publish(*numbered(10, 12)) == ["OK", "OK"]
+    more = client.take(15)
+    assert bodies(more) == numbered(5, 7)
+    client.settle(held[2:] + more)
+    assert (bodies(client.take()), client.ended) == (numbered(7, 12), [])
+
+
+def test_a_dead_nodes_messages_and_exclusive_queues_are_released(three):
+    host, client = beside_the_host(three)
+    doomed = three.connect(host)
+    doomed.declare_queue("mine", exclusive=True)
+    doomed.publish(b"m")
+    doomed.get()
+    assert reason_of(client.declare_queue, "mine", exclusive=True) == "QUEUE_LOCKED"
+    three.kill(host)
+    assert client.declare_queue("mine", exclusive=True) == ("mine", 0, 0)
+    assert client.get().redelivered
+
+
+def test_the_next_host_knows_how_full_the_queue_is(three):
+    host, client = beside_the_host(three, max_length_bytes=2_502, overflow="reject-publish")
+    client.publish(*[b"x"] * 2_500)
+    three.kill(host)
+    assert client.publish(b"a", b"b", b"c") == ["OK", "OK", "QUEUE_FULL"]
+
+
+def test_messages_expire_at_the_next_host_without_any_client(three):
+    three.connect().queue("dead")
+    dead_letters = {"dead_letter_exchange": "", "dead_letter_routing_key": "dead"}
+    host, client = beside_the_host(three, message_ttl=2_000, **dead_letters)
+    client.publish(b"m")
+    three.kill(host)
+    three.run(15)
+    assert client.drain("dead") == [b"m"]
+
+
+def test_a_node_without_a_majority_blocks_its_publishers(three):
+    client = three.connect(1)
+    three.kill(2), three.kill(3)
+    three.run(4)
+    assert "majority" in client.do(client.session.flow.why_blocked)

@@ -1,0 +1,125 @@
+"""Messages pass between exchanges, topics and native queues without a connector."""
+
+from streamlog.model.messaging.names import REPLY_TO
+from tests.support.simulated.messaging_world import bodies, numbered, reason_of
+from tests.support.simulated.queue_world import values
+
+
+def subscribe(client, exchange, key="#"):
+    client.queue()
+    client.bind(exchange, "queue", "q", key)
+    client.consume(auto_ack=True)
+
+
+def test_a_binding_stores_messages_in_a_topic(world, client):
+    world.create()
+    client.bind("amq.topic", "queue", "streamlog.topic.t", "eu.*")
+    assert client.publish(b"paid", exchange="amq.topic", key="eu.paid") == ["OK"]
+    assert not client.send(b"other", exchange="amq.topic", key="us.paid")
+    client.publish(b"direct", key="streamlog.topic.t")
+    assert values(world.receive()) == [b"paid", b"direct"]
+
+
+def test_a_topic_refuses_only_the_messages_that_it_cannot_take(world, client):
+    client.bind("amq.fanout", "topic", "t", "")
+    outcomes = client.publish(b"a", bytes(2 << 20), b"b", exchange="amq.fanout")
+    assert outcomes == ["OK", "BATCH_TOO_LARGE", "OK"]
+    world.call("DeleteTopic", world.admin, name="t")
+    assert client.publish(b"c", exchange="amq.fanout") == ["UNKNOWN_TOPIC"]
+    assert client.publish(b"d", key="streamlog.topic.__queues") == ["INTERNAL_TOPIC"]
+    assert reason_of(client.bind, "amq.fanout", "topic", "misspelt", "") == "UNKNOWN_TOPIC"
+
+
+def test_a_topic_feeds_an_exchange_until_it_is_unbound(world, client):
+    subscribe(client, "amq.topic", "eu.*")
+    world.send({"key": b"eu.old", "value": b"before"})
+    client.bind("streamlog.topic.t", "exchange", "amq.topic", "")
+    world.send({"key": b"eu.a", "value": b"a"}, {"key": b"us.b", "value": b"b"})
+    assert [(each.envelope.routing_key, each.body) for each in client.take()] == [("eu.a", b"a")]
+    client.unbind("streamlog.topic.t", "exchange", "amq.topic", "")
+    world.send({"key": b"eu.c", "value": b"after"})
+    assert client.take(10) == []
+    world.create()
+    assert len(world.receive()) == 4
+
+
+def test_a_loop_through_a_topic_ends(world, client):
+    client.bind("streamlog.topic.t", "exchange", "amq.fanout", "")
+    client.bind("amq.fanout", "topic", "t", "")
+    subscribe(client, "amq.fanout")
+    world.send(b"once")
+    assert bodies(client.take(1)) == [b"once"]
+
+
+def test_a_consumer_works_on_a_native_queue(world, client):
+    world.create()
+    world.send(b"good", b"bad", b"left")
+    assert client.declare_queue("streamlog.queue.q").messages == 3
+    client.consume("streamlog.queue.q")
+    good, bad, _ = client.take()
+    client.settle([good])
+    client.settle([bad], "rejected")
+    client.close_and_wait()
+    assert (values(world.receive()), values(world.dead_letters())) == ([b"left"], [b"bad"])
+    assert reason_of(world.connect().consume, "streamlog.queue.no") == "UNKNOWN_QUEUE"
+
+
+def test_a_delayed_exchange_routes_a_message_when_it_is_due(client):
+    client.declare_exchange("later", "x-delayed-message", arguments={"x-delayed-type": "direct"})
+    assert client.publish(b"late", exchange="later", headers={"x-delay": 3_000}) == ["OK"]
+    subscribe(client, "later", "q")
+    client.publish(b"now", exchange="later")
+    assert (bodies(client.take(2)), bodies(client.take(2))) == ([b"now"], [b"late"])
+
+
+def test_a_direct_reply_crosses_nodes(three):
+    asking, answering = three.connect(1), three.connect(2)
+    answering.queue()
+    asking.consume(REPLY_TO, auto_ack=True)
+    asking.publish(b"question", reply_to=REPLY_TO)
+    address = answering.get().envelope.properties["reply_to"]
+    answering.publish(b"answer", key=address)
+    assert bodies(asking.take()) == [b"answer"]
+    asking.close_and_wait()
+    assert reason_of(answering.count, address) == "UNKNOWN_QUEUE"
+
+
+def test_a_queues_topic_is_trimmed_up_to_the_oldest_unsettled_message(world, client):
+    client.queue()
+    parts = world.parts(1)
+    partition = parts.data.partitions.find_leader(
+        parts.cluster.view.topic("mq.default.q").topic_id, 0
+    )
+    client.publish(*numbered(0, 10))
+    client.consume()
+    taken = client.take()
+    for settled, start in ((taken[:4] + taken[5:], 4), (taken[4:5], 10)):
+        client.settle(settled)
+        world.run(11)
+        assert partition.start == start
+    client.delete_queue("q")
+    world.wait(lambda: parts.cluster.view.topic("mq.default.q") is None)
+
+
+def test_a_queue_does_not_take_over_a_users_topic(world, client):
+    world.topic("mq.default.q")
+    assert reason_of(client.queue) == "DECLARATION_CONFLICT"
+
+
+def test_a_queue_whose_topic_was_deleted_by_hand_works_again(world, client):
+    client.queue()
+    client.consume()
+    world.call("DeleteTopic", world.admin, name="mq.default.q")
+    assert client.publish(b"m") == ["OK"]
+    assert bodies(client.take(5)) == [b"m"]
+
+
+def test_deleting_a_virtual_host_ends_its_sessions_and_queues(world):
+    assert reason_of(world.connect, vhost="shop") == "UNKNOWN_VIRTUAL_HOST"
+    world.on(1, world.definitions("shop").create_vhost)
+    client = world.connect(vhost="shop")
+    client.queue()
+    assert not world.connect().send(b"elsewhere")
+    world.on(1, world.definitions("shop").delete_vhost)
+    assert client.ended[-1] == "UNKNOWN_VIRTUAL_HOST"
+    world.wait(lambda: world.parts(1).cluster.view.topic("mq.shop.q") is None)

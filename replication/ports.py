@@ -331,6 +331,36 @@ class FramedStream(ServerStream, Protocol):
         ...
 
 
+@runtime_checkable
+class ByteStream(Protocol):
+    """A client's connection, for a protocol that finds the boundaries of its frames itself."""
+
+    call: Call
+    buffer: bytearray
+    """The bytes that have arrived. The handler deletes those that it has consumed."""
+    received_bytes: int
+    """The number of bytes that have arrived since the connection began."""
+    on_writable: Callable[[], None] | None
+    """Is called when the client has caught up after `write` returned False."""
+
+    @property
+    def unsent_bytes(self) -> int:
+        """The number of written bytes that are still in this process."""
+        ...
+
+    async def fill(self, size: int) -> bool:
+        """Wait until `buffer` has this many bytes. Return False if the client left before that."""
+        ...
+
+    def write(self, data: bytes) -> bool:
+        """Send or buffer the data, and return whether the client has room for more."""
+        ...
+
+    def claim(self, user: str) -> bool:
+        """Count the connection against this user's share, as `FramedStream.claim` does."""
+        ...
+
+
 UnaryHandler = Callable[[Call, bytes], Awaitable[bytes]]
 StreamHandler = Callable[[ServerStream], Awaitable[None]]
 """Handles a streaming call. Returning ends the call with OK, and raising CallFailed ends it with

@@ -3,7 +3,7 @@
 | setting | who connects | what it serves |
 |---|---|---|
 | `bind` | clients | gRPC: all client services, and `PeerEndpoint`, which reports the peer port |
-| `listeners` | clients | the same without `PeerEndpoint`, or Kafka's protocol |
+| `listeners` | clients | the same without `PeerEndpoint`, Kafka's protocol, or AMQP |
 | `peer.port` | nodes | every service, with the protocol of docs/internals/peer-streams.md |
 
 Messages pass through as bytes, without serialization or a copy of the payload.
@@ -38,9 +38,9 @@ from streamlog.adapters.peers.endpoints import ENDPOINT, SERVICE, Endpoints
 from streamlog.adapters.peers.frames import VERSION
 from streamlog.adapters.peers.server import NodeListener
 from streamlog.adapters.peers.trust import PeerTrust
-from streamlog.adapters.tcp.kafka_server import KafkaListener
+from streamlog.adapters.tcp.listener import TcpListener
 from streamlog.adapters.tls.certificates import Certificates
-from streamlog.model.settings.address import CLIENTS, GRPC
+from streamlog.model.settings.address import CLIENTS, GRPC, KAFKA
 from streamlog.model.settings.node import NodeConfig
 
 PORT_SETTING: Final = "peer.port"
@@ -94,17 +94,18 @@ class NodeNetwork:
 
     async def listen(
         self, address: str, services: Sequence[Service], name: str = CLIENTS
-    ) -> GrpcListener | NodeAndClientListener | KafkaListener:
+    ) -> GrpcListener | NodeAndClientListener | TcpListener:
         """Start the listener with this name. An OSError about the peer port names `peer.port`."""
         if name == CLIENTS:
             return await self._listen_to_all(address, services)
         for each in self._config.listeners:
-            if each.name == name and each.is_kafka:
+            if each.name == name and each.api != GRPC:
                 tls = self.certificates.for_listeners
-                kafka = KafkaListener(each, services, self._config, self._connections_max, tls)
-                await kafka.listen(address)
-                self._kafka_addresses[name] = each.advertised or kafka.address
-                return kafka
+                listener = TcpListener(each, services, self._config, self._connections_max, tls)
+                await listener.listen(address)
+                if each.api == KAFKA:
+                    self._kafka_addresses[name] = each.advertised or listener.address
+                return listener
         return await self._listen_to_clients(address, services, name)
 
     async def _listen_to_clients(

@@ -43,7 +43,7 @@ from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.scrub import FIRST_WITHIN_MS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.object_store import ObjectStore
-from streamlog.model.settings.address import CLIENTS, ListenerConfig
+from streamlog.model.settings.address import CLIENTS, GRPC, KAFKA, ListenerConfig
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.calls import CallGate
@@ -301,7 +301,7 @@ class Node:
         ]
         undo.push_async_callback(self._stop_listening)
         for each in self.settings.now.client_listeners:
-            if not each.is_kafka:
+            if each.api == GRPC:
                 listener = await self._ports.network.listen(each.bind, guarded, each.name)
                 self._listeners[each.name] = listener
         undo.push_async_callback(parts.cluster.stop)
@@ -327,7 +327,7 @@ class Node:
         await parts.access.start()
         undo.push_async_callback(parts.messaging.stop)
         await parts.messaging.start()
-        if kafka := [each for each in self.settings.now.listeners if each.is_kafka]:
+        if kafka := [each for each in self.settings.now.listeners if each.api == KAFKA]:
             await self._serve_kafka(kafka, parts, gate)
 
     async def _serve_kafka(

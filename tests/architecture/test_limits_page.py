@@ -27,6 +27,7 @@ from streamlog.partitions import cleaner, cleaning_plan, record_ids
 from streamlog.partitions import transactions as partition_transactions
 from streamlog.partitions.orders import UNERASED_KEYS_MAX
 from streamlog.partitions.tiering.change import OBJECTS_MAX
+from streamlog.protocols import connections
 from streamlog.protocols.kafka import connection as kafka_connection
 from streamlog.protocols.kafka import service as kafka_service
 from streamlog.protocols.native import access as access_service
@@ -162,7 +163,7 @@ CONSTANTS = {
     "Streams of consumer group members": membership.STREAMS_MAX,
     "`Subscribe` streams": subscribe.SUBSCRIPTIONS_MAX,
     "Partitions per `Fetch` stream": fetch.PARTITIONS_PER_STREAM_MAX,
-    "Kafka connections that have not logged in": kafka_service.BEFORE_LOGIN_MAX,
+    "Kafka connections that have not logged in": connections.BEFORE_LOGIN_MAX,
     "Idle time of a Kafka connection": kafka_connection.IDLE_MS,
     "Connections to `operations.bind`": operations_server.CONNECTIONS_MAX,
     "Large Kafka responses": kafka_service.ANSWER_BYTES_MAX,

@@ -1,4 +1,4 @@
-"""Accepts connections from nodes or Kafka's clients, and owns each until its TLS handshake ends.
+"""Accepts connections from nodes or clients, and owns each until its TLS handshake ends.
 
 The event loop's own server is not used, for three reasons. It hides handshakes that are in progress
 or have failed. It cannot reload its CAs. It also cannot accept TLS and clear text on one port,

@@ -6,7 +6,7 @@ import ssl
 from contextlib import suppress
 from typing import Protocol
 
-from streamlog.model.settings.address import GRPC, KAFKA, host_of
+from streamlog.model.settings.address import CLEAR_TEXT, host_of
 from streamlog.model.settings.node import NodeConfig
 
 
@@ -24,7 +24,7 @@ class ServerTls(Protocol):
 
 def lost_hosts(config: NodeConfig, held: ServerTls, new: ServerTls) -> list[str]:
     """Return the hosts of TLS listeners for which only the held certificate is valid. This blocks."""
-    listeners = (each for each in config.client_listeners if each.protocol not in (GRPC, KAFKA))
+    listeners = (each for each in config.client_listeners if each.protocol not in CLEAR_TEXT)
     hosts = sorted({host_of(each.advertised) for each in listeners})
     return [host for host in hosts if _is_valid_for(held, host) and not _is_valid_for(new, host)]
 

@@ -13,17 +13,19 @@ from streamlog.model.hosts import PORT_MAX, split_address
 from streamlog.model.settings.setting import Setting, refusal
 
 CONTROLLERS_MAX = 7
-LISTENERS_MAX: Final = 8
+LISTENERS_MAX: Final = 32
 GRPC: Final = "grpc"
 GRPC_TLS: Final = "grpc-tls"
 GRPC_MTLS: Final = "grpc-mtls"
 KAFKA: Final = "kafka"
 KAFKA_TLS: Final = "kafka-tls"
 KAFKA_MTLS: Final = "kafka-mtls"
-PROTOCOLS: Final = (GRPC, GRPC_TLS, GRPC_MTLS, KAFKA, KAFKA_TLS, KAFKA_MTLS)
+AMQP: Final = "amqp"
+CLEAR_TEXT: Final = (GRPC, KAFKA, AMQP)
+SERVER_TLS: Final = tuple(f"{api}-tls" for api in CLEAR_TEXT)
+MUTUAL_TLS: Final = tuple(f"{api}-mtls" for api in CLEAR_TEXT)
+PROTOCOLS: Final = tuple(api + suffix for api in CLEAR_TEXT for suffix in ("", "-tls", "-mtls"))
 """The protocols of listeners. Each API comes in clear text, with TLS, and with mutual TLS."""
-CLEAR_TEXT: Final = (GRPC, KAFKA)
-MUTUAL_TLS: Final = (GRPC_MTLS, KAFKA_MTLS)
 CLIENTS: Final = "clients"
 """The name of the listener that the settings `bind` and `advertised` describe."""
 RESERVED_NAMES: Final = (CLIENTS, "nodes", "local")
@@ -116,9 +118,9 @@ class ListenerConfig:
     """The address at which clients reach the listener. Empty means the same as `bind`."""
 
     @property
-    def is_kafka(self) -> bool:
-        """Whether the listener serves Kafka's protocol."""
-        return self.protocol.startswith(KAFKA)
+    def api(self) -> str:
+        """The protocol without its kind of TLS: GRPC, KAFKA or AMQP."""
+        return self.protocol.partition("-")[0]
 
     def __str__(self) -> str:
         advertised = "" if self.advertised in {"", self.bind} else f"/{self.advertised}"

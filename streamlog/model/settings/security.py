@@ -11,8 +11,8 @@ from streamlog.model.settings.address import (
     CLIENTS,
     GRPC,
     GRPC_TLS,
-    KAFKA_TLS,
     MUTUAL_TLS,
+    SERVER_TLS,
     ListenerConfig,
     host_of,
 )
@@ -43,7 +43,7 @@ a node unsecured by mistake.
 """
 _PROTOCOL_NEEDS: Final = {
     **dict.fromkeys(CLEAR_TEXT, ()),
-    **dict.fromkeys((GRPC_TLS, KAFKA_TLS), _LISTENER_FILES),
+    **dict.fromkeys(SERVER_TLS, _LISTENER_FILES),
     **dict.fromkeys(MUTUAL_TLS, (*_LISTENER_FILES, "tls.client.ca.file")),
 }
 

@@ -149,12 +149,17 @@ class Connection:
             self._end = why
             self._running.reschedule(asyncio.get_running_loop().time())
 
-    def close_if_overdue(self) -> None:
-        """Enforce the time limits on login, idleness and held memory. Call this periodically."""
-        now_ms = self._shared.clock.monotonic_ms()
-        login_ms = self._shared.settings.now.handshake_timeout_ms
-        if self.session.must_log_in and now_ms - self._opened_ms > login_ms:
-            self.close(CloseConnection(f"no login within {login_ms} ms (handshake.timeout.ms)"))
+    @property
+    def must_log_in(self) -> bool:
+        """Whether the client has yet to complete a login that it needs."""
+        return self.session.must_log_in
+
+    def verify(self) -> None:
+        """Raise StreamlogError if the login has expired or been revoked."""
+        self.session.verify()
+
+    def check_time(self, now_ms: float) -> None:
+        """Enforce the time limits on idleness and held memory."""
         if now_ms - self._active_ms > IDLE_MS and not self._is_handling:
             self.close(CloseConnection())
         for budget, since_ms in self._held_since_ms.items():

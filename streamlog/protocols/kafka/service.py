@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import logging
-from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
 from replication.errors import invariant
-from replication.intervals import run_rounds
 from replication.ports import FramedStream, ServerStream, Service
 from streamlog.access.access import Access
-from streamlog.access.audit import address_of
 from streamlog.model.access.rules import KAFKA_RULES
-from streamlog.model.errors import StreamlogError
-from streamlog.model.log_limit import LogLimit
 from streamlog.model.settings.address import CLEAR_TEXT
+from streamlog.protocols.connections import Connections
 from streamlog.protocols.kafka.admin.apis import apis as admin_apis
-from streamlog.protocols.kafka.api import CloseConnection, Parts
+from streamlog.protocols.kafka.api import Parts
 from streamlog.protocols.kafka.connection import SERVICE, Connection, Shared
 from streamlog.protocols.kafka.groups.apis import apis as group_apis
 from streamlog.protocols.kafka.handshake import Handshake
@@ -30,11 +26,6 @@ from streamlog.serving.call_counters import CountedCall
 
 METHOD: Final = "Connection"
 ANSWER_BYTES_MAX: Final = 256 << 20
-BEFORE_LOGIN_MAX: Final = 1_000
-"""The limit on connections that have not logged in.
-
-At the limit, a new connection replaces the oldest one of the address that has the most.
-"""
 WATCH_MS: Final = 1_000
 
 _LOG = logging.getLogger(__name__)
@@ -76,12 +67,9 @@ class KafkaService:
         self._has_tls = {
             each.name: each.protocol not in CLEAR_TEXT for each in settings.now.listeners
         }
-        self._connections: dict[Connection, None] = {}
-        self._before_login: dict[Connection, str] = {}
-        """Connections and their addresses, oldest first. Some may have logged in since."""
-        self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
+        self._connections = Connections(settings, parts.clock)
         settings.on_change(lambda now: requests.set_limit(now.node_inflight_bytes))
-        parts.cluster.view.on_policy_changed(self._close_revoked)
+        parts.cluster.view.on_policy_changed(self._connections.close_revoked)
 
     def service(self) -> Service:
         """Return the service for the listeners. Each of its streams is one connection."""
@@ -89,7 +77,7 @@ class KafkaService:
 
     async def watch(self) -> None:
         """Close overdue connections periodically, until cancelled."""
-        await run_rounds(self._close_overdue, lambda: WATCH_MS)
+        await self._connections.watch(WATCH_MS)
 
     def _cluster_version(self) -> int:
         return 0 if self._view.state is None else self._view.state.cluster_version
@@ -108,43 +96,16 @@ class KafkaService:
         )
         framed = stream if isinstance(stream, FramedStream) else _WholeFrames(stream)
         connection = Connection(framed, session, handshake, shared)
-        self._connections[connection] = None
-        if session.must_log_in:
-            self._make_room()
-            self._before_login[connection] = address_of(call)
-        try:
-            with self._counted(f"{SERVICE}/{METHOD}", stream=True):
-                reason = await connection.run()
-        finally:
-            del self._connections[connection]
-            self._before_login.pop(connection, None)
-        if reason and self._log_limit.allows(address_of(call), reason):
+        with (
+            self._connections.tracking(connection),
+            self._counted(f"{SERVICE}/{METHOD}", stream=True),
+        ):
+            reason = await connection.run()
+        if reason and self._connections.may_log(call, reason):
             _LOG.warning(
                 "kafka_connection_closed",
                 extra={"listener": call.listener, "peer": call.peer, "reason": reason},
             )
-
-    def _make_room(self) -> None:
-        if len(self._before_login) < BEFORE_LOGIN_MAX:
-            return
-        waiting = {each: at for each, at in self._before_login.items() if each.session.must_log_in}
-        if len(waiting) >= BEFORE_LOGIN_MAX:
-            ((address, _),) = Counter(waiting.values()).most_common(1)
-            oldest = next(each for each, at in waiting.items() if at == address)
-            del waiting[oldest]
-            oldest.close(CloseConnection(f"{BEFORE_LOGIN_MAX} connections have not logged in"))
-        self._before_login = waiting
-
-    async def _close_overdue(self) -> None:
-        for connection in self._connections:
-            connection.close_if_overdue()
-
-    def _close_revoked(self) -> None:
-        for connection in self._connections:
-            try:
-                connection.session.verify()
-            except StreamlogError as error:
-                connection.close(error)
 
 
 class _WholeFrames:

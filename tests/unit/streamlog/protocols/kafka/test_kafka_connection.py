@@ -317,7 +317,7 @@ def test_optional_logins(make, begun):
 
 
 def test_strangers_are_few_and_do_not_stay(make, monkeypatch):
-    monkeypatch.setattr(service, "BEFORE_LOGIN_MAX", 2)
+    monkeypatch.setattr("streamlog.protocols.connections.BEFORE_LOGIN_MAX", 2)
     world = make()
     clients = [world.kafka(token=world.admin)]
     for _ in range(3):

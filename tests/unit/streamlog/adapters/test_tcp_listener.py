@@ -8,7 +8,7 @@ import pytest
 
 from replication.ports import Service
 from streamlog.adapters.network import NodeNetwork
-from streamlog.adapters.tcp import kafka_server
+from streamlog.adapters.tcp import streams
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import ListenerConfig, port_of
 from streamlog.model.settings.node import NodeConfig
@@ -81,9 +81,9 @@ async def test_little_is_read_ahead_of_the_handler(server):
     await server.start()
     server.may_read.clear()
     asking = asyncio.ensure_future(server.ask(frame := bytes(8 << 20)))
-    await until(lambda: server.streams and server.streams[0]._buffer)
+    await until(lambda: server.streams and server.streams[0].buffer)
     await asyncio.sleep(0.1)
-    assert len(server.streams[0]._buffer) < 1 << 20
+    assert len(server.streams[0].buffer) < 1 << 20
     server.may_read.set()
     assert await asking == frame
 
@@ -92,7 +92,7 @@ async def test_little_is_read_ahead_of_the_handler(server):
 async def test_frames_of_a_client_that_has_left_are_served_for_a_while(
     server, monkeypatch, in_time
 ):
-    monkeypatch.setattr(kafka_server, "LINGER_S", PATIENCE_S if in_time else 0)
+    monkeypatch.setattr(streams, "LINGER_S", PATIENCE_S if in_time else 0)
     await server.start()
     server.may_read.clear()
     reader = await server.send(b"a", b"", b"c")

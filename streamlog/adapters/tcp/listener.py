@@ -1,0 +1,142 @@
+"""Serves a listener whose protocol runs directly on TCP or TLS, such as Kafka's or AMQP.
+
+Each connection becomes one stream of the protocol's service, and has one task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from replication.ports import (
+    ANONYMOUS,
+    Call,
+    Principal,
+    PrincipalKind,
+    Service,
+)
+from replication.tasks import TaskOwner
+from streamlog.adapters.grpc.server import split_address
+from streamlog.adapters.tcp.acceptor import TLS_HANDSHAKE, Acceptor
+from streamlog.adapters.tcp.streams import LengthPrefixedStream, SocketStream
+from streamlog.adapters.tls.certificates import ListenerTls
+from streamlog.model.settings.address import AMQP, CLEAR_TEXT, KAFKA, MUTUAL_TLS, ListenerConfig
+from streamlog.model.settings.node import NodeConfig
+from streamlog.model.shares import Shares, limit_within
+
+_TLS_ADVICE: Final = {
+    KAFKA: "security.protocol must be SASL_SSL or SSL",
+    AMQP: "its URL must begin with amqps://",
+}
+
+_LOG = logging.getLogger(__name__)
+
+
+class TcpListener(Acceptor):
+    """Implements `replication.ports.Listener` for a service with a single streaming method."""
+
+    def __init__(
+        self,
+        listener: ListenerConfig,
+        services: Sequence[Service],
+        config: NodeConfig,
+        connections_max: int,
+        tls: Callable[[], ListenerTls],
+    ) -> None:
+        """Prepare the listener. `tls` is called at each handshake to get the current certificates."""
+        super().__init__(config.handshake_timeout_ms)
+        self._listener, self._services, self._tls = listener, services, tls
+        self._connections_max = connections_max
+        self._per_address_max = config.open_connections_per_address or connections_max
+        self._hosts: Counter[str] = Counter()
+        self._users = Shares(limit_within(connections_max))
+        self._serving = TaskOwner(
+            lambda error: _LOG.error("defect", exc_info=error), handles_defects=True
+        )
+        self.address = ""
+
+    async def listen(self, address: str) -> None:
+        """Bind the address and start accepting connections. Raises OSError."""
+        self.address = f"{address.rpartition(':')[0]}:{await self.bind(*split_address(address))}"
+
+    async def close(self, grace_ms: float = 0) -> None:
+        """Close all connections immediately.
+
+        The grace period is ignored, because these connections never end on their own and clients
+        retry their requests.
+        """
+        await super().close()
+        await self._serving.stop()
+
+    def refused(self, host: str, reason: str) -> None:
+        if self._log_limit.allows(host, reason):
+            values = {"listener": self._listener.name, "peer": host, "reason": reason}
+            if self._listener.api == KAFKA:
+                _LOG.warning("kafka_connection_closed", extra=values)
+            else:
+                _LOG.warning("amqp_connection_closed", extra=values)
+
+    async def _connect(self, accepted: socket.socket, host: str) -> None:
+        if not self._services or not self._has_room(host):
+            return
+        context, protocol = None, self._listener.protocol
+        if protocol not in CLEAR_TEXT:
+            if (first := await self._first_byte(accepted)) != TLS_HANDSHAKE:
+                if first:
+                    self.refused(host, f"it speaks clear text: {_TLS_ADVICE[self._listener.api]}")
+                return
+            context = self._tls().mutual if protocol in MUTUAL_TLS else self._tls().context
+        accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        peer = f"{_grpc_peer_name(host)}:{accepted.getpeername()[1]}"
+        # The stream is made first, because with TLS uvloop returns a protocol of its own.
+        stream = LengthPrefixedStream() if self._listener.api == KAFKA else SocketStream()
+        transport, _ = await self._loop.connect_accepted_socket(
+            lambda: stream, socket.socket(fileno=accepted.detach()), ssl=context
+        )
+        if not self._has_room(host):  # Other connections may have arrived meanwhile.
+            transport.abort()
+            return
+        (service,) = self._services
+        ((method, handler),) = service.streams.items()
+        principal = _certified(transport)
+        stream.call = Call(f"/{service.name}/{method}", principal, self._listener.name, peer)
+        stream.users = self._users
+        task = self._serving.start(stream.serve(handler), peer)
+        assert task is not None  # `close` ends the handshakes first.
+        self._hosts[host] += 1
+        task.add_done_callback(partial(self._ended, transport, host))
+
+    def _has_room(self, host: str) -> bool:
+        if len(self._serving) >= self._connections_max:
+            self.refused(
+                host, f"the listener has {self._connections_max} connections (open.connections)"
+            )
+        elif (count := self._hosts[host]) >= self._per_address_max:
+            self.refused(host, f"it has {count} connections (open.connections.per.address)")
+        else:
+            return True
+        return False
+
+    def _ended(self, transport: asyncio.Transport, host: str, _: object) -> None:
+        transport.abort()
+        self._hosts[host] -= 1
+        if not self._hosts[host]:
+            del self._hosts[host]
+
+
+def _certified(transport: asyncio.Transport) -> Principal:
+    """Return the user that the client's certificate names."""
+    subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
+    names = [value for part in subject for key, value in part if key == "commonName"]
+    return Principal(PrincipalKind.USER, names[0]) if names else ANONYMOUS
+
+
+def _grpc_peer_name(host: str) -> str:
+    """Format a host as gRPC does, so that both protocols share its login limit and its audit name."""
+    host = host.removeprefix("::ffff:")
+    return f"ipv6:%5B{host}%5D" if ":" in host else f"ipv4:{host}"

@@ -1,0 +1,164 @@
+"""Turns a client's socket into a stream of bytes, or of frames that begin with their length.
+
+Only a limited amount is read ahead of the handler, so the handler decides how much memory a client
+can use. Data that is sent to a disconnected client is dropped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, cast
+
+from replication.ports import Call, CallFailed, StatusCode, StreamHandler
+from replication.wakeup import Wakeup
+from streamlog.model.shares import Shares
+
+READ_AHEAD_BYTES: Final = 64 << 10
+LINGER_S: Final = 5.0
+"""How long to continue after one side has closed, to handle earlier requests (acks=0) or to send
+the last response.
+"""
+_LENGTH_BYTES: Final = 4
+_JOIN_BELOW_BYTES: Final = 256 << 10
+"""A larger message is not joined to its length, because the copy costs more than a system call."""
+
+
+class SocketStream(asyncio.Protocol):
+    """Implements `replication.ports.ByteStream`, for protocols that find their own frames."""
+
+    call: Call
+    users: Shares
+    """The listener's connections, by user."""
+
+    def __init__(self) -> None:
+        self.buffer, self._wanted = bytearray(), 0
+        self._arrived, self._writable = Wakeup(), asyncio.Event()
+        self._writable.set()
+        self._is_paused = False
+        self._user = ""
+        self.is_closed, self.received_bytes = False, 0
+        self.on_writable: Callable[[], None] | None = None
+        self._serving: asyncio.Timeout | None = None
+
+    async def serve(self, handler: StreamHandler) -> None:
+        """Run the handler in this task, until both sides have closed or LINGER_S after one has."""
+        serving = asyncio.timeout(LINGER_S if self.is_closed else None)
+        try:
+            async with serving as self._serving:
+                await handler(self)
+                self._transport.close()
+                self._linger()
+                while not self.is_closed:
+                    await self._arrived.wait()
+        except TimeoutError:
+            if not serving.expired():
+                raise
+        finally:
+            self._serving = self.on_writable = None
+            if self._user:
+                self.users.give(self._user)
+
+    def _linger(self) -> None:
+        if self._serving is not None and self._serving.when() is None:
+            self._serving.reschedule(asyncio.get_running_loop().time() + LINGER_S)
+
+    def claim(self, user: str) -> bool:
+        if self.is_closed:  # The last requests may still be handled.
+            return True
+        if self.users.fits(user):
+            self._user = user
+            self.users.take(user)
+        return bool(self._user)
+
+    @property
+    def unsent_bytes(self) -> int:
+        return 0 if self._transport.is_closing() else self._transport.get_write_buffer_size()
+
+    def write(self, data: bytes) -> bool:
+        if not self._transport.is_closing():
+            self._transport.write(data)
+        return self._writable.is_set()
+
+    async def send(self, message: bytes) -> None:
+        self.write(message)
+        await self._writable.wait()
+
+    async def receive(self) -> bytes | None:
+        await self.fill(1)
+        piece = bytes(self.buffer)
+        self.buffer.clear()
+        return piece or None
+
+    async def fill(self, size: int) -> bool:
+        self._wanted = size
+        while len(self.buffer) < size and not self.is_closed:
+            if self._is_paused:
+                self._is_paused = False
+                self._transport.resume_reading()
+            await self._arrived.wait()
+        return len(self.buffer) >= size
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+
+    def data_received(self, data: bytes) -> None:
+        self.buffer += data
+        self.received_bytes += len(data)
+        if len(self.buffer) >= self._wanted:
+            self._arrived.notify()
+        if len(self.buffer) >= self._wanted + READ_AHEAD_BYTES and not self._is_paused:
+            self._is_paused = True
+            self._transport.pause_reading()
+
+    def pause_writing(self) -> None:
+        self._writable.clear()
+
+    def resume_writing(self) -> None:
+        self._writable.set()
+        if self.on_writable is not None:
+            self.on_writable()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.is_closed = True
+        self._linger()
+        self._arrived.notify()
+        self._writable.set()
+
+
+class LengthPrefixedStream(SocketStream):
+    """Implements `replication.ports.FramedStream` for frames with a four-byte length."""
+
+    async def peek(self, count: int) -> tuple[int, bytes] | None:
+        buffer = self.buffer
+        if not await self.fill(_LENGTH_BYTES):
+            return None
+        size = int.from_bytes(buffer[:_LENGTH_BYTES])
+        stop = _LENGTH_BYTES + min(size, count)
+        if len(buffer) < stop and not await self.fill(stop):
+            return None
+        return size, bytes(buffer[_LENGTH_BYTES:stop])
+
+    async def receive(self) -> bytes:
+        stop = _LENGTH_BYTES + int.from_bytes(self.buffer[:_LENGTH_BYTES])
+        if len(self.buffer) < stop and not await self.fill(stop):
+            raise CallFailed(StatusCode.CANCELLED, "the client is gone")
+        frame = bytes(memoryview(self.buffer)[_LENGTH_BYTES:stop])
+        del self.buffer[:stop]
+        self._wanted = 0
+        return frame
+
+    async def send(self, message: bytes) -> None:
+        length = len(message).to_bytes(_LENGTH_BYTES)
+        for part in (length + message,) if len(message) < _JOIN_BELOW_BYTES else (length, message):
+            if self._transport.is_closing():
+                return
+            self._transport.write(part)
+        await self._writable.wait()
+
+    def try_send(self, message: bytes) -> bool:
+        if not self._writable.is_set():
+            return False
+        if not self._transport.is_closing():
+            self._transport.write(len(message).to_bytes(_LENGTH_BYTES) + message)
+        return True

@@ -1,0 +1,82 @@
+"""Gives a protocol a byte stream on any network.
+
+A TCP listener provides one itself. The simulator's network carries messages, and each of them is
+treated as an arbitrary piece of the stream.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+
+from replication.ports import ByteStream, CallFailed, ServerStream
+from replication.tasks import end
+from replication.wakeup import Wakeup
+
+PIECE_BYTES_MAX: Final = 64 << 10
+LINGER_S: Final = 5.0
+
+
+async def serve_bytes(
+    handler: Callable[[ByteStream], Awaitable[None]], stream: ServerStream
+) -> None:
+    """Run a handler of byte streams as the handler of a service's stream."""
+    if isinstance(stream, ByteStream):
+        await handler(stream)
+        return
+    pieces = _Pieces(stream)
+    sending = asyncio.ensure_future(pieces.send_all())
+    try:
+        await handler(pieces)
+        pieces.finish()
+        await asyncio.wait([sending], timeout=LINGER_S)
+    finally:
+        await end(sending)
+
+
+class _Pieces:
+    """Implements `ByteStream` on a stream of messages."""
+
+    def __init__(self, stream: ServerStream) -> None:
+        self._stream, self.call = stream, stream.call
+        self.buffer, self.received_bytes = bytearray(), 0
+        self.on_writable: Callable[[], None] | None = None
+        self._unsent, self._written = bytearray(), Wakeup()
+        self._is_finished = False
+
+    @property
+    def unsent_bytes(self) -> int:
+        return len(self._unsent)
+
+    def claim(self, user: str) -> bool:
+        del user  # Such a network has no limit on connections.
+        return True
+
+    async def fill(self, size: int) -> bool:
+        with suppress(CallFailed):
+            while len(self.buffer) < size and (piece := await self._stream.receive()) is not None:
+                self.buffer += piece
+                self.received_bytes += len(piece)
+        return len(self.buffer) >= size
+
+    def write(self, data: bytes) -> bool:
+        self._unsent += data
+        self._written.notify()
+        return len(self._unsent) <= PIECE_BYTES_MAX
+
+    def finish(self) -> None:
+        self._is_finished = True
+        self._written.notify()
+
+    async def send_all(self) -> None:
+        with suppress(CallFailed):
+            while self._unsent or not self._is_finished:
+                if not (piece := bytes(self._unsent[:PIECE_BYTES_MAX])):
+                    await self._written.wait()
+                    continue
+                await self._stream.send(piece)
+                del self._unsent[: len(piece)]
+                if not self._unsent and self.on_writable is not None:
+                    self.on_writable()

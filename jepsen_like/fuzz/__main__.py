@@ -10,6 +10,7 @@ import time
 from typing import Final
 
 from jepsen_like.fuzz import (
+    amqp,
     batches,
     frames,
     kafka,
@@ -26,6 +27,7 @@ TARGETS: Final = (
     Target("frames", frames.prepare, 2_000),
     Target("batches", batches.prepare, 2_000, cpu_s_max=10, memory_mib_max=768),
     Target("kafka", kafka.prepare, 4_000),
+    Target("amqp", amqp.prepare, 3_000),
     Target("scram", scram.prepare, 3_000),
     Target("settings", settings.prepare, 1_000),
     Target("tokens", tokens.prepare, 1_500),

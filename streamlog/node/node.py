@@ -35,7 +35,7 @@ from typing import Final
 from replication.errors import invariant
 from replication.group import ReplicatedGroup
 from replication.intervals import run_rounds
-from replication.ports import Listener, Ports
+from replication.ports import Listener, Ports, Service
 from replication.tasks import TaskOwner
 from replication.types import METADATA_GROUP, GroupId, NodeId
 from streamlog.access.ports import AccessPorts
@@ -43,7 +43,7 @@ from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.scrub import FIRST_WITHIN_MS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.object_store import ObjectStore
-from streamlog.model.settings.address import CLIENTS, GRPC, KAFKA, ListenerConfig
+from streamlog.model.settings.address import AMQP, CLIENTS, GRPC, KAFKA, ListenerConfig
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.calls import CallGate
@@ -329,6 +329,8 @@ class Node:
         await parts.messaging.start()
         if kafka := [each for each in self.settings.now.listeners if each.api == KAFKA]:
             await self._serve_kafka(kafka, parts, gate)
+        if amqp := [each for each in self.settings.now.listeners if each.api == AMQP]:
+            await self._serve_amqp(amqp, parts, gate)
 
     async def _serve_kafka(
         self, listeners: list[ListenerConfig], parts: NodeParts, gate: CallGate
@@ -355,8 +357,25 @@ class Node:
         )
         kafka = KafkaService(kafka_parts, parts.access, gate.counting)
         self._start_task(kafka.watch(), "Kafka connections")
+        await self._listen(listeners, kafka.service())
+
+    async def _serve_amqp(
+        self, listeners: list[ListenerConfig], parts: NodeParts, gate: CallGate
+    ) -> None:
+        from streamlog.protocols.amqp.service import AmqpService
+        from streamlog.protocols.amqp.shared import Shared
+        from streamlog.protocols.connections import Connections
+
+        connections = Connections(self.settings, parts.clock)
+        parts.cluster.view.on_policy_changed(connections.close_revoked)
+        shared = Shared(parts.messaging, self._ports.random, self.counters.traffic.refuse)
+        amqp = AmqpService(self.settings, parts.access, connections, shared, gate.counting)
+        self._start_task(amqp.watch(), "AMQP connections")
+        await self._listen(listeners, amqp.service())
+
+    async def _listen(self, listeners: list[ListenerConfig], service: Service) -> None:
         for each in listeners:
-            listener = await ports.network.listen(each.bind, [kafka.service()], each.name)
+            listener = await self._ports.network.listen(each.bind, [service], each.name)
             self._listeners[each.name] = listener
             self._undo.push_async_callback(listener.close, 0)
 

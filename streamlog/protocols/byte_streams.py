@@ -28,12 +28,15 @@ async def serve_bytes(
         return
     pieces = _Pieces(stream)
     sending = asyncio.ensure_future(pieces.send_all())
+    receiving = asyncio.ensure_future(pieces.receive_all())
     try:
         await handler(pieces)
         pieces.finish()
         await asyncio.wait([sending], timeout=LINGER_S)
     finally:
+        receiving.cancel()
         await end(sending)
+        await end(receiving)
 
 
 class _Pieces:
@@ -44,7 +47,8 @@ class _Pieces:
         self.buffer, self.received_bytes = bytearray(), 0
         self.on_writable: Callable[[], None] | None = None
         self._unsent, self._written = bytearray(), Wakeup()
-        self._is_finished = False
+        self._wanted, self._asked, self._arrived = 0, Wakeup(), Wakeup()
+        self._is_finished = self._has_left = False
 
     @property
     def unsent_bytes(self) -> int:
@@ -55,11 +59,23 @@ class _Pieces:
         return True
 
     async def fill(self, size: int) -> bool:
+        self._wanted = size
+        while len(self.buffer) < size and not self._has_left:
+            self._asked.notify()
+            await self._arrived.wait()
+        return len(self.buffer) >= size
+
+    async def receive_all(self) -> None:
+        """Receive in a separate task, because a cancelled `receive` would abandon the stream."""
         with suppress(CallFailed):
-            while len(self.buffer) < size and (piece := await self._stream.receive()) is not None:
+            while (piece := await self._stream.receive()) is not None:
                 self.buffer += piece
                 self.received_bytes += len(piece)
-        return len(self.buffer) >= size
+                self._arrived.notify()
+                while len(self.buffer) >= self._wanted + PIECE_BYTES_MAX:
+                    await self._asked.wait()
+        self._has_left = True
+        self._arrived.notify()
 
     def write(self, data: bytes) -> bool:
         self._unsent += data

@@ -94,6 +94,9 @@ class LocalCluster:
             admin's password if they are missing.
         kafka: Whether to add Kafka listeners. They use the ports after the operations ports if
             those are free.
+        amqp: Whether to add AMQP listeners.
+        amqp_port: The port of the first node's AMQP listener, which the others follow. Free ports
+            are chosen if none is given, or if one of these is in use.
         defaults: Environment variables for the nodes. This process's environment overrides them.
     """
 
@@ -105,6 +108,8 @@ class LocalCluster:
         *,
         secure: bool = False,
         kafka: bool = False,
+        amqp: bool = False,
+        amqp_port: int | None = None,
         defaults: Mapping[str, str] | None = None,
     ) -> None:
         self._defaults = {RESERVE: RESERVE_BYTES, **(defaults or {})}
@@ -116,6 +121,9 @@ class LocalCluster:
         above = [chosen[nodes - 1] + nodes + n for n in self.addresses if kafka]
         above = above if all(map(_is_free, above)) else free_ports(nodes)
         self.kafka = {n: f"{HOST}:{port}" for n, port in enumerate(above, start=1)}
+        self.amqp: dict[int, str] = {}
+        if amqp:
+            self.amqp = self._unused_addresses(amqp_port)
         self.secure = secure
         self.certs = directory / "certs"
         self.ca_file = self.certs / "ca.crt"
@@ -133,6 +141,12 @@ class LocalCluster:
     def kafka_bootstrap(self) -> str:
         """The addresses of all nodes for Kafka clients, separated by commas."""
         return ",".join(self.kafka.values())
+
+    @property
+    def amqp_urls(self) -> dict[int, str]:
+        """The URL of each node for RabbitMQ's clients, without a user or a password."""
+        scheme = "amqps" if self.secure else "amqp"
+        return {node: f"{scheme}://{address}" for node, address in self.amqp.items()}
 
     @property
     def data_directories(self) -> list[Path]:
@@ -214,18 +228,32 @@ class LocalCluster:
         }
 
     def _listeners_of(self, node: int) -> dict[str, str]:
-        """Return the variable that adds a Kafka listener to those in the environment."""
-        if not self.kafka:
-            return {}
-        own = f"kafka={'kafka-tls' if self.secure else 'kafka'}@{self.kafka[node]}"
-        return {LISTENERS: f"{own},{os.environ.get(LISTENERS, '')}".rstrip(",")}
+        """Return the variable that adds the node's listeners to those in the environment."""
+        own = ",".join(
+            f"{api}={api}{'-tls' if self.secure else ''}@{addresses[node]}"
+            for api, addresses in (("kafka", self.kafka), ("amqp", self.amqp))
+            if addresses
+        )
+        return {LISTENERS: f"{own},{os.environ.get(LISTENERS, '')}".rstrip(",")} if own else {}
+
+    def _all_addresses(self) -> list[str]:
+        kinds = (self.addresses, self.operations, self.kafka, self.amqp)
+        return [address for kind in kinds for address in kind.values()]
+
+    def _unused_addresses(self, first_port: int | None) -> dict[int, str]:
+        """Return an address for each node that neither this cluster nor another process uses."""
+        count, own = len(self.addresses), self._all_addresses()
+        ports = list(range(first_port, first_port + count)) if first_port else free_ports(count)
+        while not all(_is_free(port) and f"{HOST}:{port}" not in own for port in ports):
+            ports = free_ports(count)
+        return {node: f"{HOST}:{port}" for node, port in enumerate(ports, start=1)}
 
     def _refuse_ports_in_use(self) -> None:
         """Raise CommandFailed if one of the cluster's ports is in use.
 
         Otherwise another cluster could answer the health checks for nodes that are about to fail.
         """
-        for address in (*self.addresses.values(), *self.operations.values(), *self.kafka.values()):
+        for address in self._all_addresses():
             if not _is_free(int(address.rpartition(":")[2])):
                 raise CommandFailed(
                     f"the address {address} is in use by another process; is another cluster "

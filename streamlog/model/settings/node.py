@@ -68,7 +68,7 @@ class NodeConfig:
     )
     listeners: tuple[ListenerConfig, ...] = setting(
         ListenersSetting(()),
-        "Additional named addresses for clients. Add one for Kafka clients, or for clients on"
+        "Additional named addresses for clients. Add one for Kafka or AMQP clients, or for clients on"
         " another network. A client that connects to a listener gets the address that each node"
         " advertises under the same name. If a node has no listener of that name, the client gets"
         " that node's main address, which the setting `advertised` holds. Listeners need cluster version 2.",
@@ -201,6 +201,12 @@ class NodeConfig:
         " in, and the others may do anything. Use optional only while you secure a running"
         " cluster. The value auto means required if bind uses TLS, or if there is a mutual TLS"
         " listener, an admin.password.file or an oidc.issuer. Otherwise it means off.",
+    )
+    loopback_passwords: bool = setting(
+        BooleanSetting(False),
+        "Whether an AMQP listener that is bound to a loopback address accepts passwords without"
+        " TLS. These clients send the password itself. Turn this on for applications or a TLS"
+        " proxy on the node's own machine.",
     )
     admin_password_file: str = setting(
         PathSetting(""),

@@ -1,0 +1,73 @@
+"""Encodes a message's content: one header frame with its properties, and the frames of its body.
+
+| part of a header frame's payload | bytes |
+|---|---|
+| class id, which is 60, and a weight of 0 | 2 and 2 |
+| size of the body | 8 |
+| flags that say which properties follow, beginning with the highest bit | 2 |
+| the properties | the rest |
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Final
+
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.protocols.amqp.errors import AmqpError, Code
+from streamlog.protocols.amqp.fields import Reader, encode_field
+from streamlog.protocols.amqp.methods import BODY, FRAME_OVERHEAD, FRAME_START, HEADER, frame
+
+BASIC: Final = 60
+HEADER_START: Final = Struct(">H2xQ")
+_HEADER_FRAME_START: Final = Struct(">BHIH2xQ")
+_KINDS: Final = {
+    "content_type": "s",
+    "content_encoding": "s",
+    "headers": "F",
+    "delivery_mode": "B",
+    "priority": "B",
+    "correlation_id": "s",
+    "reply_to": "s",
+    "expiration": "s",
+    "message_id": "s",
+    "timestamp": "Q",
+    "type": "s",
+    "user_id": "s",
+    "app_id": "s",
+    "cluster_id": "s",
+}
+_PROPERTIES: Final = [(0x8000 >> index, *each) for index, each in enumerate(_KINDS.items())]
+
+
+def decode_envelope(exchange: str, routing_key: str, data: bytes) -> Envelope:
+    """Decode the flags and the properties of a header frame. Raises AmqpError."""
+    reader = Reader(data)
+    if (flags := reader.field("H")) & 0b11:
+        raise AmqpError(Code.FRAME_ERROR, f"the flags {flags:#06x} name an unknown property")
+    properties = {name: reader.field(kind) for flag, name, kind in _PROPERTIES if flags & flag}
+    reader.check_end()
+    headers = properties.pop("headers", None)
+    return Envelope(exchange, routing_key, properties, headers)
+
+
+def encode_properties(envelope: Envelope) -> bytes:
+    """Return the flags and the properties of a header frame."""
+    values = {**envelope.properties, "headers": envelope.headers}
+    flags, data = 0, b""
+    for flag, name, kind in _PROPERTIES:
+        if (value := values.get(name)) is not None:
+            flags |= flag
+            data += encode_field(kind, value)
+    return flags.to_bytes(2) + data
+
+
+def content_frames(channel: int, properties: bytes, body: bytes, frame_bytes: int) -> bytes:
+    """Return the header frame and the body frames, each of which has at most `frame_bytes`."""
+    size, piece_bytes = len(body), frame_bytes - FRAME_OVERHEAD
+    start = _HEADER_FRAME_START.pack(HEADER, channel, 12 + len(properties), BASIC, size)
+    if 0 < size <= piece_bytes:
+        body_start = FRAME_START.pack(BODY, channel, size)
+        return b"".join((start, properties, b"\xce", body_start, body, b"\xce"))
+    pieces = (frame(BODY, channel, body[n : n + piece_bytes]) for n in range(0, size, piece_bytes))
+    return b"".join((start, properties, b"\xce", *pieces))

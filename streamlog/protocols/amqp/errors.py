@@ -1,0 +1,73 @@
+"""Defines AMQP's reply codes, and chooses the one that RabbitMQ would send for each refusal."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final
+
+from streamlog.model import errors
+from streamlog.model.errors import Reason, StreamlogError
+
+
+class Code(IntEnum):
+    """A reply code. Those from 403 to 406 close only the channel, if they concern one."""
+
+    NO_ROUTE = 312
+    CONNECTION_FORCED = 320
+    ACCESS_REFUSED = 403
+    NOT_FOUND = 404
+    RESOURCE_LOCKED = 405
+    PRECONDITION_FAILED = 406
+    FRAME_ERROR = 501
+    SYNTAX_ERROR = 502
+    COMMAND_INVALID = 503
+    CHANNEL_ERROR = 504
+    UNEXPECTED_FRAME = 505
+    RESOURCE_ERROR = 506
+    NOT_ALLOWED = 530
+    NOT_IMPLEMENTED = 540
+    INTERNAL_ERROR = 541
+
+
+_BY_REASON: Final = {
+    Reason.UNKNOWN_VIRTUAL_HOST: Code.NOT_ALLOWED,
+    Reason.QUEUE_LOCKED: Code.RESOURCE_LOCKED,
+    Reason.RESOURCE_RESERVED: Code.ACCESS_REFUSED,
+    Reason.INTERNAL_ERROR: Code.INTERNAL_ERROR,
+}
+_BY_STATUS: Final = {
+    errors.NOT_FOUND: Code.NOT_FOUND,
+    errors.PERMISSION_DENIED: Code.ACCESS_REFUSED,
+    errors.UNAUTHENTICATED: Code.CONNECTION_FORCED,
+}
+
+
+class AmqpError(Exception):
+    """A reason to close a channel or a connection."""
+
+    def __init__(self, code: Code, text: str) -> None:
+        super().__init__(f"{code.name} - {text}")
+        self.code = code
+
+    @classmethod
+    def of(cls, error: AmqpError | StreamlogError) -> AmqpError:
+        """Translate a refusal of the core.
+
+        A temporary failure closes the connection with 320, because clients reconnect after that
+        code, but give up after an error of a channel.
+        """
+        if isinstance(error, AmqpError):
+            return error
+        info = error.reason.info
+        other = Code.CONNECTION_FORCED if info.retriable else Code.PRECONDITION_FAILED
+        return cls(_BY_REASON.get(error.reason) or _BY_STATUS.get(info.code, other), error.message)
+
+    @property
+    def closes_only_channel(self) -> bool:
+        """Whether the connection stays open if a channel has this error."""
+        return Code.ACCESS_REFUSED <= self.code <= Code.PRECONDITION_FAILED
+
+    def close_arguments(self, method_id: int) -> tuple[int, str, int, int]:
+        """Return the arguments of a `close` method, given the id of the method that failed or 0."""
+        text = str(self).encode(errors="replace")[:255].decode(errors="ignore")
+        return self.code, text, method_id >> 16, method_id & 0xFFFF

@@ -1,0 +1,144 @@
+"""Encodes the fields of methods and of message properties, and the values in their tables.
+
+| kind of field | encoding | Python's type |
+|---|---|---|
+| B, H, I, Q | an unsigned integer of 1, 2, 4 or 8 bytes | int |
+| s | a length of one byte, and text | str |
+| S | a length of four bytes, and data | bytes |
+| F | a length of four bytes, and pairs of a name (s) and a value | Table |
+
+A value begins with a letter for its type. The letters are RabbitMQ's, which all clients use, and
+not those of the specification.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Any, Final
+
+from streamlog.model.messaging.values import Scalar, Table, Value, to_bytes, to_text
+from streamlog.protocols.amqp.errors import AmqpError, Code
+
+NESTING_MAX: Final = 32
+"""The most levels of tables and arrays, counting the outermost table."""
+_WIDTHS: Final = {"B": 1, "H": 2, "I": 4, "Q": 8}
+_NUMBERS: Final[dict[bytes, tuple[str | type, Struct]]] = {
+    b"t": (bool, Struct(">?")),
+    b"b": ("int8", Struct(">b")),
+    b"B": ("uint8", Struct(">B")),
+    b"s": ("int16", Struct(">h")),
+    b"u": ("uint16", Struct(">H")),
+    b"I": ("int32", Struct(">i")),
+    b"i": ("uint32", Struct(">I")),
+    b"L": (int, Struct(">q")),  # Some clients send the specification's letter.
+    b"l": (int, Struct(">q")),
+    b"f": ("float32", Struct(">f")),
+    b"d": (float, Struct(">d")),
+    b"D": ("decimal", Struct(">BI")),
+    b"T": ("timestamp", Struct(">Q")),
+}
+_LETTERS: Final = {kind: (letter, form) for letter, (kind, form) in _NUMBERS.items()}
+
+
+class Reader:
+    """Decodes consecutive fields. Its methods raise AmqpError for malformed data."""
+
+    __slots__ = ("_at", "_data", "_depth")
+
+    def __init__(self, data: bytes, depth: int = 0) -> None:
+        self._data, self._at, self._depth = data, 0, depth
+
+    def field(self, kind: str) -> Any:
+        """Return the next field."""
+        if kind == "s":
+            return to_text(self._take(self._take(1)[0]))
+        if kind == "S":
+            return self._sized()
+        if kind == "F":
+            return self._inner().table()
+        return int.from_bytes(self._take(_WIDTHS[kind]))
+
+    def table(self) -> Table:
+        """Return the rest of the data as the pairs of a table."""
+        table: Table = {}
+        while self._at < len(self._data):
+            table.setdefault(self.field("s"), self._value())
+        return table
+
+    def array(self) -> list[Value]:
+        """Return the rest of the data as the values of an array."""
+        values = []
+        while self._at < len(self._data):
+            values.append(self._value())
+        return values
+
+    def check_end(self) -> None:
+        """Check that all the data was read."""
+        if left := len(self._data) - self._at:
+            raise AmqpError(Code.FRAME_ERROR, f"a frame has {left} bytes after its last field")
+
+    def _value(self) -> Value:
+        if (letter := self._take(1)) == b"S":
+            return to_text(self._sized())
+        if letter == b"V":
+            return None
+        if letter in _NUMBERS:
+            kind, form = _NUMBERS[letter]
+            numbers = form.unpack(self._take(form.size))
+            number: Any = numbers if kind == "decimal" else numbers[0]
+            return Scalar(kind, number) if isinstance(kind, str) else number
+        if letter == b"F":
+            return self._inner().table()
+        if letter == b"A":
+            return self._inner().array()
+        if letter == b"x":
+            return self._sized()
+        raise AmqpError(Code.FRAME_ERROR, f"a table has a value of the unknown type {letter!r}")
+
+    def _inner(self) -> Reader:
+        if self._depth >= NESTING_MAX:
+            raise AmqpError(Code.FRAME_ERROR, f"a table has more than {NESTING_MAX} levels")
+        return Reader(self._sized(), self._depth + 1)
+
+    def _sized(self) -> bytes:
+        return self._take(int.from_bytes(self._take(4)))
+
+    def _take(self, size: int) -> bytes:
+        start = self._at
+        self._at = stop = start + size
+        if stop > len(self._data):
+            raise AmqpError(Code.FRAME_ERROR, "a field is longer than its frame or its table")
+        return self._data[start:stop]
+
+
+def encode_field(kind: str, value: Any) -> bytes:
+    """Encode a field. Text is cut off at 255 bytes, which only another protocol's can exceed."""
+    if kind == "s":
+        data = to_bytes(value)[:255]
+        return b"%c%b" % (len(data), data)
+    if kind == "F":
+        pairs = [encode_field("s", name) + _encode_value(each) for name, each in value.items()]
+        return _sized(b"".join(pairs))
+    return _sized(value) if kind == "S" else int.to_bytes(value, _WIDTHS[kind])
+
+
+def _encode_value(value: Value) -> bytes:
+    if isinstance(value, str):
+        return b"S" + _sized(to_bytes(value))
+    if value is None:
+        return b"V"
+    if isinstance(value, dict):
+        return b"F" + encode_field("F", value)
+    if isinstance(value, list):
+        return b"A" + _sized(b"".join(map(_encode_value, value)))
+    if isinstance(value, bytes):
+        return b"x" + _sized(value)
+    if isinstance(value, Scalar):
+        letter, form = _LETTERS[int if value.kind == "int64" else value.kind]
+        return letter + form.pack(*(value.value if value.kind == "decimal" else [value.value]))
+    letter, form = _LETTERS[type(value)]
+    return letter + form.pack(value)
+
+
+def _sized(data: bytes) -> bytes:
+    return len(data).to_bytes(4) + data

@@ -1,0 +1,139 @@
+"""Opens a connection: it checks the protocol's version, logs the client in, and agrees on limits."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, Final
+
+from replication.ports import ByteStream
+from streamlog.model.messaging.values import Table
+from streamlog.model.version import VERSION
+from streamlog.protocols.amqp.errors import AmqpError, Code
+from streamlog.protocols.amqp.login import Login
+from streamlog.protocols.amqp.methods import (
+    FRAME_END,
+    FRAME_OVERHEAD,
+    FRAME_START,
+    HEARTBEAT,
+    METHOD,
+    PROTOCOL_HEADER,
+    decode_method,
+    method_frame,
+)
+
+CHANNELS_MAX: Final = 2_047
+FRAME_BYTES_MAX: Final = 128 << 10
+FRAME_BYTES_MIN: Final = 4 << 10
+HANDSHAKE_BYTES_MAX: Final = 32 << 10
+"""The most that a client may send before its connection is open. It has room for a large JWT."""
+HEARTBEAT_S: Final = 60
+_CAPABILITIES: Final = (
+    "publisher_confirms",
+    "exchange_exchange_bindings",
+    "basic.nack",
+    "consumer_cancel_notify",
+    "connection.blocked",
+    "consumer_priorities",
+    "authentication_failure_close",
+    "per_consumer_qos",
+    "direct_reply_to",
+)
+_SERVER: Final[Table] = {
+    "product": "streamlog",
+    "version": VERSION,
+    "platform": "Python",
+    "capabilities": dict.fromkeys(_CAPABILITIES, True),
+}
+_OTHER_PROTOCOLS: Final = {
+    b"AM": "another version of AMQP",
+    b"\x16\x03": "TLS",
+    b"PR": "gRPC",
+    b"GE": "HTTP",
+}
+
+
+class HangUp(Exception):
+    """Ends a connection without `connection.close`. Its text, if it has any, is logged."""
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """What the client has chosen, and what it has said about itself."""
+
+    channels_max: int
+    frame_bytes_max: int
+    heartbeat_s: int
+    """The timeout. Each side sends something twice in this time, and 0 turns heartbeats off."""
+    virtual_host: str
+    name: str
+    software: str
+    takes_cancel: bool
+    takes_blocked: bool
+
+
+async def shake_hands(stream: ByteStream, login: Login) -> Terms:
+    """Run the handshake until the client waits for `open-ok`. Raises AmqpError and HangUp."""
+    await _fill(stream, len(PROTOCOL_HEADER))
+    if not stream.buffer.startswith(PROTOCOL_HEADER):
+        stream.write(PROTOCOL_HEADER)
+        other = _OTHER_PROTOCOLS.get(bytes(stream.buffer[:2]), "another protocol")
+        raise HangUp(f"the client speaks {other}, and this listener speaks AMQP 0-9-1")
+    del stream.buffer[: len(PROTOCOL_HEADER)]
+    mechanisms = " ".join(login.mechanisms).encode()
+    stream.write(method_frame(0, "connection.start", 0, 9, _SERVER, mechanisms, b"en_US"))
+    start = await _expect(stream, "connection.start-ok")
+    await login.start(start["mechanism"], start["response"])
+    stream.write(method_frame(0, "connection.tune", CHANNELS_MAX, FRAME_BYTES_MAX, HEARTBEAT_S))
+    tune = await _expect(stream, "connection.tune-ok")
+    client = start["client_properties"]
+    able = found if isinstance(found := client.get("capabilities"), dict) else {}
+    return Terms(
+        _chosen(tune, "channel_max", 1, CHANNELS_MAX),
+        _chosen(tune, "frame_max", FRAME_BYTES_MIN, FRAME_BYTES_MAX),
+        tune["heartbeat"],
+        (await _expect(stream, "connection.open"))["virtual_host"],
+        _text(client, "connection_name"),
+        f"{_text(client, 'product')} {_text(client, 'version')}".strip(),
+        able.get("consumer_cancel_notify") is True,
+        able.get("connection.blocked") is True,
+    )
+
+
+def _text(client: Table, key: str) -> str:
+    name = client.get(key)
+    return name[:200].encode(errors="replace").decode() if isinstance(name, str) else ""
+
+
+def _chosen(tune: dict[str, int], name: str, low: int, high: int) -> int:
+    if not low <= (value := tune[name] or high) <= high:
+        raise AmqpError(Code.NOT_ALLOWED, f"{name} is {value}, and must be from {low} to {high}")
+    return value
+
+
+async def _expect(stream: ByteStream, expected: str) -> dict[str, Any]:
+    buffer, kind = stream.buffer, HEARTBEAT
+    while kind == HEARTBEAT:
+        await _fill(stream, FRAME_START.size)
+        kind, channel, size = FRAME_START.unpack_from(buffer)
+        if stream.received_bytes - len(buffer) + size > HANDSHAKE_BYTES_MAX:
+            why = f"the handshake is larger than {HANDSHAKE_BYTES_MAX} bytes"
+            raise AmqpError(Code.FRAME_ERROR, why)
+        await _fill(stream, stop := size + FRAME_OVERHEAD)
+        if buffer[stop - 1] != FRAME_END:
+            raise AmqpError(Code.FRAME_ERROR, "a frame does not end with 0xCE")
+        payload = bytes(buffer[FRAME_START.size : stop - 1])
+        del buffer[:stop]
+    if kind != METHOD or channel:
+        raise AmqpError(Code.UNEXPECTED_FRAME, f"expected {expected} on channel 0")
+    name, arguments = decode_method(payload)
+    if name == "connection.close":
+        stream.write(method_frame(0, "connection.close-ok"))
+        raise HangUp
+    if name != expected:
+        raise AmqpError(Code.COMMAND_INVALID, f"expected {expected}, but got {name}")
+    return arguments
+
+
+async def _fill(stream: ByteStream, size: int) -> None:
+    if not await stream.fill(size):
+        raise HangUp

@@ -1,0 +1,167 @@
+"""Assembles the messages that a client publishes on one channel, and returns or confirms them.
+
+A message arrives as `basic.publish`, a header frame, and body frames until its size is reached.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from typing import Final
+
+from streamlog.messaging import session
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.envelope import BODY_BYTES_MAX, Envelope
+from streamlog.protocols.amqp.client import Client
+from streamlog.protocols.amqp.content import BASIC, HEADER_START, content_frames, decode_envelope
+from streamlog.protocols.amqp.errors import AmqpError, Code
+from streamlog.protocols.amqp.methods import BODY, HEADER, METHOD, decode_method, method_frame
+from streamlog.protocols.amqp.shared import Target
+
+MESSAGE_OVERHEAD_BYTES: Final = 600
+"""The estimated memory for a message in a transaction, besides its properties and its body."""
+COMMIT_BYTES_PER_TURN: Final = 128 << 10
+
+
+class Publishing:
+    """The publishing side of a channel. Its methods raise AmqpError and StreamlogError."""
+
+    def __init__(self, number: int, client: Client, core: session.Channel) -> None:
+        self._number, self._client, self._core, self._shared = number, client, core, client.shared
+        self.expected = METHOD
+        """The type of frame that must come next on this channel."""
+        self._target: Target = "", "", False
+        self._properties, self._body, self._size = b"", bytearray(), 0
+        self._message_bytes = self._transaction_bytes = 0
+        """What the message under way and the transaction have taken of the `Holding`."""
+        self.transaction: list[tuple[Target, bytes, bytes]] | None = None
+        self.has_confirms, self._before_confirms = False, 0
+        self._unconfirmed: OrderedDict[int, None] = OrderedDict()
+        self._refusal: StreamlogError | None = None
+
+    def begin(self, payload: bytes) -> None:
+        """Take the payload of `basic.publish`."""
+        if (target := self._shared.targets.get(payload)) is None:
+            exchange, routing_key, mandatory, immediate = decode_method(payload)[1].values()
+            if immediate:
+                raise AmqpError(Code.NOT_IMPLEMENTED, "immediate=true")
+            target = exchange, routing_key, mandatory
+            self._shared.targets.keep(payload, target, len(payload))
+        self._target, self.expected = target, HEADER
+
+    def header(self, payload: bytes) -> None:
+        """Take the payload of a header frame."""
+        if len(payload) < HEADER_START.size:
+            raise AmqpError(Code.FRAME_ERROR, f"a content header has only {len(payload)} bytes")
+        class_id, size = HEADER_START.unpack_from(payload)
+        if class_id != BASIC:
+            why = f"expected a content header of class {BASIC}, but got one of class {class_id}"
+            raise AmqpError(Code.UNEXPECTED_FRAME, why)
+        if size > BODY_BYTES_MAX:
+            why = f"message size {size} is larger than the limit of {BODY_BYTES_MAX} bytes"
+            raise AmqpError(Code.PRECONDITION_FAILED, why)
+        if len(payload) > MESSAGE_OVERHEAD_BYTES:
+            self._hold(len(payload))
+        self._properties, self._size, self.expected = payload[HEADER_START.size :], size, BODY
+        if not size:
+            self.body(b"")
+
+    def body(self, payload: bytes) -> None:
+        """Take the payload of a body frame."""
+        if len(payload) != self._size or self._body:
+            self._hold(len(payload))
+            self._body += payload
+            if len(self._body) < self._size:
+                return
+            if len(self._body) > self._size:
+                why = f"a body has {len(self._body)} bytes, but its header said {self._size}"
+                raise AmqpError(Code.FRAME_ERROR, why)
+            payload = bytes(self._body)
+        properties, self.expected = self._properties, METHOD
+        if self._message_bytes:
+            self._release_message()
+        if self.transaction is None:
+            self._publish(self._target, properties, payload)
+            return
+        self._envelope(self._target, properties)  # This checks it. The bytes take less memory.
+        self._client.holding.take(size := _held_size(properties, payload))
+        self._transaction_bytes += size
+        self.transaction.append((self._target, properties, payload))
+
+    def _hold(self, size: int) -> None:
+        self._client.holding.take(size)
+        self._message_bytes += size
+
+    def _release_message(self) -> None:
+        self._client.holding.give(self._message_bytes)
+        self._message_bytes, self._properties, self._body = 0, b"", bytearray()
+
+    def _envelope(self, target: Target, properties: bytes) -> Envelope:
+        if (envelope := self._shared.envelopes.get((target, properties))) is None:
+            envelope = decode_envelope(target[0], target[1], properties)
+            self._shared.envelopes.keep((target, properties), envelope, len(properties))
+        user = self._client.user
+        if (claimed := envelope.properties.get("user_id", user)) != user:
+            why = f"user_id property set to {claimed!r} but authenticated user was {user!r}"
+            raise AmqpError(Code.PRECONDITION_FAILED, why)
+        return envelope
+
+    def _publish(self, target: Target, properties: bytes, body: bytes) -> None:
+        publisher = self._core.publisher
+        if not publisher.publish(self._envelope(target, properties), body) and target[2]:
+            self._client.output.add(
+                method_frame(self._number, "basic.return", Code.NO_ROUTE, "NO_ROUTE", *target[:2])
+                + content_frames(self._number, properties, body, self._client.terms.frame_bytes_max)
+            )
+        if self.has_confirms:
+            self._unconfirmed[publisher.published] = None
+
+    def select_confirms(self) -> None:
+        """Confirm all later messages. The earlier ones must have been stored."""
+        if not self.has_confirms:
+            self.has_confirms, self._before_confirms = True, self._core.publisher.published
+
+    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+        """Tell the client the outcome of messages, in one frame if no earlier one is waiting."""
+        self._refusal = refusal or self._refusal
+        if not self.has_confirms:
+            return
+        multiple = len(numbers) > 1 and numbers.start == next(iter(self._unconfirmed))
+        for number in numbers:
+            del self._unconfirmed[number]
+        for number in numbers[-1:] if multiple else numbers:
+            tag = number - self._before_confirms
+            answer = (
+                ("basic.nack", tag, multiple, False) if refusal else ("basic.ack", tag, multiple)
+            )
+            self._client.output.method(self._number, *answer)
+
+    async def commit(self) -> None:
+        """Publish the messages of the transaction, and wait until they are stored."""
+        self._refusal, room = None, 0
+        for target, properties, body in self.transaction or ():
+            if room <= 0:
+                await asyncio.sleep(0)
+                await self._client.session.until_may_publish()
+                room = COMMIT_BYTES_PER_TURN
+            self._publish(target, properties, body)
+            room -= _held_size(properties, body)
+        self.discard()
+        await self._core.publisher.until_stored()
+        self._check_stored()
+
+    def _check_stored(self) -> None:
+        if self._refusal is not None:
+            why = f"partial tx completion: {self._refusal.message}"
+            raise AmqpError(Code.PRECONDITION_FAILED, why)
+
+    def discard(self) -> None:
+        """Drop the message under way, and the messages of the transaction."""
+        self._release_message()
+        if self.transaction:
+            self._client.holding.give(self._transaction_bytes)
+            self.transaction, self._transaction_bytes = [], 0
+
+
+def _held_size(properties: bytes, body: bytes) -> int:
+    return MESSAGE_OVERHEAD_BYTES + len(properties) + len(body)

@@ -1,0 +1,85 @@
+"""The codec agrees with pamqp, an independent implementation, and refuses malformed data."""
+
+from datetime import UTC, datetime
+from decimal import Decimal
+from random import Random
+
+import pytest
+from pamqp import commands, decode, frame, header
+from streamlog.model.messaging.envelope import TEXT_PROPERTIES, Envelope
+from streamlog.model.messaging.values import Scalar
+
+from streamlog.protocols.amqp.content import content_frames, decode_envelope, encode_properties
+from streamlog.protocols.amqp.errors import AmqpError, Code
+from streamlog.protocols.amqp.fields import NESTING_MAX, Reader, encode_field
+from streamlog.protocols.amqp.methods import METHODS, decode_method, method_frame
+
+
+def test_every_method_is_encoded_as_pamqp_does():
+    rng = Random(1)
+    for name, method in [*METHODS.items()] * 8:
+        arguments = {
+            field: {"s": field, "S": b"data", "F": {"a": "b"}, "": rng.random() < 0.5}.get(kind, n)
+            for n, (field, kind) in enumerate(method.fields, 1)
+            if field != "_"
+        }
+        _, channel, theirs = frame.unmarshal(data := method_frame(7, name, *arguments.values()))
+        assert (channel, theirs.name.lower()) == (7, name.replace("-", ""))
+        for field, value in arguments.items():
+            assert getattr(theirs, field) == ("data" if value == b"data" else value), name
+        theirs.validate = lambda: None  # It wants the text "0" in some reserved fields.
+        assert frame.marshal(theirs, 7) == data
+        assert decode_method(data[7:-1]) == (name, arguments)
+    ids = {method.id for method in METHODS.values()}
+    missing = [each.name for index, each in commands.INDEX_MAPPING.items() if index not in ids]
+    assert missing == ["Connection.Secure", "Connection.SecureOk"]
+
+
+def test_every_type_of_value_is_encoded_as_pamqp_expects():
+    pairs = [
+        *((each, each) for each in (True, None, -(1 << 40), 0.1, "é", b"\xff", [{"a": []}])),
+        *((Scalar(f"int{bits}", -5), -5) for bits in (8, 16, 32)),
+        *((Scalar(f"uint{bits}", 2**bits - 1), 2**bits - 1) for bits in (8, 16, 32)),
+        (Scalar("float32", 1.5), 1.5),
+        (Scalar("decimal", (2, 314)), Decimal("3.14")),
+        (Scalar("timestamp", 86_400), datetime(1970, 1, 2, tzinfo=UTC)),
+    ]
+    for ours, theirs in pairs:
+        data = encode_field("F", {"v": ours})
+        assert decode.field_table(data) == (len(data), {"v": theirs})
+        assert Reader(data).field("F") == {"v": ours}
+
+
+def test_every_property_is_encoded_as_pamqp_does():
+    values = {name: name for name in TEXT_PROPERTIES if name not in {"type", "cluster_id"}}
+    values |= {"delivery_mode": 2, "priority": 9}
+    moment = datetime.fromtimestamp(5, UTC)
+    theirs = commands.Basic.Properties(
+        **values, message_type="t", timestamp=moment, headers={"a": "b"}
+    )
+    data = frame.marshal(header.ContentHeader(0, 0, theirs), 3)
+    ours = Envelope("x", "k", {**values, "type": "t", "timestamp": 5}, {"a": "b"})
+    assert content_frames(3, encode_properties(ours), b"", 100) == data
+    assert decode_envelope("x", "k", data[19:-1]) == ours
+
+
+@pytest.mark.parametrize("wrap", [lambda value: [value], lambda value: {"": value}])
+def test_nesting_is_bounded(wrap):
+    value = None
+    for _ in range(NESTING_MAX - 1):
+        value = wrap(value)
+    assert Reader(encode_field("F", {"": value})).field("F") == {"": value}
+    with pytest.raises(AmqpError, match="more than 32 levels"):
+        Reader(encode_field("F", {"": wrap(value)})).field("F")
+
+
+def test_a_payload_of_the_wrong_length_is_refused():
+    payload = method_frame(1, "queue.bind", "q", "x", "k", False, {"a": [1]})[7:-1]
+    for data in (*(payload[:size] for size in range(len(payload))), payload + b"\0"):
+        with pytest.raises(AmqpError, match="FRAME_ERROR"):
+            decode_method(data)
+
+
+def test_a_long_reply_text_is_cut_between_characters():
+    _, text, *ids = AmqpError(Code.NOT_FOUND, "é" * 200).close_arguments(METHODS["queue.bind"].id)
+    assert (len(text.encode()), ids) == (254, [50, 20])

@@ -35,6 +35,8 @@ NODES_MAX = 9
 SLOW_START_S = 5.0
 """If the start takes longer than this, the command prints where the nodes' logs are."""
 KAFKA_LOGIN = f"security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username={ADMIN}"
+PORT = 9092
+AMQP_PORT = 5672
 WATCH_PAUSE_SECONDS = 0.5
 AS_IN_KAFKA = {"STREAMLOG_AUTO_CREATE_TOPICS": "true"}
 """Kafka's tutorials rely on topics that are created on first use. Native clients are not affected."""
@@ -62,10 +64,11 @@ def dev(
             high=PORT_MAX - 2 * NODES_MAX,
             metavar="PORT",
             meaning="The port of the first node. The following ports go to the other nodes, "
-            "then to the metrics endpoints, the Kafka listeners, the console and the schema "
-            "registry.",
+            "then to the metrics endpoints, the Kafka listeners, the console, the schema "
+            "registry and the AMQP listeners. With the default port, the AMQP listeners begin at "
+            "5672 instead.",
         ),
-    ] = 9092,
+    ] = PORT,
     secure: Annotated[
         bool,
         typer.Option(
@@ -94,7 +97,18 @@ def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
     from streamlog.adapters import process
 
     ports = range(port, port + nodes)
-    cluster = LocalCluster(directory, nodes, ports, secure=secure, kafka=True, defaults=AS_IN_KAFKA)
+    # A second cluster, which needs --port, must not take the port that the first one expects.
+    amqp_port = AMQP_PORT if port == PORT else port + 3 * nodes + 2
+    cluster = LocalCluster(
+        directory,
+        nodes,
+        ports,
+        secure=secure,
+        kafka=True,
+        amqp=True,
+        amqp_port=amqp_port,
+        defaults=AS_IN_KAFKA,
+    )
     warnings = ClientWarnings(map(cluster.log_of, cluster.addresses))
 
     async def start() -> None:
@@ -197,6 +211,8 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
             *(f"  node {node}  {address}" for node, address in nodes.items()),
             f"Kafka's clients: bootstrap.servers={cluster.kafka_bootstrap}",
             *([f"  {KAFKA_LOGIN} ssl.ca.location={ca}"] if cluster.secure else []),
+            f"RabbitMQ's clients: {' '.join(cluster.amqp_urls.values())}",
+            *([f"  log in as {ADMIN}, and trust the CA {ca}"] if cluster.secure else []),
             "Metrics, in the order of the nodes (/healthz and /readyz are there too):",
             *(f"  http://{address}/metrics" for address in cluster.operations.values()),
             *(login_lines if cluster.secure else []),

@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install proto kafka-protocol pages proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
   test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults exhaustive-sqs \
-  test-engines test-kafka test-queues test-sqs test-console docs pictures wheels release sanitize crash-states storm fuzz bench bench-tiered cluster clean
+  test-engines test-kafka test-queues test-sqs test-amqp test-console docs pictures wheels release sanitize crash-states storm fuzz bench bench-tiered cluster clean
 
 help:
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
@@ -134,7 +134,7 @@ exhaustive-simulated: install
 	nice -n 19 $(PYTEST) -m exhaustive $(SIMULATED)
 
 exhaustive-real: install
-	$(MAKE) --keep-going --jobs=1 exhaustive-faults exhaustive-sqs test-lowest test-clients test-kafka
+	$(MAKE) --keep-going --jobs=1 exhaustive-faults exhaustive-sqs test-lowest test-clients test-kafka test-amqp
 
 exhaustive-faults: install
 	$(PYTEST) -m exhaustive $(addprefix --ignore=,$(SIMULATED))
@@ -189,6 +189,14 @@ test-sqs exhaustive-sqs: install
 
 var/sqs/moto-5.2.7.tar.gz: | install
 	$(BIN)/pip download --quiet --no-deps --no-binary moto --dest var/sqs moto==5.2.7
+
+# Run AMQP clients against a real RabbitMQ and against streamlog. QUICK=1 needs only micromamba.
+# The rest also needs Java 17, Maven, Go, npm and iproute2. ONLY=streamlog selects tests, as pytest's -k does.
+test-amqp: install
+	test -x $(VENV)/amqp/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/amqp
+	$(BIN)/uv pip install --quiet --python $(VENV)/amqp --group amqp-clients --editable '.[server]'
+	$(if $(QUICK),,test -f var/amqp/kombu-5.7.0.tar.gz || $(BIN)/pip download --quiet --no-deps --no-binary kombu --dest var/amqp kombu==5.7.0)
+	$(VENV)/amqp/bin/python -m pytest -p no:xdist $(REPORT) $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/amqp
 
 # Test the console in a browser. Needs Chromium and nginx.
 test-console: install

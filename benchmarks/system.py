@@ -36,6 +36,8 @@ class System(ABC):
     """These are the nodes' addresses in order, separated by commas."""
     kafka_bootstrap: str
     """These are the addresses for Kafka's clients, if the system serves them."""
+    amqp_addresses: list[str]
+    """These are the nodes' addresses for AMQP clients, if the system serves them."""
 
     def __init__(self, directory: Path, nodes: int) -> None:
         self.directory, self.nodes = directory, nodes

@@ -53,9 +53,11 @@ class RabbitMq(Peer):
 
     name = "RabbitMQ"
     clients = ""
+    erlang_flags = ""
 
     def __init__(self, directory: Path, nodes: int) -> None:
         super().__init__(directory, nodes)
+        self.amqp_addresses = list(self._addresses.values())
         taken = (*self._addresses.values(), *self._internal_addresses.values())
         port = next(n for n in free_ports(len(taken) + 1) if f"{HOST}:{n}" not in taken)
         interface = "{" + HOST.replace(".", ",") + "}"
@@ -65,7 +67,8 @@ class RabbitMq(Peer):
             f"ERL_EPMD_ADDRESS={HOST}",
             f"ERL_EPMD_PORT={port}",
             # rabbitmqctl would overwrite ERL_FLAGS.
-            f"ERL_AFLAGS=-start_epmd false -kernel inet_dist_use_interface {interface}",
+            f"ERL_AFLAGS=-start_epmd false -kernel inet_dist_use_interface {interface} "
+            + self.erlang_flags,
             f"RABBITMQ_CONF_ENV_FILE={directory / 'none'}",
         ]
 
@@ -114,9 +117,14 @@ class RabbitMq(Peer):
         logs = [self.directory / f"{number}.log" for number in self._addresses]
         if not all(b"Server startup complete" in log.read_bytes() for log in logs):
             return False
-        asked = ["-n", _name(1), "await_online_nodes", str(self.nodes), "--timeout", "30"]
-        await output_of("rabbitmqctl", [*self._env, str(self._scripts / "rabbitmqctl"), *asked])
+        if self.nodes > 1:
+            await self.control("await_online_nodes", str(self.nodes), "--timeout", "30")
         return True
+
+    async def control(self, *arguments: str) -> None:
+        """Run `rabbitmqctl` against the first node. Raises RuntimeError."""
+        program = str(self._scripts / "rabbitmqctl")
+        await output_of("rabbitmqctl", [*self._env, program, "-n", _name(1), *arguments])
 
     async def create_topic(self, topic: str, partitions: int) -> None:
         pass

@@ -40,10 +40,17 @@ def add_queues(world, numbers):
     for name in map("q{}".format, numbers):
         world.topic(name)
         world.create(name, [{"topic": name}])
+    world.run(3 * ENDS_S)  # The new queues store their cursors and come to rest.
 
 
 def test_no_line_runs_for_each_other_queue_during_the_life_of_a_queue(make_world):
-    world = make_world(scrub_interval_ms=0, retention_check_ms=600_000)
+    world = make_world(
+        scrub_interval_ms=0,
+        retention_check_ms=600_000,
+        snapshot_records=50_000,
+        snapshot_bytes=8 << 20,
+    )
+    world.scheduler.after_turn = None  # The checks of invariants visit all queues.
 
     def live():
         world.call("CreateTopic", world.admin, name="own", partition_count=1)

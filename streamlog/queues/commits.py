@@ -37,6 +37,7 @@ class Commits:
         self.committed, self._committed_at_ms = dispatcher.head.revision, -inf
         """The last revision that is known to be committed."""
         self.has_ended = self._is_deleted = False
+        self.defect: BaseException | None = None
         self._by_ms = inf
         self._wakeup, self._is_woken = Wakeup(), False
         self._waiting: dict[int, dict[Callable[[], None], None]] = {}
@@ -50,6 +51,11 @@ class Commits:
         """Have the queue run another round."""
         self._is_woken = True
         self._wakeup.notify()
+
+    def fail(self, error: BaseException) -> None:
+        """Have the next round raise the exception that has ended one of the queue's tasks."""
+        self.defect = error
+        self.wake()
 
     def soon(self, *, at_once: bool = False) -> None:
         """Have the decisions so far committed, either at once or within LAZY_MS."""

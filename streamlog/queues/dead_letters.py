@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from replication.ports import Clock
-from replication.wakeup import Wakeup
+from replication.tasks import TaskOwner
 from streamlog.access.owners import lacking
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.access.entries import Operation, ResourceType
@@ -43,6 +43,7 @@ class DeadLetters:
         dispatcher: Dispatcher,
         topic_access: TopicAccess,
         clock: Clock,
+        tasks: TaskOwner,
         commit: Callable[[], Awaitable[None]],
     ) -> None:
         self._queue, self._topic_access, self._clock, self._commit = (
@@ -51,7 +52,7 @@ class DeadLetters:
             clock,
             commit,
         )
-        self._due = Wakeup()
+        self._tasks, self._is_running = tasks, False
         self.problem = ""
 
     @property
@@ -60,12 +61,12 @@ class DeadLetters:
         return self._queue.open.counts[DEAD] + self._queue.open.counts[SENDING]
 
     def look_for_work(self) -> None:
-        """Wake `run` if dead messages are waiting."""
-        if self.waiting:
-            self._due.notify()
+        """Start to store the dead messages, if any are waiting."""
+        if self.waiting and not self._is_running:
+            self._is_running = True
+            self._tasks.start(self._run(), "dead letters")
 
-    async def run(self) -> None:
-        """Store dead messages until the task is cancelled."""
+    async def _run(self) -> None:
         while True:
             try:
                 if self._queue.open.by_phase[SENDING]:
@@ -75,9 +76,8 @@ class DeadLetters:
                 elif self.waiting:
                     self._queue.revive(Now(self._clock.monotonic_ms(), self._clock.wall_ms()))
                 else:
-                    self.problem = ""
-                    await self._due.wait()
-                    continue
+                    self.problem, self._is_running = "", False
+                    return
                 await self._commit()
                 self.problem = ""
             except StreamlogError as error:

@@ -70,8 +70,7 @@ class Intake:
         self._turns: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._room: defaultdict[int, Wakeup] = defaultdict(Wakeup)
         """For each level, the signal for the reader that has the turn and waits for room."""
-        self._resting: asyncio.Future[None] | None = None
-        """The future on which `follow_ends` waits while the queue needs no timer."""
+        self._follows_ends = False
         self.ends: dict[PartitionId, int] = {}
         """The last known end offset of each partition."""
         self.problems: dict[PartitionId, str] = {}
@@ -88,7 +87,8 @@ class Intake:
         """Update cursors and readers after the definition or the cluster's metadata has changed."""
         queue, view = self._queue, self._topic_access.view
         self.wake()
-        self._stop_resting()
+        if not self._follows_ends:
+            self._start_following_ends()
         names, self._filters = queue.topics, {}
         for topic in filter(None, map(view.topic, names)):
             filters = [
@@ -144,8 +144,8 @@ class Intake:
 
     def look_for_room(self) -> None:
         """Wake the readers of each level that has room again."""
-        if self._resting:
-            self._stop_resting()
+        if not self._follows_ends:
+            self._start_following_ends()
         for level in range(self._queue.config.priority_levels):
             if level in self._room and self._queue.open.room(level):
                 self._room[level].notify()
@@ -229,11 +229,20 @@ class Intake:
                     self._tails.wake(sleeper)
             self._follow_log(partition, bounds.start, bounds.end)
 
-    async def follow_ends(self) -> None:
-        """Ask for the bounds of the logs while the queue is behind, until this is cancelled.
+    def end(self) -> None:
+        """Drop the reference to the queue, which has ended."""
+        self._on_read = lambda: None
+        self._readers = dict.fromkeys(self._readers)
 
-        Only the readers that wait at the end of a log learn of new records by themselves. A queue
-        without filters that is not behind rests until it reads, runs a round or is changed.
+    def _start_following_ends(self) -> None:
+        self._follows_ends = True
+        self._tasks.start(self._follow_ends(), "ends of topics")
+
+    async def _follow_ends(self) -> None:
+        """Ask for the bounds of the logs while the queue is behind.
+
+        Only the readers that wait at the end of a log learn of new records by themselves. For a queue
+        without filters that is not behind, this ends. A read, a round or a change starts it again.
         """
         for turn in count(self._queue.head.queue_id):  # The queues do not all skip at once.
             await asyncio.sleep(ENDS_S)
@@ -247,13 +256,8 @@ class Intake:
                         self.follow_bounds(partition, await self._topic_access.bounds(partition))
                 self._on_read()
             elif not any(self._filters.values()):
-                self._resting = asyncio.get_running_loop().create_future()
-                await self._resting
-
-    def _stop_resting(self) -> None:
-        resting, self._resting = self._resting, None
-        if resting is not None and not resting.done():
-            resting.set_result(None)
+                self._follows_ends = False
+                return
 
     def _is_behind(self) -> bool:
         queue, topics = self._queue, map(self._topic_access.view.topic_by_id, self._filters)
@@ -368,8 +372,8 @@ class Intake:
 
     def _follow_log(self, partition: PartitionId, start: int, end: int) -> None:
         self.ends[partition] = end
-        if self._resting:
-            self._stop_resting()
+        if not self._follows_ends:
+            self._start_following_ends()
         # What was deleted before the queue first looked at the log was never its message.
         cursor, unseen = self._queue.cursors[partition], self._queue.head.unseen
         has_looked = True
@@ -401,8 +405,8 @@ class Intake:
         """Open up to `room` messages from the cached batches, and move the level's cursor."""
         queue, offset, now, seen = self._queue, self._position(partition, level), self._now(), 0
         stop, cursor = offset + TURN_RECORDS, queue.cursors[partition]
-        if self._resting:
-            self._stop_resting()
+        if not self._follows_ends:
+            self._start_following_ends()
         rows: list[Message] = []
         last = None
         while batch := self._topic_access.cached(partition, offset):

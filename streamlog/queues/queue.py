@@ -3,6 +3,9 @@
 Invariant: a caller learns of a decision only after the change that contains it is committed, except
 for a lease that a committed reservation covers. If a change fails, the `Queue` ends, and a new one
 starts from the committed state.
+
+Invariant: a queue that has ended is in no reference cycle. The garbage collector would free it only
+once the heap has doubled (`streamlog.adapters.garbage_collection`).
 """
 
 from __future__ import annotations
@@ -61,20 +64,21 @@ class Queue:
         random: Random,
         node_limits: NodeLimits,
     ) -> None:
-        self._topic_access, self._metadata, self._clock = topic_access, metadata, clock
+        self._topic_access, self._metadata = topic_access, metadata
+        self._now = lambda: Now(clock.monotonic_ms(), clock.wall_ms())
         queue = self._queue = Dispatcher(stored, self._now(), random.random)
-        tasks = self._tasks = TaskOwner(self._task_failed)
         commits = self._commits = Commits(queue, execute, clock)
+        tasks = self._tasks = TaskOwner(commits.fail)
         intake = self._intake = Intake(queue, topic_access, tails, tasks, self._now, self._on_read)
         self.workers = Workers(
             queue, commits, intake, topic_access, tasks, self._now, self.catch_up
         )
-        self._dead_letters = DeadLetters(queue, topic_access, clock, commits.wait)
+        self._dead_letters = DeadLetters(queue, topic_access, clock, tasks, commits.wait)
         self._redrive = Redrive(queue, topic_access, self._now)
         self._allowance = Allowance(queue, topic_access.view, node_limits)
         self._status = Status(queue, intake, self._dead_letters, topic_access.view)
-        self._has_read = asyncio.Event()
-        self._defect: BaseException | None = None
+        self._has_read: asyncio.Event | None = None
+        """The event exists only while a call may be waiting for the next read."""
         self._is_deleted = False
         self._told_trip_ms = -inf
         self.name = stored.head.name
@@ -102,8 +106,6 @@ class Queue:
             self._topic_access.on_recovery[self._intake.follow_recovery] = None
             self._topic_access.on_recovery[self._redrive.follow_recovery] = None
             self.follow_topics()
-            self._tasks.start(self._dead_letters.run(), "dead letters")
-            self._tasks.start(self._intake.follow_ends(), "ends of topics")
             if self.workers.inheritance.is_open:
                 self._tasks.start(
                     self.workers.inheritance.run(), "leases of the former coordinator"
@@ -116,6 +118,7 @@ class Queue:
             self._metadata.forget(self.follow_topics)
             self._commits.end()
             self.workers.end()
+            self._intake.end()
             self._allowance.release()
             await self._tasks.stop()
 
@@ -217,15 +220,15 @@ class Queue:
                     for partition, each in bounds.items()
                 }
                 while not self._intake.has_reached(ends):
-                    self._has_read.clear()
+                    self._has_read = self._has_read or asyncio.Event()
                     await self._has_read.wait()
 
     # Rounds.
 
     async def _round(self) -> bool:
         """Make the decisions that are due, and commit them if it is time. Return whether to go on."""
-        if self._defect is not None:
-            raise self._defect
+        if self._commits.defect is not None:
+            raise self._commits.defect
         queue, now = self._queue, self._now()
         if queue.held:  # Another queue may have made room, which changes no metadata.
             self.follow_topics()
@@ -252,11 +255,6 @@ class Queue:
 
     def _on_read(self) -> None:
         self.workers.offer()
-        self._has_read.set()
-
-    def _task_failed(self, error: BaseException) -> None:
-        self._defect = error
-        self._commits.wake()
-
-    def _now(self) -> Now:
-        return Now(self._clock.monotonic_ms(), self._clock.wall_ms())
+        if self._has_read is not None:
+            self._has_read.set()
+            self._has_read = None

@@ -109,6 +109,7 @@ class Tails:
             del self._tails[sleeper.partition]
             if tail.reading and tail.reading is not asyncio.current_task():
                 tail.reading.cancel()
+            tail.reading = None  # The task refers to the tail, so they would form a cycle.
         return tail
 
     async def _read(self, partition: PartitionId, tail: _Tail) -> None:

@@ -27,6 +27,7 @@ from sortedcontainers import SortedList
 from replication.errors import OffsetOutOfRange
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import Offset
+from replication.wakeup import Wakeup
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model import batch as format_
@@ -397,10 +398,10 @@ def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadRes
 
 async def _until_readable(partition: Partition, request: ReadRequest) -> bool:
     """Wait for the requested offset. Return False if the log's start is news to the caller first."""
-    changed = asyncio.Event()
+    changed = Wakeup()
 
     def wake(_: Partition) -> None:
-        changed.set()
+        changed.notify()
 
     partition.watch(wake)
     try:
@@ -413,7 +414,6 @@ async def _until_readable(partition: Partition, request: ReadRequest) -> bool:
             is_news = request.HasField("known_start") and partition.start > request.known_start
             if is_news and partition.group.established:
                 return False
-            changed.clear()
             await changed.wait()
     finally:
         partition.unwatch(wake)

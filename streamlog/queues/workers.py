@@ -279,6 +279,7 @@ class Workers:
         return {each.consumer_id: each.lessee(self._queue).stored_ms for each in named}
 
     def end(self) -> None:
-        """Wake all receivers, because the queue has ended."""
+        """Wake all receivers, and drop the reference to the queue, which has ended."""
+        self._catch_up = lambda: asyncio.sleep(0)
         for wake in self._attached.values():
             wake()

@@ -3,7 +3,9 @@
 The tests count lines of Python that run, so they also see loops that call nothing.
 """
 
+import gc
 import sys
+import weakref
 from collections import Counter
 from itertools import pairwise
 from pathlib import Path
@@ -81,6 +83,20 @@ def test_an_idle_queue_has_no_timer_until_it_falls_behind(make_world):
         world.send(b"message")
     world.run(2 * ENDS_S)
     assert world.ask("DescribeQueue", from_memory=True).queue.status.backlog == 4
+
+
+def test_a_deleted_queue_is_freed_without_the_garbage_collector(world):
+    world.create()
+    world.send(b"message")
+    assert world.settle("REJECT", world.receive(wait_ms=1_000)) == "OK"
+    dispatcher = weakref.ref(world.parts(1).queues.coordinators.running()[0]._queue)
+    gc.disable()
+    try:
+        world.ask("DeleteQueue")
+        world.run(1)
+        assert dispatcher() is None
+    finally:
+        gc.enable()
 
 
 def test_a_new_coordinator_starts_its_queues_in_turns_even_above_its_limit(world, monkeypatch):

@@ -156,7 +156,7 @@ class Connection:
             self._close(Code.RESOURCE_ERROR, why)
         if is_full != was_full:
             self._behind_since_ms = 0 if is_full else None  # The next sweep fills in the time.
-            self._dispatcher.client.session.set_writable(is_writable=not is_full)
+            self._dispatcher.client.session.flow.set_writable(is_writable=not is_full)
 
     def _count_unread(self, size: int) -> None:
         self._shared.unread_bytes += size - self._unread_bytes

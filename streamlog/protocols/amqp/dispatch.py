@@ -70,7 +70,7 @@ class Dispatcher:
             self._blocked_sweeps += 1
             if self._blocked_sweeps == 3 and self.client.terms.takes_blocked:
                 self._has_told_blocked = True
-                why = self.client.session.why_blocked()
+                why = self.client.session.flow.why_blocked()
                 self.client.output.method(0, "connection.blocked", why)
 
     async def _take_all(self, data: bytes) -> int:
@@ -90,7 +90,7 @@ class Dispatcher:
             payload, at, channel = data[start:stop], stop + 1, channels.get(number)
             try:
                 if not may_publish and kind in (HEADER, BODY):
-                    if not self.client.session.may_publish:
+                    if not self.client.session.flow.may_publish:
                         await self._until_unblocked()
                     may_publish = True
                 if channel is None or not channel.take(kind, payload):
@@ -114,7 +114,7 @@ class Dispatcher:
 
     async def _until_unblocked(self) -> None:
         self._blocked_sweeps = 0
-        await self.client.session.until_may_publish()
+        await self.client.session.flow.until_may_publish()
         if self._has_told_blocked:
             self.client.output.method(0, "connection.unblocked")
         self._blocked_sweeps, self._has_told_blocked = None, False

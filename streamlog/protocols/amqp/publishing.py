@@ -142,7 +142,7 @@ class Publishing:
         for target, properties, body in self.transaction or ():
             if room <= 0:
                 await asyncio.sleep(0)
-                await self._client.session.until_may_publish()
+                await self._client.session.flow.until_may_publish()
                 room = COMMIT_BYTES_PER_TURN
             self._publish(target, properties, body)
             room -= _held_size(properties, body)

@@ -33,7 +33,7 @@ from tests.support.processes.raw_client import RawNode
 from tests.support.tiers import tiered
 
 ARCHIVES = sorted((Path(__file__).parent / "stored").glob("*.tar.xz"))
-NOT_IN_CI = ("format-3.", "format-4.", "version-7.", "version-11.")
+NOT_IN_CI = ("format-4.", "version-7.", "version-11.")
 """CI opens another archive of the same data format instead of each of these."""
 HEALTHY = {"ok", "normal after a crash"}
 

@@ -152,7 +152,7 @@ class Connection:
         is_full, was_full = self._output.is_full, self._behind_since_ms is not None
         self._count_unread(self._stream.unsent_bytes if is_full else 0)
         if self._unread_bytes > UNREAD_BYTES_MAX:
-            why = f"the client has not read more than {UNREAD_BYTES_MAX} bytes of output"
+            why = f"the client has not read its output, which exceeds {UNREAD_BYTES_MAX} bytes"
             self._close(Code.RESOURCE_ERROR, why)
         if is_full != was_full:
             self._behind_since_ms = 0 if is_full else None  # The next sweep fills in the time.

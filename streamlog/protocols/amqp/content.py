@@ -10,17 +10,26 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from struct import Struct
 from typing import Final
 
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.protocols.amqp.errors import AmqpError, Code
 from streamlog.protocols.amqp.fields import Reader, encode_field
-from streamlog.protocols.amqp.methods import BODY, FRAME_OVERHEAD, FRAME_START, HEADER, frame
+from streamlog.protocols.amqp.methods import (
+    BODY,
+    FRAME_BYTES_MAX,
+    FRAME_OVERHEAD,
+    FRAME_START,
+    HEADER,
+    frame,
+)
 
 BASIC: Final = 60
 HEADER_START: Final = Struct(">H2xQ")
 _HEADER_FRAME_START: Final = Struct(">BHIH2xQ")
+OMITTED_HEADER: Final = "x-omitted-headers"
 _KINDS: Final = {
     "content_type": "s",
     "content_encoding": "s",
@@ -52,7 +61,25 @@ def decode_envelope(exchange: str, routing_key: str, data: bytes) -> Envelope:
 
 
 def encode_properties(envelope: Envelope) -> bytes:
-    """Return the flags and the properties of a header frame."""
+    """Return the flags and the properties of a header frame.
+
+    A topic's record can have more headers than fit in a frame, and clients would disconnect at each
+    delivery of it. So the largest headers are left out, and OMITTED_HEADER counts them.
+    """
+    data = _encoded(envelope)
+    if (excess := FRAME_OVERHEAD + HEADER_START.size + len(data) - FRAME_BYTES_MAX) <= 0:
+        return data
+    kept = dict(envelope.headers or {})
+    sizes = sorted((len(encode_field("F", {name: kept[name]})) - 4, name) for name in kept)
+    excess, count = excess + len(encode_field("F", {OMITTED_HEADER: 0})), len(kept)
+    while excess > 0:
+        size, name = sizes.pop()
+        excess -= size
+        del kept[name]
+    return _encoded(replace(envelope, headers={**kept, OMITTED_HEADER: count - len(kept)}))
+
+
+def _encoded(envelope: Envelope) -> bytes:
     values = {**envelope.properties, "headers": envelope.headers}
     flags, data = 0, b""
     for flag, name, kind in _PROPERTIES:

@@ -11,6 +11,7 @@ from streamlog.model.version import VERSION
 from streamlog.protocols.amqp.errors import AmqpError, Code
 from streamlog.protocols.amqp.login import Login
 from streamlog.protocols.amqp.methods import (
+    FRAME_BYTES_MAX,
     FRAME_END,
     FRAME_OVERHEAD,
     FRAME_START,
@@ -22,7 +23,6 @@ from streamlog.protocols.amqp.methods import (
 )
 
 CHANNELS_MAX: Final = 2_047
-FRAME_BYTES_MAX: Final = 128 << 10
 FRAME_BYTES_MIN: Final = 4 << 10
 HANDSHAKE_BYTES_MAX: Final = 32 << 10
 """The most that a client may send before its connection is open. It has room for a large JWT."""

@@ -29,6 +29,7 @@ FRAME_NAMES: Final = {
     HEARTBEAT: "a heartbeat",
 }
 FRAME_START: Final = struct.Struct(">BHI")
+FRAME_BYTES_MAX: Final = 128 << 10
 FRAME_END: Final = 0xCE
 FRAME_OVERHEAD: Final = FRAME_START.size + 1
 

@@ -6,15 +6,16 @@ from random import Random
 
 import pytest
 from pamqp import commands, decode, frame, header
+
 from streamlog.model.messaging.envelope import TEXT_PROPERTIES, Envelope
 from streamlog.model.messaging.values import Scalar
-
 from streamlog.protocols.amqp.content import content_frames, decode_envelope, encode_properties
 from streamlog.protocols.amqp.errors import AmqpError, Code
 from streamlog.protocols.amqp.fields import NESTING_MAX, Reader, encode_field
 from streamlog.protocols.amqp.methods import METHODS, decode_method, method_frame
 
 
+@pytest.mark.filterwarnings("ignore:This command is deprecated")
 def test_every_method_is_encoded_as_pamqp_does():
     rng = Random(1)
     for name, method in [*METHODS.items()] * 8:
@@ -83,3 +84,9 @@ def test_a_payload_of_the_wrong_length_is_refused():
 def test_a_long_reply_text_is_cut_between_characters():
     _, text, *ids = AmqpError(Code.NOT_FOUND, "é" * 200).close_arguments(METHODS["queue.bind"].id)
     assert (len(text.encode()), ids) == (254, [50, 20])
+
+
+def test_the_largest_headers_are_left_out_if_a_frame_has_no_room():
+    kept = {"small": "a", "large": "b" * 100_000}
+    data = encode_properties(Envelope(headers={"largest": "c" * 100_001, **kept}))
+    assert decode_envelope("", "", data).headers == {**kept, "x-omitted-headers": 1}

@@ -1,16 +1,24 @@
 """A client that breaks the protocol or meets a limit gets the right code, and harms no other."""
 
-from streamlog.protocols.amqp.content import HEADER_START
+from random import Random
+
+import pytest
+
+from jepsen_like.fuzz.amqp import sample_arguments, sample_envelope
+from jepsen_like.fuzz.mutations import mutate_bytes
+from streamlog.protocols.amqp.content import HEADER_START, content_frames, encode_properties
 from streamlog.protocols.amqp.methods import (
     BODY,
     FRAME_START,
     HEADER,
     HEARTBEAT,
     METHOD,
+    METHODS,
     PROTOCOL_HEADER,
     frame,
 )
 from tests.support.simulated.amqp_world import message, method
+from tests.support.tiers import tiered
 
 AMQP = "streamlog.protocols.amqp"
 
@@ -29,7 +37,7 @@ BAD = {
         frame(METHOD, 1, b"\0\x63\0\x0a"),
         frame(METHOD, 1, method("basic.ack")[7:-2]),
         PUBLISH + frame(HEADER, 1, b"\0"),
-        PUBLISH + header(1, flags=b"\x80\0"),
+        PUBLISH + header(0, flags=b"\x80\0"),
         PUBLISH + header(1) + frame(BODY, 1, b"ab"),
     ),
     "connection 503": (method("connection.open", 0), method("basic.deliver")),
@@ -153,3 +161,41 @@ def test_a_client_that_never_reads_its_answers_is_closed(world, monkeypatch):
     slow.send(*[message("nowhere", bytes(500_000), mandatory=True)] * 30)
     slow.may_read.set()
     assert "506 RESOURCE_ERROR - the client has not read" in slow.closing()
+
+
+def test_a_client_that_stays_behind_is_closed_if_the_node_needs_memory(world, monkeypatch):
+    monkeypatch.setattr(f"{AMQP}.connection.NODE_UNREAD_BYTES_MAX", 1 << 20)
+    (slow := world.amqp()).may_read.clear()
+    slow.send(*[message("nowhere", bytes(500_000), mandatory=True)] * 30)
+    world.run(12)
+    slow.may_read.set()
+    assert "the node needs the memory" in slow.closing()
+
+
+def test_the_channels_of_a_node_are_bounded_and_released(start, monkeypatch):
+    monkeypatch.setattr(f"{AMQP}.shared.NODE_CHANNELS_MAX", 2)
+    world = start()
+    first, second = world.amqp(), world.amqp()
+    assert "limit of 2 channels" in second.ask("channel.open", 2).reply_text
+    first.ok("channel.open", 2)
+
+
+@pytest.mark.parametrize("seed", tiered(range(12), quick=1))
+def test_random_frames_cause_no_defect_and_leave_no_session(world, client, seed, caplog):
+    rng = Random(seed)
+    names = [name for name in METHODS if not name.endswith("-ok") and "connection" not in name]
+    reopen = method("channel.close") + method("channel.open")
+    for _ in range(40):
+        wild = world.amqp()
+        for name in rng.choices(names + ["basic.publish"] * 8, k=12):
+            data = method(name, **sample_arguments(rng, name))
+            if name == "basic.publish":
+                properties = encode_properties(sample_envelope(rng))
+                data = rng.choice((data, PUBLISH)) + content_frames(1, properties, b"m", 4_096)
+            wild.send(mutate_bytes(rng, data) if rng.random() < 0.05 else data)
+            wild.send(reopen * rng.randrange(2))
+        world.run(0.3)
+        wild.drop()
+    world.wait(lambda: len(world.parts(1).messaging.sessions) == 1)
+    assert not [each for each in caplog.records if each.levelname == "ERROR"]
+    client.ok("queue.declare")

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from streamlog.access.ports import Claims, KeysUnavailable
-from streamlog.model.access.entries import User
+from streamlog.model.access.entries import Quota, User
 from streamlog.protocols.amqp.fields import encode_field
 from tests.support.simulated.amqp_world import SecuredAmqpWorld, message
 from tests.support.simulated.closed_world import PASSWORD
@@ -68,3 +68,14 @@ def test_a_jwt_expires_unless_its_user_updates_it(start):
     assert idle.closing().startswith("connection 320")
     updated.ok("tx.select")
     assert world.socket().log_in("", f"{jwt}-down-9").reply_code == 320
+
+
+def test_a_publisher_above_its_quota_is_blocked_but_not_taken_for_dead(start):
+    world = start(TlsWorld)
+    ann = world.amqp("", world.user("ann", "WRITE topic *"), heartbeat=1)
+    world.alter(Quota("ann", 10_000))
+    for size in (60_000, 1):
+        ann.send(message(body=bytes(size)))
+        world.run(0.1)
+    assert "quota" in ann.next().reason
+    assert ann.next().name == "connection.unblocked"

@@ -1,0 +1,53 @@
+"""pika connects to a real secured node through each kind of AMQP listener."""
+
+import asyncio
+import ssl
+
+import pika
+import pytest
+
+from streamlog.model.settings.address import port_of
+from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS, LocalCluster, free_ports
+
+
+@pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
+def test_passwords_and_certificates_log_in_and_a_stopping_node_says_so(tmp_path, monkeypatch):
+    native, _, tls, mutual, clear = free_ports(5)
+    monkeypatch.setenv(LISTENERS, f"m=amqp-mtls@{HOST}:{mutual},c=amqp@{HOST}:{clear}")
+    monkeypatch.setenv("STREAMLOG_LOOPBACK_PASSWORDS", "true")
+    monkeypatch.setenv("STREAMLOG_HANDSHAKE_TIMEOUT_MS", "120000")
+    cluster = LocalCluster(tmp_path, 1, [native], secure=True, amqp=True, amqp_port=tls)
+    assert port_of(cluster.amqp_urls[1]) == tls
+
+    def connect(port, credentials, context=None):
+        options = {"ssl_options": context and pika.SSLOptions(context, HOST), "stack_timeout": 120}
+        parameters = pika.ConnectionParameters(HOST, port, credentials=credentials, **options)
+        return pika.BlockingConnection(parameters)
+
+    try:
+        asyncio.run(cluster.start())
+        password = pika.PlainCredentials(ADMIN, cluster.password_file.read_text().strip())
+        trust, proof = (ssl.create_default_context(cafile=cluster.ca_file) for _ in range(2))
+        proof.load_cert_chain(
+            *(cluster.certs / f"client-{ADMIN}/client.{x}" for x in ("crt", "key"))
+        )
+        external, body = pika.credentials.ExternalCredentials(), bytes(range(256)) * 8_000
+        for way in ((tls, password, trust), (mutual, external, proof), (clear, password)):
+            with connect(*way) as connection:
+                channel = connection.channel()
+                channel.queue_declare("q", durable=True)
+                channel.confirm_delivery()
+                channel.basic_publish("", "q", body, pika.BasicProperties(user_id=ADMIN))
+                assert next(channel.consume("q", auto_ack=True))[2] == body
+        with pytest.raises(pika.exceptions.ProbableAuthenticationError, match="403"):
+            connect(tls, pika.PlainCredentials("guest", "guest"), trust)
+        for way in ((tls, password), (mutual, password, trust)):
+            with pytest.raises((pika.exceptions.AMQPConnectionError, OSError)):
+                connect(*way)
+        connection = connect(tls, password, trust)
+        asyncio.run(cluster.stop())
+        with pytest.raises(pika.exceptions.ConnectionClosedByBroker, match=r"320.*stopping"):
+            connection.sleep(60)
+        assert "must begin with amqps://" in cluster.log_of(1).read_text()
+    finally:
+        cluster.kill_all()

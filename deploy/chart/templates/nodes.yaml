@@ -82,6 +82,7 @@ spec:
             - {name: native, containerPort: 9092}
             - {name: peer, containerPort: 9093}
             - {name: kafka, containerPort: 9094}
+            - {name: amqp, containerPort: 5671}
             - {name: operations, containerPort: 9464}
             {{- if .Values.external.enabled }}
             - {name: external, containerPort: 9192}

@@ -10,6 +10,7 @@ spec:
   ports:
     - {name: native, port: 9092, targetPort: native}
     - {name: kafka, port: 9094, targetPort: kafka}
+    - {name: amqp, port: 5671, targetPort: amqp}
 ---
 # This gives each pod its DNS name. Nodes need those names before they can become ready.
 apiVersion: v1
@@ -25,6 +26,7 @@ spec:
     - {name: native, port: 9092, targetPort: native}
     - {name: peer, port: 9093, targetPort: peer}
     - {name: kafka, port: 9094, targetPort: kafka}
+    - {name: amqp, port: 5671, targetPort: amqp}
     - {name: operations, port: 9464, targetPort: operations}
 {{- $external := .Values.external }}
 {{- if $external.enabled }}

@@ -24,3 +24,19 @@ def produce_with_kafka(container, bootstrap: str, ca_file="", password="") -> No
             "sasl.password": password,
         }
     container.run("python", "-c", _KAFKA, text=json.dumps(settings))
+
+
+_AMQP = """
+import json, ssl, sys, pika
+host, port, ca_file, password = json.load(sys.stdin)
+tls = pika.SSLOptions(ssl.create_default_context(cafile=ca_file), host) if ca_file else None
+login = pika.PlainCredentials("admin", password)
+to = pika.ConnectionParameters(host, port, credentials=login, ssl_options=tls, stack_timeout=100)
+with pika.BlockingConnection(to) as connection:
+    connection.channel().queue_declare("", exclusive=True)
+"""
+
+
+def declare_with_amqp(container, host: str, port: int, ca_file="", password="") -> None:
+    """Log in with AMQP, and declare a queue that ends with the connection."""
+    container.run("python", "-c", _AMQP, text=json.dumps([host, port, ca_file, password]))

@@ -5,9 +5,8 @@ from contextlib import suppress
 from dataclasses import replace
 from types import SimpleNamespace
 
-from streamlog.model.messaging.envelope import Envelope
-
 from replication.ports import CallFailed
+from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.settings.address import AMQP, ListenerConfig, host_of
 from streamlog.protocols.amqp import methods
 from streamlog.protocols.amqp.content import content_frames, decode_envelope, encode_properties

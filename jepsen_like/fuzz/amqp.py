@@ -9,11 +9,10 @@ from __future__ import annotations
 from random import Random
 from typing import Any, Final
 
-from streamlog.model.messaging.envelope import NUMBER_PROPERTIES, TEXT_PROPERTIES, Envelope
-from streamlog.model.messaging.values import INTEGER_RANGES, Scalar, Value
-
 from jepsen_like.fuzz.mutations import mutate_bytes, mutate_number
 from jepsen_like.fuzz.runner import Check
+from streamlog.model.messaging.envelope import NUMBER_PROPERTIES, TEXT_PROPERTIES, Envelope
+from streamlog.model.messaging.values import INTEGER_RANGES, Scalar, Value
 from streamlog.protocols.amqp.content import decode_envelope, encode_properties
 from streamlog.protocols.amqp.errors import AmqpError
 from streamlog.protocols.amqp.methods import METHODS, decode_method, method_frame

@@ -22,12 +22,18 @@ from streamlog.groups import membership
 from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule, subjects
 from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens
+from streamlog.model.messaging import envelope
 from streamlog.model.settings import address, node, queue, topic
 from streamlog.partitions import cleaner, cleaning_plan, record_ids
 from streamlog.partitions import transactions as partition_transactions
 from streamlog.partitions.orders import UNERASED_KEYS_MAX
 from streamlog.partitions.tiering.change import OBJECTS_MAX
 from streamlog.protocols import connections
+from streamlog.protocols.amqp import connection as amqp_connection
+from streamlog.protocols.amqp import fields as amqp_fields
+from streamlog.protocols.amqp import handshake as amqp_handshake
+from streamlog.protocols.amqp import methods as amqp_methods
+from streamlog.protocols.amqp import shared as amqp_shared
 from streamlog.protocols.kafka import connection as kafka_connection
 from streamlog.protocols.kafka import service as kafka_service
 from streamlog.protocols.native import access as access_service
@@ -166,6 +172,17 @@ CONSTANTS = {
     "Kafka connections that have not logged in": connections.BEFORE_LOGIN_MAX,
     "Idle time of a Kafka connection": kafka_connection.IDLE_MS,
     "Connections to `operations.bind`": operations_server.CONNECTIONS_MAX,
+    "Size of an AMQP message's body": envelope.BODY_BYTES_MAX,
+    "Size of an AMQP frame": amqp_methods.FRAME_BYTES_MAX,
+    "Levels of nested AMQP tables and arrays": amqp_fields.NESTING_MAX,
+    "Size of an AMQP handshake": amqp_handshake.HANDSHAKE_BYTES_MAX,
+    "AMQP connections that have not logged in": connections.BEFORE_LOGIN_MAX,
+    "Channels per connection": amqp_handshake.CHANNELS_MAX,
+    "Channels per node": amqp_shared.NODE_CHANNELS_MAX,
+    "Partly received messages and open transactions per connection": amqp_shared.HELD_BYTES_MAX,
+    "Partly received messages and open transactions per node": amqp_shared.NODE_HELD_BYTES_MAX,
+    "Unread output per connection": amqp_connection.UNREAD_BYTES_MAX,
+    "Unread output per node": amqp_connection.NODE_UNREAD_BYTES_MAX,
     "Large Kafka responses": kafka_service.ANSWER_BYTES_MAX,
     "Partitions that a node copies from": group_members.COPIES_MAX,
     "Partitions that drains move": drain.MOVING_MAX,

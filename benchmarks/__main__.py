@@ -88,6 +88,7 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     add("--quick", action="store_true", help="Do less work. The run takes about ten minutes.")
     add("--kafka", action="store_true", help="Run the workloads of Kafka's clients.")
     add("--queues", action="store_true", help="Run the workloads of queues.")
+    add("--amqp", action="store_true", help="Run the workloads of AMQP clients.")
     add("--cleaner", action="store_true", help="Run the workloads of the cleaner.")
     add("--transactions", action="store_true", help="Run the workloads of transactions.")
     add("--rounds", type=int, default=ROUNDS, help="Run this many rounds (default %(default)s).")
@@ -100,6 +101,8 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
         arguments.workloads += suite.KAFKA_CLIENTS
     if arguments.queues:
         arguments.workloads += suite.QUEUES
+    if arguments.amqp:
+        arguments.workloads += suite.AMQP
     if arguments.cleaner:
         arguments.workloads += suite.CLEANER
     if arguments.transactions:

@@ -41,8 +41,12 @@ class Workload:
     sides: Sequence[Side]
     more_sides: Sequence[Side] = ()
     """A quick run leaves these sides out."""
-    kills_a_node: bool = False
-    """If this is set, each turn gets a new cluster."""
+    spoils_the_cluster: bool = False
+    """If this is set, the cluster is replaced after each turn."""
+    needs_new_cluster: bool = False
+    """If this is set, a cluster that an earlier workload has used is replaced first."""
+    turn_within_s: float | None = None
+    """This overrides TURN_WITHIN_S."""
 
 
 class Rounds:
@@ -85,13 +89,15 @@ class Rounds:
         self._results.figures[name] = found
 
     async def _turn(self, name: str, workload: Workload, side: Side) -> Figures | None:
+        if workload.needs_new_cluster:
+            await self._stop(side.kind)
         if (system := await self._cluster(side.kind)) is None:
             return None
         system.topic_settings, begin = side.topic_settings, time.perf_counter()
         # The leftover work of the last turn must not fall into this one.
         system.predecessor, self._last = None if self._last is system else self._last, system
         try:
-            async with asyncio.timeout(TURN_WITHIN_S):
+            async with asyncio.timeout(workload.turn_within_s or TURN_WITHIN_S):
                 figures = await workload.run(system, self._amounts)
         except Exception as error:
             self._fail(f"{side.name}: {name} {failure(error)}")
@@ -99,7 +105,7 @@ class Rounds:
             return None
         seconds = time.perf_counter() - begin
         print(f"{side.name}: {name}, {seconds:.0f} s: {listed(figures)}", file=sys.stderr)
-        if workload.kills_a_node:
+        if workload.spoils_the_cluster:
             await self._stop(side.kind)
         return figures
 

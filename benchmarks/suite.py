@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from functools import partial
 
-from benchmarks import compaction, kafka_clients, queue_features, queues, transactions, workloads
+from benchmarks import (
+    amqp,
+    compaction,
+    kafka_clients,
+    queue_features,
+    queues,
+    transactions,
+    workloads,
+)
 from benchmarks.cleaners import CleaningKafka, CleaningPlatform, UnthrottledPlatform
 from benchmarks.groups.kafka import CLASSIC, NEW, NEW_FASTEST, Variant
 from benchmarks.kafka_drivers import CONFLUENT, JAVA
@@ -228,6 +236,48 @@ QUEUES = {
 }
 
 
+_amqp = partial(Workload, sides=(STREAMLOG, RABBITMQ))
+_many_queues = partial(
+    _amqp, spoils_the_cluster=True, needs_new_cluster=True, turn_within_s=amqp.MANY_QUEUES_WITHIN_S
+)
+AMQP = {
+    "amqp-rate": _amqp(
+        amqp.rate, [Line("PerfTest [messages/s]", "per_s", _at_least(1, RABBITMQ)), _cpu()[1]]
+    ),
+    "amqp-latency": _amqp(
+        amqp.latency,
+        [
+            Line(f"PerfTest at {amqp.PACED_PER_S}/s, p50 [ms]", "p50_ms", _at_most(1.5, RABBITMQ)),
+            P99,
+        ],
+    ),
+    "amqp-exclusive": _amqp(
+        amqp.exclusive,
+        [Line("declare and delete a queue, p50 [ms]", "p50_ms", _at_most(2, RABBITMQ)), P99],
+    ),
+    **{
+        f"amqp-memory-{kind}": _many_queues(
+            partial(amqp.memory, durable=kind == "durable"),
+            [
+                Line(f"a node's memory with {kind} queues [MB]", "mb", _at_most(500)),
+                Line("  queues", "queues"),
+                Line("  connections", "connections"),
+                Line("  time to set them up [s]", "seconds"),
+            ],
+        )
+        for kind in ("durable", "exclusive")
+    },
+    "amqp-unreached": _many_queues(
+        amqp.unreached,
+        [
+            Line("nodes' CPU for a publish to the only queue [µs]", "alone_cpu_us"),
+            Line("  beside other queues [µs]", "among_cpu_us"),
+            Line("  other queues", "queues"),
+            Line("a publish beside other queues ÷ alone", "factor", _at_most(1.2)),
+        ],
+    ),
+}
+
 THROTTLED, UNTHROTTLED, KAFKA_CLEANER = (
     Side(kind.name, kind) for kind in (CleaningPlatform, UnthrottledPlatform, CleaningKafka)
 )
@@ -339,7 +389,7 @@ OTHERS = {
         workloads.failover,
         [Line("failover of 600 partitions [s]", "seconds", _at_most(2))],
         (STREAMLOG, KAFKA),
-        kills_a_node=True,
+        spoils_the_cluster=True,
     ),
 }
 
@@ -348,6 +398,7 @@ TABLES = {
     "Transactions": TRANSACTIONS,
     "Each system's own client": NATIVE_CLIENT,
     "Queues": QUEUES,
+    "AMQP clients on both sides": AMQP,
     "The cleaner": CLEANER,
     "Other workloads": OTHERS,
 }

@@ -34,6 +34,8 @@ class Amounts:
     keyed: int
     sqs_messages: int
     changelog: int
+    amqp_queues: int
+    amqp_s: float
     crowd_s_max: float
     """Producers of confluent-kafka that send one record at a time are timed for at most this long."""
     commits_s: float
@@ -56,6 +58,8 @@ QUICK = Amounts(
     keyed=500_000,
     sqs_messages=16_000,
     changelog=1_500_000,
+    amqp_queues=400,
+    amqp_s=4.0,
     crowd_s_max=2.5,
     commits_s=3.0,
     transactions_s=1.5,
@@ -76,6 +80,8 @@ FULL = Amounts(
     keyed=2_000_000,
     sqs_messages=48_000,
     changelog=4_000_000,
+    amqp_queues=10_000,
+    amqp_s=15.0,
     crowd_s_max=120.0,
     commits_s=5.0,
     transactions_s=10.0,

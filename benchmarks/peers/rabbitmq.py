@@ -118,13 +118,9 @@ class RabbitMq(Peer):
         if not all(b"Server startup complete" in log.read_bytes() for log in logs):
             return False
         if self.nodes > 1:
-            await self.control("await_online_nodes", str(self.nodes), "--timeout", "30")
+            asked = ["-n", _name(1), "await_online_nodes", str(self.nodes), "--timeout", "30"]
+            await output_of("rabbitmqctl", [*self._env, str(self._scripts / "rabbitmqctl"), *asked])
         return True
-
-    async def control(self, *arguments: str) -> None:
-        """Run `rabbitmqctl` against the first node. Raises RuntimeError."""
-        program = str(self._scripts / "rabbitmqctl")
-        await output_of("rabbitmqctl", [*self._env, program, "-n", _name(1), *arguments])
 
     async def create_topic(self, topic: str, partitions: int) -> None:
         pass

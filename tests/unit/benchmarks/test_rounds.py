@@ -98,9 +98,9 @@ async def test_a_turn_first_waits_until_the_running_cluster_of_the_last_turn_is_
     assert "".join(events) == "(b)b(a)(b)a(a)a(b)(a)b(b)b(a)(b)a" + "(b)b" * 3
 
 
-async def test_a_workload_that_kills_a_node_gets_a_new_cluster_for_each_turn():
+async def test_a_workload_that_spoils_the_cluster_gets_a_new_cluster_for_each_turn():
     events = []
-    await measured(only=Workload(noting(events), [], [side("a", events)], kills_a_node=True))
+    await measured(only=Workload(noting(events), [], [side("a", events)], spoils_the_cluster=True))
     assert events == ["+a", "a", "-a"] * 3
 
 

@@ -3,7 +3,7 @@
 import os
 import secrets
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
 import pika
@@ -112,8 +112,14 @@ class Client:
             with self.connection.channel() as channel:
                 getattr(channel, f"{what}_declare")(name, passive=True)
         except ChannelClosedByBroker as error:
+            self._forget_closed_channel()
             return error.reply_code == 404
         return False
+
+    def _forget_closed_channel(self):
+        """Take the error that pika raises a second time when it next processes events."""
+        with suppress(ChannelClosedByBroker):
+            self.connection.process_data_events()
 
     def until(self, condition):
         deadline = time.monotonic() + WAIT_S
@@ -134,6 +140,7 @@ class Client:
             self.round_trip()
         assert caught.value.reply_code == code
         assert words in caught.value.reply_text
+        self._forget_closed_channel()
         self.open_channel()
 
     @contextmanager

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import groupby
 
-from streamlog.messaging.catalog.router import route
+from streamlog.messaging.catalog.router import COPIES_MAX, route
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.flow import Flow
 from streamlog.messaging.guard import check_owner, check_topic
@@ -111,8 +111,8 @@ class Publisher:
             why = f"invalid expiration {ttl!a}: it must be 0 to {TTL_MS_MAX:,} milliseconds"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         for name in ("CC", "BCC") if headers else ():
-            if not isinstance(headers.get(name, []), list):
-                why = f"invalid message: the header {name} must be an array of routing keys"
+            if not isinstance(keys := headers.get(name, []), list) or len(keys) > COPIES_MAX:
+                why = f"invalid message: {name} must be an array of at most {COPIES_MAX} keys"
                 raise StreamlogError(Reason.INVALID_REQUEST, why)
         if "BCC" in headers:
             message = replace(message, headers={k: v for k, v in headers.items() if k != "BCC"})

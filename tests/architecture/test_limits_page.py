@@ -19,9 +19,24 @@ from streamlog.gateways.registry import application as registry_gateway
 from streamlog.gateways.registry import logins as registry_logins
 from streamlog.gateways.sqs import attributes, call, resources, sending
 from streamlog.groups import membership
+from streamlog.messaging import (
+    channel as messaging_channel,
+)
+from streamlog.messaging import (
+    core as messaging_core,
+)
+from streamlog.messaging import (
+    destinations,
+    flow,
+)
+from streamlog.messaging.catalog import decisions as catalog_rules
+from streamlog.messaging.catalog import router
+from streamlog.messaging.hosts import memory_store
+from streamlog.messaging.hosts import storage as queue_storage
 from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule, subjects
 from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens
+from streamlog.model.messaging import arguments as declared
 from streamlog.model.messaging import envelope
 from streamlog.model.settings import address, node, queue, topic
 from streamlog.partitions import cleaner, cleaning_plan, record_ids
@@ -156,6 +171,18 @@ CONSTANTS = {
     "Offsets of one consumer group in open": groups.STAGED_MAX,
     "Open transactions per partition": partition_transactions.OPEN_MAX,
     "Aborted transactions per partition": partition_transactions.ABORTED_MAX,
+    "Virtual hosts, exchanges, queues and": catalog_rules.ENTRIES_MAX,
+    "Stored queues of AMQP clients": catalog_rules.STORED_QUEUES_MAX,
+    "Arguments of one declaration, as": declared.ARGUMENTS_BYTES_MAX,
+    "Messages in one transient queue": memory_store.QUEUE_BYTES_MAX,
+    "Messages in all transient queues": memory_store.NODE_BYTES_MAX,
+    "Published data of one connection": flow.SESSION_BYTES_MAX,
+    "Published data of a node": destinations.UNSTORED_BYTES_MAX,
+    "Consumers per node": messaging_core.CONSUMERS_MAX,
+    "Unacknowledged messages per channel": messaging_channel.UNSETTLED_MAX,
+    "Unacknowledged messages per stored queue,": queue_storage.UNSETTLED_MAX,
+    "Time to acknowledge a channel's": declared.CONSUMER_TIMEOUT_MS,
+    "Routing keys in the header": router.COPIES_MAX,
     "Entries per change": access_service.ENTRIES_PER_CALL_MAX,
     "Length of a role's name": access_checks.ROLE_CHARACTERS_MAX,
     "Length of a token": tokens.TOKEN_CHARACTERS_MAX,

@@ -65,7 +65,7 @@ class Queue:
         node_limits: NodeLimits,
     ) -> None:
         self._topic_access, self._metadata = topic_access, metadata
-        self._now = lambda: Now(clock.monotonic_ms(), clock.wall_ms())
+        self._now: Callable[[], Now] = lambda: Now(clock.monotonic_ms(), clock.wall_ms())
         queue = self._queue = Dispatcher(stored, self._now(), random.random)
         commits = self._commits = Commits(queue, execute, clock)
         tasks = self._tasks = TaskOwner(commits.fail)

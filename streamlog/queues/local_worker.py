@@ -15,6 +15,7 @@ from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import DURATION_MS_MAX
 from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher, Lease
 from streamlog.queues.core.open_messages import Lessee
+from streamlog.queues.core.reservation import LOCAL_ID
 from streamlog.queues.core.state import DELAYED, LEASED, READY, Message
 from streamlog.queues.deliveries import Delivered
 from streamlog.queues.intake import Intake
@@ -24,8 +25,6 @@ from streamlog.queues.topic_access import Stored, TopicAccess
 from streamlog.queues.workers import Workers
 from streamlog.v1 import queue_service_pb2 as pb
 
-LOCAL_ID: Final = 1
-"""The id by which a reservation names the local worker of any coordinator."""
 GRACE_MS: Final = 3_000
 """How long the next coordinator keeps the leases. It exceeds the time that a reservation is used."""
 _LESSEE: Final = Lessee(DURATION_MS_MAX, session=LOCAL_ID, grace_ms=GRACE_MS)

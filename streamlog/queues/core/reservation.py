@@ -29,6 +29,12 @@ MESSAGES: Final = 16
 """The fewest waiting messages that are reserved, and the offsets that are reserved at a time."""
 GROWTH: Final = 2
 """A change reserves this many further messages for each one that it leases."""
+LOCAL_ID: Final = 1
+"""The id of any coordinator's `LocalWorker`.
+
+Its leases end within seconds of a failover. While it is alone, offsets are therefore reserved as
+generously as waiting messages, and a busy queue's deliveries never wait for a commit.
+"""
 PARTITIONS_MAX: Final = 64
 CONSUMERS_MAX: Final = 256
 """The most streams that a reservation names. The others get their messages after a commit."""
@@ -126,7 +132,8 @@ class Reservation:
             del head.reservation.offsets[:]
         elif consumers and now_ms < self._leased_at_ms + WINDOW_MS:
             ids_end = _id_after(wanted, offered)
-            self._renew_offsets(head, {} if ids_end else cursors, now_ms)
+            length = 2 * wanted if consumers.keys() == {LOCAL_ID} else MESSAGES
+            self._renew_offsets(head, {} if ids_end else cursors, length, now_ms)
             lease_ms, ids_end = max(consumers.values()), ids_end or head.next_message_id
             self._proposed = _Terms(consumers, lease_ms, now_ms + WINDOW_MS, ids_end)
             head.ClearField("reservation")
@@ -144,7 +151,7 @@ class Reservation:
         """Take note that the last proposed change is committed."""
         self._committed = self._proposed
 
-    def _renew_offsets(self, head: QueueHead, cursors: Cursors, now_ms: float) -> None:
+    def _renew_offsets(self, head: QueueHead, cursors: Cursors, length: int, now_ms: float) -> None:
         self._read_at_ms = {
             partition: at_ms
             for partition, at_ms in self._read_at_ms.items()
@@ -155,9 +162,9 @@ class Reservation:
             cursor, ranges = max(cursors[partition]), before.get(partition, ())
             kept = [each for each in ranges if each.offset + each.length > cursor]
             end = kept[-1].offset + kept[-1].length if kept else cursor
-            if end - cursor <= MESSAGES // 2:
-                kept.append(_Offsets(end, MESSAGES, head.next_message_id))
-                head.next_message_id += MESSAGES
+            if end - cursor <= length // 2:
+                kept.append(_Offsets(end, length, head.next_message_id))
+                head.next_message_id += length
             self.offsets[partition] = kept
 
 

@@ -228,3 +228,14 @@ def test_a_transient_queue_has_a_limit_and_returns_its_memory(world, client, mon
     client.close()
     world.run(1)
     assert world.parts(1).messaging.core.hosts.memory.used == 0
+
+
+def test_a_busy_stored_queue_delivers_without_waiting_for_commits(world, client):
+    client.queue()
+    client.consume(auto_ack=True)
+    world.run(1)
+    (native,) = world.parts(1).queues.coordinators.running()
+    for _ in range(60):
+        client.publish(*numbered(0, 50))
+    assert len(client.take()) == 3_000
+    assert native.workers.commits.committed < 15

@@ -1,0 +1,63 @@
+"""The manual's examples pass messages between pika, a Kafka client and SQL on a real node."""
+
+import asyncio
+import re
+from pathlib import Path
+
+import pika
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+from streamlog.tools.local_cluster import LocalCluster, free_ports
+from tests.support.processes.cli_shell import Shell
+
+PAGE = Path(__file__).parents[2] / "docs/developers/exchanges-and-topics.md"
+PATIENCE_S = 120
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    cluster = LocalCluster(tmp_path / "node", 1, free_ports(1), kafka=True, amqp=True)
+    try:
+        asyncio.run(cluster.start())
+        yield cluster
+    finally:
+        cluster.kill_all()
+
+
+@pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
+def test_one_log_is_under_all_protocols(cluster, tmp_path):
+    shell, kafka = (
+        Shell(cluster.bootstrap, tmp_path),
+        {"bootstrap.servers": cluster.kafka_bootstrap},
+    )
+    for topic in ("orders", "payments"):
+        shell.create(topic, "-p", "1")
+    shell.ok("queue", "create", "billing", "--topic", "orders")
+    url = f"{cluster.amqp_urls[1]}?heartbeat=0&stack_timeout={PATIENCE_S}"
+    with pika.BlockingConnection(pika.URLParameters(url)) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.queue_declare("seen", exclusive=True)
+        channel.exchange_declare(
+            "later", "x-delayed-message", arguments={"x-delayed-type": "direct"}
+        )
+        channel.queue_bind("seen", "later", "reminders")
+        channel.queue_bind("seen", "amq.direct", "card")
+        for block in re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL):
+            exec(block, {"pika": pika, "channel": channel})
+        deliveries = channel.consume("seen", auto_ack=True, inactivity_timeout=PATIENCE_S)
+        assert next(deliveries)[2] == b"Call back"
+
+        producer = Producer(kafka)
+        producer.produce("payments", b"paid", key="card", headers={"bank": "acme"})
+        assert producer.flush(PATIENCE_S) == 0
+        _, properties, body = next(deliveries)
+        assert (body, properties.headers["bank"]) == (b"paid", "acme")
+
+    consumer = Consumer(kafka | {"group.id": "g", "enable.auto.commit": False})
+    consumer.assign([TopicPartition("orders", 0, 0)])
+    record = consumer.poll(PATIENCE_S)
+    consumer.close()
+    assert (record.key(), record.value()) == (b"order.paid", b'{"cents": 1200}')
+    assert shell.ok("query", "select sum(cents) from orders", "-o", "csv").split()[-1] == "1200"

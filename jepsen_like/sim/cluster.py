@@ -403,6 +403,7 @@ def _applied(node: NodeLike, group_id: GroupId) -> Applied | None:
         parts.consumer_groups.coordinator(group_id)
         or parts.queues.coordinators.coordinator(group_id)
         or parts.transactions.coordinator(group_id)
+        or parts.messaging.core.replicas.coordinator(group_id)
     )
     return None if coordinator is None else (coordinator.applied, coordinator.state)
 

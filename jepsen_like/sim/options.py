@@ -82,12 +82,32 @@ TIERED_COUNTED: Final = (
 )
 """The counters of the situations that those seeds must reach."""
 
+MESSAGING_FROM: Final = 5_000_000
+"""The first of the seeds that run exchanges and their queues, and little other load."""
+
+MESSAGING_COUNTED: Final = (
+    "redelivered",
+    "message got",
+    "dead, rejected",
+    "dead, expired",
+    "dead, maxlen",
+    "publish refused",
+    "delay served",
+    "fed by a topic",
+    "queue deleted",
+    "consumer cancelled",
+    "dropped at a call",
+    "session ended",
+)
+"""The counters of the situations that those seeds must reach."""
+
 RANGES: Final = {
     "sparse": range(SPARSE_FROM, QUEUES_FROM),
     "queues": range(QUEUES_FROM, COMPACTION_FROM),
     "compaction": range(COMPACTION_FROM, TRANSACTIONS_FROM),
     "transactions": range(TRANSACTIONS_FROM, TIERED_FROM),
-    "tiered": range(TIERED_FROM, 1 << 62),
+    "tiered": range(TIERED_FROM, MESSAGING_FROM),
+    "messaging": range(MESSAGING_FROM, 1 << 62),
 }
 """The seeds of each workload that has its own, by the name of its option."""
 
@@ -310,6 +330,8 @@ class SimOptions:
     """Whether nodes exchange heartbeats only with controllers and partners. See `checks.mesh`."""
     queues: bool = False
     """Whether the run has a queue. See `queue_clients`."""
+    messaging: bool = False
+    """Whether the run has clients of the messaging core. See `messaging`."""
     compaction: bool = False
     """Whether the run has a compacted topic, and Kafka listeners. See `compaction_clients`."""
     transactions: bool = False
@@ -374,7 +396,8 @@ def draw_options(seed: int) -> SimOptions:
     """Return the options of a seed."""
     draw = _Draw(seed)
     sparse = seed in RANGES["sparse"]
-    nodes = draw.one("nodes", [7, 8, 9] if sparse else [1, 3, 3, 4, 4, 5])
+    sizes = [1, 3, 3, 3, 5] if seed >= MESSAGING_FROM else [1, 3, 3, 4, 4, 5]
+    nodes = draw.one("nodes", [7, 8, 9] if sparse else sizes)
     groups = draw.one("groups", [0, 0, 1, 1, 2])
     heartbeat_ms = draw.one("heartbeat", [30, 50, 100])
     closed, kafka = seed % 100 in CLOSED, seed % 100 in KAFKA
@@ -431,8 +454,13 @@ def draw_options(seed: int) -> SimOptions:
     )
     if sparse:
         return _with_sparse_mesh(draw, options)
-    if seed < QUEUES_FROM:
-        return options
+    if seed >= MESSAGING_FROM:
+        return _with_messaging(draw, replace(options, faults=faults))
+    return options if seed < QUEUES_FROM else _with_workload(draw, options, faults)
+
+
+def _with_workload(draw: _Draw, options: SimOptions, faults: tuple[str, ...]) -> SimOptions:
+    seed, load_ms = options.seed, options.load_ms
     few = replace(options, producers=1, consumers=1, groups=0, appenders=0, faults=faults)
     if seed >= TIERED_FROM:
         keyed = _with_compaction(draw, few)
@@ -443,6 +471,35 @@ def draw_options(seed: int) -> SimOptions:
     if seed >= COMPACTION_FROM:
         return _with_compaction(draw, few)
     return replace(few, queues=True, records_per_producer=40, record_pause_ms=load_ms / 40)
+
+
+def _with_messaging(draw: _Draw, options: SimOptions) -> SimOptions:
+    """Some faults outlast a link and a lease on the catalog, and some a node's membership in it."""
+    paces = [(5, 0.5, 0.6), (6, 1.2, 1.5), (8, 3, 6), (8, 3, 6), (16, 5, 25)]
+    load_s, pause_s, length_s = draw.one("messaging pace", paces)
+    faults = options.faults
+    if faults and options.nodes > 1:  # These faults break links, and leave their clients running.
+        aimed = draw.one("link faults", [(), ("break connections",), ("isolate one", "pause one")])
+        faults += aimed * (1 + len(faults) // 4)
+    return replace(
+        options,
+        messaging=True,
+        faults=faults,
+        load_ms=1_000.0 * load_s,
+        fault_pause_ms=(0.0, 1_000.0 * pause_s),
+        fault_length_ms=(20.0, 1_000.0 * length_s),
+        partitions=1,
+        producers=1,
+        consumers=int(options.kafka),
+        groups=0,
+        appenders=0,
+        records_per_producer=10,
+        record_pause_ms=800.0,
+        heartbeat_interval_ms=200,
+        election_timeout_ms=1_000,
+        checkpoint_interval_ms=5 * options.checkpoint_interval_ms,
+        scrub_ms=10 * options.scrub_ms,
+    )
 
 
 def _with_sparse_mesh(draw: _Draw, options: SimOptions) -> SimOptions:

@@ -9,6 +9,7 @@
 | own | Every partition of every consumer group has an owner, and every member knows what it owns. |
 | finish | The producers have an outcome for everything that they sent. |
 | work off | If there is a queue, its workers have emptied it. |
+| end messaging | If there are exchanges, all messages have arrived, and the closed connections have left nothing. |
 | end transactions | If there are transactions, all have ended, the pipelines have copied everything, and all readers have it. |
 | commit | The consumer groups have committed all acknowledged records, and their members have left. |
 | drain | A reader has read every partition to its end. |
@@ -56,9 +57,13 @@ from jepsen_like.sim.clients.workload import ADMIN_PATIENCE_MS, TOPIC, Workload
 from jepsen_like.sim.cluster import BuildNode, SimCluster, SimNode
 from jepsen_like.sim.faults.group_faults import GroupFaults
 from jepsen_like.sim.faults.nemesis import Nemesis
+from jepsen_like.sim.messaging import checks as messaging_checks
+from jepsen_like.sim.messaging.clients import MessagingClients
+from jepsen_like.sim.messaging.evidence import stamping
 from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.options import (
     COMPACTION_COUNTED,
+    MESSAGING_COUNTED,
     ROT,
     TIERED_COUNTED,
     TRANSACTION_TOPICS,
@@ -183,6 +188,9 @@ class Simulation:
         self.operator = GroupOperator(self.groups)
         self.access = AccessClients(self.cluster, self.workload) if options.closed else None
         self.queues = QueueClients(self.cluster, self.workload) if options.queues else None
+        self.messaging: MessagingClients | None = None
+        if options.messaging:
+            self.messaging = MessagingClients(self.cluster, self.workload, self._until)
         self.compaction: CompactionClients | None = None
         if options.compaction:
             self.compaction = CompactionClients(self.cluster, self.workload)
@@ -224,9 +232,9 @@ class Simulation:
         with new_topics_with(options.slot_bits):
             self._complete("found", self.workload.create_topic(), 2 * ADMIN_PATIENCE_MS / 1000)
         self.topic_id = self.cluster.topic_id(TOPIC)
-        if self.queues is not None:
-            self._complete("found", self.queues.create(), 2 * ADMIN_PATIENCE_MS / 1000)
-            self.queues.start()
+        if (queues := self.queues or self.messaging) is not None:
+            self._complete("found", queues.create(), 2 * ADMIN_PATIENCE_MS / 1000)
+            queues.start()
         if (clients := self.compaction or self.transactions) is not None:
             with new_topics_with(options.slot_bits):
                 self._complete("found", clients.create(), 2 * ADMIN_PATIENCE_MS / 1000)
@@ -240,8 +248,7 @@ class Simulation:
         self.load_began = scheduler.now
         self.nemesis.start()
         scheduler.run(scheduler.now + options.load_ms / 1000)
-        self.groups.calm()
-        self.contention.calm()
+        self._calm()
         self.nemesis.heal_all()
         healed_s = scheduler.now
         settling = self._begin_to_settle()
@@ -276,6 +283,12 @@ class Simulation:
         self._check_mesh()
         self._compare()
         self.invariants.settle()
+
+    def _calm(self) -> None:
+        self.groups.calm()
+        self.contention.calm()
+        if self.messaging is not None:
+            self.messaging.load.is_calm = True
 
     def _start(self, node: SimNode) -> None:
         if node.life is None:
@@ -326,6 +339,8 @@ class Simulation:
         self.trace.add("simulation", "own done")
 
     def _work_off(self) -> None:
+        if self.messaging is not None:
+            self._complete("end messaging", self.messaging.finish(), DRAIN_WITHIN_S)
         if self.queues is None:
             return
         members = self.cluster.members()
@@ -539,6 +554,7 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
     with (
         _logging_to(log),
         small_tiers() if simulation.tiers else nullcontext(),
+        stamping(simulation.messaging.load.evidence) if simulation.messaging else nullcontext(),
         short_waits() if simulation.compaction else nullcontext(),
         small_limits(simulation.transactions.load) if simulation.transactions else nullcontext(),
     ):
@@ -565,6 +581,10 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
         outcome.violations.extend(simulation.tiers.violations)
         outcome.strikes |= {name: simulation.tiers.counts[name] for name in TIERED_COUNTED}
         outcome.counts["objects written"] = simulation.tiers.counts["put"]
+    if simulation.messaging is not None:
+        outcome.violations.extend(messaging_checks.violations(simulation.messaging.load.evidence))
+        for name, number in simulation.messaging.load.counts.items():
+            (outcome.strikes if name in MESSAGING_COUNTED else outcome.counts)[name] = number
     if simulation.compaction is not None:
         _conclude_compaction(outcome, simulation.compaction, simulation.invariants)
     if simulation.transactions is not None:

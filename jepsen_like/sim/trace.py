@@ -55,6 +55,7 @@ coordinator that failed without cause ends with a state that `coordinator_replay
 
 
 NOT_REPLAYED: Final = (
+    "log ERROR: messaging_failed",
     "log ERROR: queue_coordinator_failed",
     "log ERROR: transaction_coordinator_failed",
 )

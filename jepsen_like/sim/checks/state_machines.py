@@ -15,6 +15,7 @@ from consumer_groups.coordinator.state import CoordinatorState, Group
 from consumer_groups.types import Epoch, MemberId, TopicPartition
 from replication.types import GroupId, Position
 from streamlog.cluster.metadata.state import MetadataState
+from streamlog.messaging.catalog.state import Stored as Catalog
 from streamlog.queues.core.state import State as QueuesState
 from streamlog.transactions.state import State as TransactionsState
 
@@ -22,7 +23,7 @@ STATES_KEPT: Final = 64
 """The number of recent states that are kept per state machine. Replicas are at most that far apart.
 """
 
-State: TypeAlias = MetadataState | CoordinatorState | QueuesState | TransactionsState
+State: TypeAlias = MetadataState | CoordinatorState | QueuesState | TransactionsState | Catalog
 Applied: TypeAlias = tuple[Position, State]
 """An offset, and the state after all entries below it."""
 

@@ -20,6 +20,10 @@ RIGHTS: Final = {
     "operator": ("READ TOPIC events", "ALTER TOPIC events", "ALL GROUP group*", "ALL GROUP aside"),
 }
 WITH_QUEUES: Final = {**RIGHTS, "worker": ("ALL TOPIC jobs*", "ALL GROUP jobs.work")}
+WITH_MESSAGING: Final = {
+    **RIGHTS,
+    "messenger": ("ALL TOPIC mq*", "ALL GROUP mq*", "ALL EXCHANGE default*"),
+}
 WITH_COMPACTION: Final = {**RIGHTS, "keeper": ("ALL TOPIC table",)}
 WITH_TRANSACTIONS: Final = {
     **RIGHTS,
@@ -36,6 +40,7 @@ WITH_TRANSACTIONS: Final = {
 def entries(options: SimOptions) -> Iterator[AccessEntry]:
     """Yield each user's password, API key and ACLs."""
     users = WITH_QUEUES if options.queues else WITH_COMPACTION if options.compaction else RIGHTS
+    users = WITH_MESSAGING if options.messaging else users
     for user, rights in (WITH_TRANSACTIONS if options.transactions else users).items():
         yield with_password(user)[0]
         yield with_key(user)[0]

@@ -28,6 +28,7 @@ from jepsen_like.sim.options import (
     COMPACTION_COUNTED,
     FAULTS,
     GROUP_FAULTS,
+    MESSAGING_COUNTED,
     QUEUES_FROM,
     RANGES,
     TIERED_COUNTED,
@@ -137,6 +138,7 @@ class Totals:
     compaction_seeds: int = 0
     transaction_seeds: int = 0
     tiered_seeds: int = 0
+    messaging_seeds: int = 0
 
     def add(self, summary: Summary) -> None:
         """Add the result of one seed."""
@@ -144,6 +146,7 @@ class Totals:
         self.compaction_seeds += summary.seed in RANGES["compaction"]
         self.transaction_seeds += summary.seed in RANGES["transactions"]
         self.tiered_seeds += summary.seed in RANGES["tiered"]
+        self.messaging_seeds += summary.seed in RANGES["messaging"]
         self.seeds += 1
         self.strikes.update(summary.strikes)
         self.counts.update(summary.counts)
@@ -166,6 +169,8 @@ class Totals:
             never += never_struck(self.strikes, TRANSACTIONS_COUNTED)
         if self.tiered_seeds >= COVERAGE_SEEDS:
             never += never_struck(self.strikes, TIERED_COUNTED)
+        if self.messaging_seeds >= COVERAGE_SEEDS:
+            never += never_struck(self.strikes, MESSAGING_COUNTED)
         return [name for name in never if name not in impossible]
 
     @property
@@ -184,6 +189,8 @@ class Totals:
             lines.append(f"transactions: {struck_shown(self.strikes, TRANSACTIONS_COUNTED)}")
         if self.tiered_seeds:
             lines.append(f"tiered: {struck_shown(self.strikes, TIERED_COUNTED)}")
+        if self.messaging_seeds:
+            lines.append(f"messaging: {struck_shown(self.strikes, MESSAGING_COUNTED)}")
         if self.never_struck:
             lines.append(f"NEVER TRIED: {', '.join(self.never_struck)}")
         return "\n".join(lines)

@@ -1,0 +1,5 @@
+"""These modules run the messaging core under faults, and check its promises.
+
+`clients` starts and drops each `connection`. They record `evidence`, which `checks` judges. After
+the last connection has closed, `remains` looks for anything that was left behind.
+"""

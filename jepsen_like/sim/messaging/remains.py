@@ -1,0 +1,96 @@
+"""This module looks into the nodes for anything that closed connections and dead nodes have left."""
+
+# ruff: noqa: SLF001  # A leak shows only in private state.
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from streamlog.messaging.catalog.topology import Topology
+from streamlog.messaging.hosts.host import Host
+from streamlog.messaging.hosts.log_store import LogStore
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.entries import QUEUE, Binding, Leftover, Member, Queue
+from streamlog.model.messaging.names import STORED_PREFIX
+from streamlog.model.partitioning import PartitionId
+from streamlog.node.parts import NodeParts
+from streamlog.queues.core.state import LEASED
+
+
+def remains(nodes: Sequence[NodeParts]) -> Iterator[str]:
+    """Describe whatever should not exist in a healthy cluster without connections."""
+    cores = [each.messaging.core for each in nodes]
+    topology = cores[0].mirror.topology
+    yield from _in_catalog(topology, [each.mirror.caller.member for each in cores])
+    for each in nodes:
+        yield from _on_node(each, topology)
+    queues = topology.queues.values()
+    topics = [each.name for each in cores[0].view.topics() if each.name.startswith(STORED_PREFIX)]
+    coordinators = [c for each in nodes for c in each.queues.coordinators.coordinators() if c.leads]
+    stored = [each for each in queues if not each.node]
+    for what, found, owners in (
+        ("hosts", [name for each in cores for name in each.hosts.running], queues),
+        ("native queues", [name for each in coordinators for name in each.state], stored),
+        ("topics", topics, [each for each in stored if not each.source_topic]),
+    ):
+        if sorted(found) != (expected := sorted(each.stored_name for each in owners)):
+            yield f"the {what} are {sorted(found)}, and should be {expected}"
+    for host in [host for each in cores for host in each.hosts.running.values()]:
+        yield from _at_host(host, nodes)
+
+
+def _in_catalog(topology: Topology, members: list[int]) -> Iterator[str]:
+    for entry in topology.entries.values():
+        match entry:
+            case Member():
+                is_stale = entry.member not in members
+            case Queue():
+                is_abandoned = entry.session or (entry.auto_delete and entry.was_consumed)
+                is_stale = bool(is_abandoned) or entry.member not in (0, *members)
+            case Binding(vhost, _, kind, destination):
+                is_stale = kind == QUEUE and (vhost, destination) not in topology.queues
+            case _:
+                is_stale = isinstance(entry, Leftover)
+        if is_stale:
+            yield f"the catalog still has {entry}"
+
+
+def _on_node(node: NodeParts, topology: Topology) -> Iterator[str]:
+    core = node.messaging.core
+    transient = [each.backlog for each in core.hosts.running.values() if each.queue.node]
+    has_messages = any(each and each.store.ready for each in transient)
+    for what, found in {
+        "no lease on the catalog": not core.mirror.is_current,
+        "a different catalog": core.mirror.topology.entries != topology.entries,
+        "sessions": len(node.messaging.sessions),
+        "consumers": core.consumers.used,
+        "unstored bytes": core.destinations.unstored.used,
+        "links": list(core.destinations._links),
+        "outlets": list(core.destinations._others),
+        "bytes of transient queues": not has_messages and core.hosts.memory.used,
+    }.items():
+        if found:
+            yield f"node {core.mirror.caller.node} has {what}: {found}"
+
+
+def _at_host(host: Host, nodes: Sequence[NodeParts]) -> Iterator[str]:
+    name = f"the host of {host.queue.name}"
+    if host.attachments or host.consumers.all:
+        yield f"{name} has {len(host.attachments)} links and {len(host.consumers.all)} consumers"
+    if host.queue.auto_delete and host._was_consumed:
+        yield f"{name} has outlived its last consumer"
+    if host.backlog is None or host.backlog.leaving:
+        yield f"{name} is still opening its store or forwarding messages"
+    elif isinstance(store := host.backlog.store, LogStore):
+        if leases := store._worker._queue.open.counts[LEASED]:
+            yield f"{name} has {leases} leases"
+        if store._own and not store.ready:
+            yield from _untrimmed(host.queue.name, store._own, nodes)
+
+
+def _untrimmed(name: str, own: PartitionId, nodes: Sequence[NodeParts]) -> Iterator[str]:
+    for node in nodes:
+        with suppress(StreamlogError):  # The node has no replica.
+            if (replica := node.data.partitions.find(*own)).start < replica.readable_end:
+                yield f"the topic of the empty queue {name} still starts at {replica.start}"

@@ -38,6 +38,7 @@ class Inheritance:
         self._queue, self._intake, self._now, self._on_change = dispatcher, intake, now, on_change
         self._reservation = dispatcher.reservation
         self._all_reported = Wakeup()
+        self._awaited = dict(self._reservation.unreported)
 
     @property
     def is_open(self) -> bool:
@@ -47,7 +48,12 @@ class Inheritance:
     def report(self, consumer_id: int) -> None:
         """Take note that the worker of a former stream has claimed all that it got there."""
         self._reservation.unreported.pop(consumer_id, None)
-        if not self._reservation.unreported:
+        self.give_up_on(consumer_id)
+
+    def give_up_on(self, consumer_id: int) -> None:
+        """Stop waiting for a worker that will claim nothing more, but may have seen more."""
+        self._awaited.pop(consumer_id, None)
+        if not self._awaited:
             self._all_reported.notify()
 
     async def read_for(self, leases: Iterable[Leased]) -> None:
@@ -65,12 +71,12 @@ class Inheritance:
                 self._reservation.offsets.clear()
             except StreamlogError:
                 await asyncio.sleep(RETRY_S)
-        while self._reservation.unreported and self._queue.unclaimed():
+        while self._awaited and self._queue.unclaimed():
             await self._wait_for_reports(LOOK_S)
         self._queue.end_inheritance(self._now())
         self._on_change()
 
     async def _wait_for_reports(self, timeout_s: float) -> None:
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s if self._reservation.unreported else 0):
+            async with asyncio.timeout(timeout_s if self._awaited else 0):
                 await self._all_reported.wait()

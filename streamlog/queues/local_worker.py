@@ -67,7 +67,7 @@ class LocalWorker(Receiver):
 
     def end_grace(self) -> None:
         """State that nothing more will be claimed. Call this at least GRACE_MS after attaching."""
-        self._workers.inheritance.report(LOCAL_ID)
+        self._workers.inheritance.give_up_on(LOCAL_ID)
 
     @property
     def ready(self) -> int:

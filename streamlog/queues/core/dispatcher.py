@@ -352,8 +352,9 @@ class Dispatcher:
 
     def end_inheritance(self, now: Now) -> None:
         """Release the unclaimed rows, because it is known that no worker holds them."""
+        seen_at_ms = now.wall_ms if self.reservation.unreported else 0  # It marks a redelivery.
         for id_ in self.unclaimed():
-            self.open.put(id_, Delivery())
+            self.open.put(id_, Delivery(first_at_ms=seen_at_ms))
             self._watch_expiry(id_, now)
         self.reservation.inherited_until_ms = None
 

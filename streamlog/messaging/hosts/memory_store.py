@@ -21,7 +21,7 @@ QUEUE_BYTES_MAX: Final = 64 << 20
 NODE_BYTES_MAX: Final = 256 << 20
 OVERHEAD_BYTES: Final = 300
 PRODUCERS_MAX: Final = 1_000
-_RECEIPT: Final = struct.Struct(">QQ")
+_RECEIPT: Final = struct.Struct(">hQQ")
 
 
 class _Message(NamedTuple):
@@ -40,7 +40,7 @@ class MemoryStore(Store):
     def __init__(self, max_priority: int, memory: Shares, owner: str) -> None:
         self._max_priority, self._memory, self._owner = max_priority, memory, owner
         self._ready: SortedList[_Message] = SortedList()
-        self._taken: dict[bytes, _Message] = {}
+        self._taken: dict[int, _Message] = {}
         self._epochs: dict[int, int] = {}
         self._last_id = self._size_bytes = 0
 
@@ -73,13 +73,12 @@ class MemoryStore(Store):
         taken = []
         for each in self._next(count):
             del self._ready[0]
-            receipt = _RECEIPT.pack(each.id, each.takes)
-            self._taken[receipt] = each
-            taken.append(_as_taken(receipt, each))
+            self._taken[each.id] = each
+            taken.append(_as_taken(each))
         return taken
 
     async def peek(self, count: int) -> list[tuple[Record, int]]:
-        return [_as_taken(b"", each)[1:3] for each in self._next(count)]
+        return [_as_taken(each)[1:3] for each in self._next(count)]
 
     def _next(self, count: int) -> list[_Message]:
         found, room = [], RECEIVE_BYTES
@@ -90,16 +89,24 @@ class MemoryStore(Store):
         return found
 
     async def taken(self, receipt: bytes) -> Taken | None:
-        return _as_taken(receipt, self._taken[receipt]) if receipt in self._taken else None
+        _, id_, takes = _RECEIPT.unpack(receipt)
+        return _as_taken(each) if (each := self._taken.get(id_)) and each.takes == takes else None
 
     def settle(self, receipts: Sequence[bytes], how: pb.Disposition) -> None:
-        settled = [self._taken.pop(each) for each in receipts if each in self._taken]
-        if how in (pb.DISPOSITION_ACK, pb.DISPOSITION_REJECT):
-            self._count(-sum([len(each.data) + OVERHEAD_BYTES for each in settled]))
-            return
-        for each in settled:
-            deliveries = each.deliveries + (how == pb.DISPOSITION_NACK)
-            self._ready.add(each._replace(deliveries=deliveries, takes=each.takes + 1))
+        is_ack, gone = how == pb.DISPOSITION_ACK, []
+        for rank, id_, takes in map(_RECEIPT.unpack, receipts):
+            if (each := self._taken.get(id_)) and (is_ack or each.takes == takes):
+                del self._taken[id_]
+                if is_ack or how == pb.DISPOSITION_REJECT:
+                    gone.append(each)
+                else:
+                    deliveries = each.deliveries + (how == pb.DISPOSITION_NACK)
+                    self._ready.add(each._replace(deliveries=deliveries, takes=takes + 1))
+            elif is_ack:  # The message may have returned when its link broke.
+                at = self._ready.bisect_left(_Message(rank, id_, b""))
+                if at < len(self._ready) and self._ready[at].id == id_:
+                    gone.append(self._ready.pop(at))
+        self._count(-sum([len(each.data) + OVERHEAD_BYTES for each in gone]))
 
     def purge(self) -> None:
         self._count(-sum([len(each.data) + OVERHEAD_BYTES for each in self._ready]))
@@ -118,7 +125,8 @@ class MemoryStore(Store):
         self._memory.take(self._owner, size_bytes)
 
 
-def _as_taken(receipt: bytes, message: _Message) -> Taken:
+def _as_taken(message: _Message) -> Taken:
     record = Record.FromString(message.data)
     stored_at_ms = record.timestamp_delta_ms
+    receipt = _RECEIPT.pack(*message[:2], message.takes)
     return Taken(receipt, record, stored_at_ms, message.deliveries + 1, message.takes > 0)

@@ -1,5 +1,7 @@
 """Each test is the smallest case of a defect that shows only under faults."""
 
+import pytest
+
 from tests.support.simulated.messaging_world import bodies
 
 
@@ -18,3 +20,26 @@ def test_a_message_whose_lease_was_never_committed_returns_as_redelivered(world,
     again = client.take(10)
     assert bodies(again) == [b"leased early"]
     assert again[0].redelivered
+
+
+def break_connections(world):
+    for connection in list(world.fabric.connections.values()):
+        connection.break_side(False, "connection reset")
+        connection.break_side(True, "connection reset")
+    world.run(5)
+
+
+@pytest.mark.parametrize("transient", [False, True])
+@pytest.mark.parametrize("is_taken_again", [False, True])
+def test_an_acknowledgement_counts_after_its_link_has_broken(three, transient, is_taken_again):
+    (near := three.connect(1)).queue(transient=transient)
+    near.publish(b"once")
+    far = three.connect(2 if transient else three.host_of("q") % 3 + 1)
+    message = far.get()
+    break_connections(three)
+    copies = [near.get()] if is_taken_again else []
+    far.settle([message])
+    far.flush()
+    near.settle(copies, "requeued")
+    assert near.drain() == []
+    assert not three.parts(1).messaging.core.hosts.memory.used

@@ -10,7 +10,7 @@ from replication.ports import Call
 from streamlog.messaging.core import Core
 from streamlog.messaging.session import Session
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import Entry, Member, Queue, VirtualHost, key_of
+from streamlog.model.messaging.entries import Entry, Queue, VirtualHost
 from streamlog.partitions.leader_calls import unavailable
 
 TIDY_MS: Final = 5_000
@@ -77,7 +77,8 @@ class Messaging:
             for session in [each for each in self.sessions.values() if each.vhost == old.name]:
                 session.end(deleted)
         elif isinstance(old, Queue) and (owner := self.sessions.get(old.session)):
-            if key_of(Member(member)) not in self.core.mirror.topology.entries:
+            host = self.core.hosts.running.get(old.stored_name)  # A wanted deletion seals it.
+            if host and host.has_ended and not host.is_sealed:
                 owner.end(unavailable("this node was cut off, and has lost its exclusive queues"))
         elif isinstance(new, Queue) and new.member == member:
             self.core.hosts.start(new)

@@ -67,7 +67,7 @@ class Host:
         self.attachments: dict[Attachment, None] = {}
         self.tasks = TaskOwner(log_failure)
         self._inbox: deque[Callable[[], Awaitable[None]]] = deque()
-        self._is_open = self._is_running = self._is_woken = self._is_sealed = False
+        self._is_open = self._is_running = self._is_woken = self.is_sealed = False
         self.has_ended, self._was_consumed, self._publishes = False, False, 0
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = self._waiting_since_ms = inf
@@ -144,7 +144,7 @@ class Host:
             self._inbox.popleft()
         if not self._is_measured:
             self._wake_at(self._paused_until_ms)
-        elif not self._is_sealed:
+        elif not self.is_sealed:
             await self._deliver()
             if (next_ms := await self._backlog.tidy()) < inf:
                 self._wake_at(self._clock.monotonic_ms() + next_ms - self._clock.wall_ms())
@@ -276,12 +276,12 @@ class Host:
             self._reply(attachment, request, response)
 
     def _reply(self, to: Attachment, request: pb.CarryRequest, response: pb.CarryResponse) -> None:
-        response.link, response.call, response.is_sealed = to.link, request.call, self._is_sealed
+        response.link, response.call, response.is_sealed = to.link, request.call, self.is_sealed
         response.consumers = len(self.consumers.all)
         to.send(response)
 
     def _check_usable(self, *, needs_counts: bool) -> None:
-        if self._is_sealed:
+        if self.is_sealed:
             raise unavailable(f"queue {self.queue.name!r} is being deleted")
         if needs_counts and not self._is_measured:
             raise unavailable(f"queue {self.queue.name!r} waits for its consumers after a failover")
@@ -324,7 +324,7 @@ class Host:
     # The end of the queue.
 
     def _end_if_unused(self) -> None:
-        if self.consumers.all or self._is_sealed:
+        if self.consumers.all or self.is_sealed:
             return
         if not self.queue.queue_id:  # Only its links keep a queue without an entry here.
             if not self.attachments or (self.queue.node and self._was_consumed):
@@ -343,7 +343,7 @@ class Host:
             raise self._refusal(Reason.DECLARATION_CONFLICT, "in use")
         if seal.if_empty and (self._backlog.store.ready or self._publishes):
             raise self._refusal(Reason.DECLARATION_CONFLICT, "not empty")
-        self._is_sealed = True
+        self.is_sealed = True
         self._node.delete_soon(self.queue)
 
     def _refusal(self, reason: Reason, why: str) -> StreamlogError:

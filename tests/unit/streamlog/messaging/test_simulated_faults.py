@@ -43,3 +43,16 @@ def test_an_acknowledgement_counts_after_its_link_has_broken(three, transient, i
     near.settle(copies, "requeued")
     assert near.drain() == []
     assert not three.parts(1).messaging.core.hosts.memory.used
+
+
+def test_a_connection_ends_if_a_snapshot_shows_that_its_exclusive_queue_is_gone(three, monkeypatch):
+    monkeypatch.setattr("streamlog.messaging.catalog.leader.RECENT_BYTES", 0)
+    (client := three.connect(3)).declare_queue("own", exclusive=True)
+    client.delete_queue("own")
+    client.declare_queue("own", exclusive=True)
+    assert not client.ended
+    three.cluster.pause(three.node(3))
+    three.run(20)
+    three.cluster.resume(three.node(3))
+    three.run(10)
+    assert client.ended == ["LEADER_NOT_AVAILABLE"]

@@ -43,7 +43,8 @@ def violations(evidence: Evidence) -> Iterator[str]:
             yield f"doubled: the topic has message {message} {count} times"
     yield from _reordered(evidence, [(TO_LOG, each) for each in evidence.logged])
     single = [each for each in evidence.deliveries if each.queue not in evidence.may_double]
-    yield from _reordered(evidence, [(d.consumer, d.message) for d in single if not d.redelivered])
+    firsts = [each for each in single if each.sent == evidence.first_sent[each.queue, each.message]]
+    yield from _reordered(evidence, [(each.consumer, each.message) for each in firsts])
     copies: dict[tuple[str, int], list[Delivery]] = {}
     for each in single:
         copies.setdefault((each.queue, each.message), []).append(each)

@@ -89,6 +89,8 @@ class Evidence:
     deliveries: list[Delivery] = field(default_factory=list)
     unbroken: dict[int, list[int]] = field(default_factory=dict)
     """For each sent copy, the earlier copies whose links its host still had at that moment."""
+    first_sent: dict[tuple[str, int], int] = field(default_factory=dict)
+    """When any host first sent a message, by queue and message."""
     logged: list[int] = field(default_factory=list)
     """The messages in LOG, in order."""
     may_double: list[str] = field(default_factory=lambda: [FORWARDED])
@@ -112,6 +114,7 @@ def stamping(evidence: Evidence) -> Iterator[None]:
             earlier, sent = copies.setdefault((host, record.value), {}), evidence.now()
             evidence.unbroken[sent] = [at for at, by in earlier.items() if by in host.attachments]
             earlier[sent] = to
+            evidence.first_sent.setdefault((host.queue.name, int(record.value)), sent)
             record.value += b" %d" % sent
         send(response)
 

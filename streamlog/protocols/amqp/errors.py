@@ -30,6 +30,7 @@ class Code(IntEnum):
 
 _BY_REASON: Final = {
     Reason.UNKNOWN_VIRTUAL_HOST: Code.NOT_ALLOWED,
+    Reason.UNSUPPORTED_VERSION: Code.NOT_ALLOWED,
     Reason.QUEUE_LOCKED: Code.RESOURCE_LOCKED,
     Reason.RESOURCE_RESERVED: Code.ACCESS_REFUSED,
     Reason.INTERNAL_ERROR: Code.INTERNAL_ERROR,
@@ -58,7 +59,11 @@ class AmqpError(Exception):
         if isinstance(error, AmqpError):
             return error
         info = error.reason.info
-        other = Code.CONNECTION_FORCED if info.retriable else Code.PRECONDITION_FAILED
+        other = (
+            Code.CONNECTION_FORCED
+            if info.retriable or info.indefinite
+            else Code.PRECONDITION_FAILED
+        )
         return cls(_BY_REASON.get(error.reason) or _BY_STATUS.get(info.code, other), error.message)
 
     @property

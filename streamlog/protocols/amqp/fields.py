@@ -16,11 +16,13 @@ from __future__ import annotations
 from struct import Struct
 from typing import Any, Final
 
-from streamlog.model.messaging.values import Scalar, Table, Value, to_bytes, to_text
+from streamlog.model.messaging.values import Scalar, Table, Value, to_text
 from streamlog.protocols.amqp.errors import AmqpError, Code
 
 NESTING_MAX: Final = 32
 """The most levels of tables and arrays, counting the outermost table."""
+_KEEP_INVALID: Final = "surrogateescape"
+_TEXT, _NULL = ord("S"), ord("V")
 _WIDTHS: Final = {"B": 1, "H": 2, "I": 4, "Q": 8}
 _NUMBERS: Final[dict[bytes, tuple[str | type, Struct]]] = {
     b"t": (bool, Struct(">?")),
@@ -51,7 +53,7 @@ class Reader:
     def field(self, kind: str) -> Any:
         """Return the next field."""
         if kind == "s":
-            return to_text(self._take(self._take(1)[0]))
+            return self._take(self._take(1)[0]).decode("utf-8", _KEEP_INVALID)
         if kind == "S":
             return self._sized()
         if kind == "F":
@@ -59,10 +61,29 @@ class Reader:
         return int.from_bytes(self._take(_WIDTHS[kind]))
 
     def table(self) -> Table:
-        """Return the rest of the data as the pairs of a table."""
+        """Return the rest of the data as the pairs of a table.
+
+        Most headers have text or null as their value, so those are decoded without further calls.
+        """
         table: Table = {}
-        while self._at < len(self._data):
-            table.setdefault(self.field("s"), self._value())
+        data, at, end = self._data, self._at, len(self._data)
+        while at < end:
+            if (letter_at := at + 1 + data[at]) >= end:
+                raise _too_long()
+            name = data[at + 1 : letter_at].decode("utf-8", _KEEP_INVALID)
+            value: Value
+            if (letter := data[letter_at]) == _TEXT:
+                start = letter_at + 5
+                if (at := start + int.from_bytes(data[letter_at + 1 : start])) > end:
+                    raise _too_long()
+                value = data[start:at].decode("utf-8", _KEEP_INVALID)
+            elif letter == _NULL:
+                value, at = None, letter_at + 1
+            else:
+                self._at = letter_at
+                value, at = self._value(), self._at
+            table.setdefault(name, value)
+        self._at = at
         return table
 
     def array(self) -> list[Value]:
@@ -107,24 +128,31 @@ class Reader:
         start = self._at
         self._at = stop = start + size
         if stop > len(self._data):
-            raise AmqpError(Code.FRAME_ERROR, "a field is longer than its frame or its table")
+            raise _too_long()
         return self._data[start:stop]
+
+
+def _too_long() -> AmqpError:
+    return AmqpError(Code.FRAME_ERROR, "a field is longer than its frame or its table")
 
 
 def encode_field(kind: str, value: Any) -> bytes:
     """Encode a field. Text is cut off at 255 bytes, which only another protocol's can exceed."""
     if kind == "s":
-        data = to_bytes(value)[:255]
+        data = value.encode("utf-8", _KEEP_INVALID)[:255]
         return b"%c%b" % (len(data), data)
     if kind == "F":
-        pairs = [encode_field("s", name) + _encode_value(each) for name, each in value.items()]
-        return _sized(b"".join(pairs))
+        parts: list[bytes] = []
+        for name, each in value.items():
+            data = name.encode("utf-8", _KEEP_INVALID)[:255]
+            parts += len(data).to_bytes(), data, b"V" if each is None else _encode_value(each)
+        return _sized(b"".join(parts))
     return _sized(value) if kind == "S" else int.to_bytes(value, _WIDTHS[kind])
 
 
 def _encode_value(value: Value) -> bytes:
     if isinstance(value, str):
-        return b"S" + _sized(to_bytes(value))
+        return b"S" + _sized(value.encode("utf-8", _KEEP_INVALID))
     if value is None:
         return b"V"
     if isinstance(value, dict):

@@ -31,7 +31,7 @@ def message(key="q", body=b"m", channel=1, exchange="", mandatory=False, **prope
     start = method(
         "basic.publish", channel, exchange=exchange, routing_key=key, mandatory=mandatory
     )
-    encoded = encode_properties(Envelope(properties=properties))
+    encoded = encode_properties(Envelope("", "", properties, properties.pop("headers", None)))
     return start + content_frames(channel, encoded, body, 100_000)
 
 

@@ -7,6 +7,7 @@ from random import Random
 import pytest
 from pamqp import commands, decode, frame, header
 
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import TEXT_PROPERTIES, Envelope
 from streamlog.model.messaging.values import Scalar
 from streamlog.protocols.amqp.content import content_frames, decode_envelope, encode_properties
@@ -90,3 +91,15 @@ def test_the_largest_headers_are_left_out_if_a_frame_has_no_room():
     kept = {"small": "a", "large": "b" * 100_000}
     data = encode_properties(Envelope(headers={"largest": "c" * 100_001, **kept}))
     assert decode_envelope("", "", data).headers == {**kept, "x-omitted-headers": 1}
+
+
+def test_a_table_that_ends_within_a_pair_is_refused():
+    pair = encode_field("F", {"name": "text"})[4:]
+    for size in range(1, len(pair)):
+        with pytest.raises(AmqpError, match="longer than"):
+            Reader(pair[:size]).table()
+
+
+def test_failures_of_the_cluster_close_the_connection():
+    reasons = Reason.REQUEST_TIMED_OUT, Reason.LEADERSHIP_LOST, Reason.UNSUPPORTED_VERSION
+    assert [AmqpError.of(StreamlogError(each, "")).code for each in reasons] == [320, 320, 530]

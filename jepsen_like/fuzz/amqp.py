@@ -56,7 +56,7 @@ def _field(rng: Random, kind: str, depth: int = 0) -> Any:
 
 def _value(rng: Random, depth: int) -> Value:
     if depth < 4 and rng.random() < 0.3:
-        table = _field(rng, "F", depth)
+        table: dict[str, Value] = _field(rng, "F", depth)
         return table if rng.random() < 0.5 else list(table.values())
     kind, bounds = rng.choice(list(INTEGER_RANGES.items()))
     number = mutate_number(rng, 1, bounds.start, bounds.stop)

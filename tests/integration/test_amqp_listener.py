@@ -1,11 +1,14 @@
 """pika connects to a real secured node through each kind of AMQP listener."""
 
 import asyncio
+import socket
 import ssl
+from typing import Any
 
 import pika
 import pytest
 
+from streamlog.cli.node.dev import greeting
 from streamlog.model.settings.address import port_of
 from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS, LocalCluster, free_ports
 
@@ -20,7 +23,10 @@ def test_passwords_and_certificates_log_in_and_a_stopping_node_says_so(tmp_path,
     assert port_of(cluster.amqp_urls[1]) == tls
 
     def connect(port, credentials, context=None):
-        options = {"ssl_options": context and pika.SSLOptions(context, HOST), "stack_timeout": 120}
+        options: dict[str, Any] = {
+            "ssl_options": context and pika.SSLOptions(context, HOST),
+            "stack_timeout": 120,
+        }
         parameters = pika.ConnectionParameters(HOST, port, credentials=credentials, **options)
         return pika.BlockingConnection(parameters)
 
@@ -28,9 +34,8 @@ def test_passwords_and_certificates_log_in_and_a_stopping_node_says_so(tmp_path,
         asyncio.run(cluster.start())
         password = pika.PlainCredentials(ADMIN, cluster.password_file.read_text().strip())
         trust, proof = (ssl.create_default_context(cafile=cluster.ca_file) for _ in range(2))
-        proof.load_cert_chain(
-            *(cluster.certs / f"client-{ADMIN}/client.{x}" for x in ("crt", "key"))
-        )
+        folder = cluster.certs / f"client-{ADMIN}"
+        proof.load_cert_chain(folder / "client.crt", folder / "client.key")
         external, body = pika.credentials.ExternalCredentials(), bytes(range(256)) * 8_000
         for way in ((tls, password, trust), (mutual, external, proof), (clear, password)):
             with connect(*way) as connection:
@@ -51,3 +56,11 @@ def test_passwords_and_certificates_log_in_and_a_stopping_node_says_so(tmp_path,
         assert "must begin with amqps://" in cluster.log_of(1).read_text()
     finally:
         cluster.kill_all()
+
+
+def test_a_local_cluster_avoids_a_port_that_is_taken(tmp_path):
+    with socket.create_server((HOST, 0)) as taken:
+        port = taken.getsockname()[1]
+        cluster = LocalCluster(tmp_path, 2, amqp=True, amqp_port=port)
+    assert port not in map(port_of, cluster.amqp.values())
+    assert f"RabbitMQ's clients: amqp://{cluster.amqp[1]} " in greeting(cluster, None)

@@ -75,11 +75,17 @@ class TcpListener(Acceptor):
 
     def refused(self, host: str, reason: str) -> None:
         if self._log_limit.allows(host, reason):
-            values = {"listener": self._listener.name, "peer": host, "reason": reason}
+            name = self._listener.name
             if self._listener.api == KAFKA:
-                _LOG.warning("kafka_connection_closed", extra=values)
+                _LOG.warning(
+                    "kafka_connection_closed",
+                    extra={"listener": name, "peer": host, "reason": reason},
+                )
             else:
-                _LOG.warning("amqp_connection_closed", extra=values)
+                _LOG.warning(
+                    "amqp_connection_closed",
+                    extra={"listener": name, "peer": host, "reason": reason},
+                )
 
     async def _connect(self, accepted: socket.socket, host: str) -> None:
         if not self._services or not self._has_room(host):

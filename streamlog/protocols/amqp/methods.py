@@ -155,9 +155,9 @@ def method_frame(channel: int, name: str, *arguments: object) -> bytes:
             payload.append(bool(value))
         elif value:
             payload[-1] |= mask
-    return frame(METHOD, channel, payload)
+    return frame(METHOD, channel, bytes(payload))
 
 
-def frame(kind: int, channel: int, payload: bytes | bytearray) -> bytes:
+def frame(kind: int, channel: int, payload: bytes) -> bytes:
     """Return a frame of any type."""
     return b"%b%b\xce" % (FRAME_START.pack(kind, channel, len(payload)), payload)

@@ -3,6 +3,7 @@
 from datetime import UTC, datetime
 from decimal import Decimal
 from random import Random
+from typing import Any
 
 import pytest
 from pamqp import commands, decode, frame, header
@@ -19,6 +20,7 @@ from streamlog.protocols.amqp.methods import METHODS, decode_method, method_fram
 @pytest.mark.filterwarnings("ignore:This command is deprecated")
 def test_every_method_is_encoded_as_pamqp_does():
     rng = Random(1)
+    theirs: Any
     for name, method in [*METHODS.items()] * 8:
         arguments = {
             field: {"s": field, "S": b"data", "F": {"a": "b"}, "": rng.random() < 0.5}.get(kind, n)
@@ -33,8 +35,8 @@ def test_every_method_is_encoded_as_pamqp_does():
         assert frame.marshal(theirs, 7) == data
         assert decode_method(data[7:-1]) == (name, arguments)
     ids = {method.id for method in METHODS.values()}
-    missing = [each.name for index, each in commands.INDEX_MAPPING.items() if index not in ids]
-    assert missing == ["Connection.Secure", "Connection.SecureOk"]
+    missing = [each.__name__ for index, each in commands.INDEX_MAPPING.items() if index not in ids]
+    assert missing == ["Secure", "SecureOk"]
 
 
 def test_every_type_of_value_is_encoded_as_pamqp_expects():
@@ -53,7 +55,9 @@ def test_every_type_of_value_is_encoded_as_pamqp_expects():
 
 
 def test_every_property_is_encoded_as_pamqp_does():
-    values = {name: name for name in TEXT_PROPERTIES if name not in {"type", "cluster_id"}}
+    values: dict[str, Any] = {
+        name: name for name in TEXT_PROPERTIES if name not in {"type", "cluster_id"}
+    }
     values |= {"delivery_mode": 2, "priority": 9}
     moment = datetime.fromtimestamp(5, UTC)
     theirs = commands.Basic.Properties(

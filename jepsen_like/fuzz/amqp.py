@@ -62,7 +62,8 @@ def _value(rng: Random, depth: int) -> Value:
     number = mutate_number(rng, 1, bounds.start, bounds.stop)
     values: list[Value] = [None, rng.random(), Scalar("float32", 1.5), Scalar("decimal", (2, 314))]
     values += [number if kind == "int64" else Scalar(kind, number)] * 3
-    return rng.choice(values + [_field(rng, each) for each in ("", "s", "S")])
+    values += [_field(rng, each) for each in ("", "s", "S")]
+    return rng.choice(values)
 
 
 def _payload(name: str, arguments: dict[str, Any]) -> bytes:

@@ -109,11 +109,11 @@ class Connection:
         self._login.session.verify()
 
     def close(self, why: StreamlogError) -> None:
-        self._close(Code.CONNECTION_FORCED, why.message)
+        self._close(AmqpError(Code.CONNECTION_FORCED, why.message))
 
-    def _close(self, code: Code, why: str) -> None:
+    def _close(self, why: AmqpError | HangUp) -> None:
         if self._end is None:
-            self._end = AmqpError(code, why)
+            self._end = why
             self._running.reschedule(asyncio.get_running_loop().time())
 
     def check_time(self, now_ms: float) -> None:
@@ -129,7 +129,7 @@ class Connection:
                 self._output.add(_HEARTBEAT)
             if now_ms - self._received_ms > 2_000 * timeout_s:
                 why = f"missed heartbeats from client, timeout: {timeout_s}s"
-                self._close(Code.CONNECTION_FORCED, why)
+                self._close(HangUp(why))  # Some clients reconnect only after a lost socket.
         if self._output.is_full:
             self._check_behind(now_ms)
         if self._login.can_expire:
@@ -144,7 +144,7 @@ class Connection:
         is_late = now_ms - self._behind_since_ms > BEHIND_MS
         if is_late and self._shared.unread_bytes > NODE_UNREAD_BYTES_MAX:
             why = f"the client has been behind for {BEHIND_MS} ms, and the node needs the memory"
-            self._close(Code.RESOURCE_ERROR, why)
+            self._close(AmqpError(Code.RESOURCE_ERROR, why))
 
     def _output_changed(self) -> None:
         if self._dispatcher is None:
@@ -153,7 +153,7 @@ class Connection:
         self._count_unread(self._stream.unsent_bytes if is_full else 0)
         if self._unread_bytes > UNREAD_BYTES_MAX:
             why = f"the client has not read its output, which exceeds {UNREAD_BYTES_MAX} bytes"
-            self._close(Code.RESOURCE_ERROR, why)
+            self._close(AmqpError(Code.RESOURCE_ERROR, why))
         if is_full != was_full:
             self._behind_since_ms = 0 if is_full else None  # The next sweep fills in the time.
             self._dispatcher.client.session.flow.set_writable(is_writable=not is_full)

@@ -120,7 +120,7 @@ def test_heartbeats_keep_a_connection_and_silence_ends_it(world):
         world.run(1)
     assert not client.received
     assert client.heartbeats >= 6
-    assert "missed heartbeats" in client.closing()
+    assert client.next() is None
     without.ok("tx.select")
     assert not without.heartbeats
 

@@ -104,11 +104,15 @@ class Backlog:
         return int(max(0, min(fitting, self._length_max - self.store.ready)))
 
     async def take(self, count: int, as_of_ms: int) -> list[Taken]:
-        """Take up to `count` messages for consumers, without those that had expired at that time."""
+        """Take up to `count` messages for consumers, without the expired ones.
+
+        A message that was never delivered is judged as of the given time, and any other as of now.
+        """
         while taken := await self._take(count):
-            alive, expired = list[Taken](), list[bytes]()
+            alive, expired, now_ms = list[Taken](), list[bytes](), self._clock.wall_ms()
             for each in taken:
-                if self._expiry_ms(each.record, each.stored_at_ms) < as_of_ms:
+                judged_ms = now_ms if each.redelivered else as_of_ms
+                if self._expiry_ms(each.record, each.stored_at_ms) < judged_ms:
                     expired.append(each.receipt)
                 else:
                     alive.append(each if each.deliveries < 2 else self._with_count(each))

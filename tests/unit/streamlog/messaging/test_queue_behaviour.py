@@ -239,3 +239,11 @@ def test_a_busy_stored_queue_delivers_without_waiting_for_commits(world, client)
         client.publish(*numbered(0, 50))
     assert len(client.take()) == 3_000
     assert native.workers.commits.committed < 15
+
+
+def test_a_returned_message_expires_although_a_consumer_waits(client, declare):
+    declare(dead=True, message_ttl=300)
+    client.consume()
+    client.publish(b"m")
+    client.settle(client.take(0.5), "requeued")
+    assert (client.take(), client.drain("dead")) == ([], [b"m"])

@@ -13,6 +13,11 @@ from streamlog.model.errors import Reason, StreamlogError
 
 SESSION_BYTES_MAX: Final = 2 << 20
 """A connection is not read while this much of what it has published is not stored yet."""
+STALLED_MS: Final = 12_000
+"""Nor is it read once none of its waiting messages was stored for this long, as with a full disk.
+
+The time is longer than the wait for the transient queues of a dead node.
+"""
 
 
 class Flow:
@@ -20,7 +25,7 @@ class Flow:
 
     def __init__(self, core: Core, guard: Guard, review_credit: Callable[[], None]) -> None:
         self._core, self._guard, self._review_credit = core, guard, review_credit
-        self.unstored_bytes = 0
+        self.unstored_bytes, self._progress_ms = 0, 0.0
         self._is_writable = True
         self._throttled: asyncio.Task[None] | None = None
 
@@ -34,7 +39,7 @@ class Flow:
         if not self._core.mirror.is_current:
             return "this node cannot reach a majority of the cluster"
         if not self._has_room():
-            return "earlier messages are not stored yet"
+            return "earlier messages are not stored yet; a disk may be full, or a queue unavailable"
         return "" if self._guard.is_within(Usage.PRODUCE) else "the user has reached its quota"
 
     async def until_may_publish(self) -> None:
@@ -44,7 +49,15 @@ class Flow:
         await self._core.destinations.changes.until(self._has_room)
         await mirror.changes.until(lambda: mirror.is_current)
 
+    def count_unstored(self, added_bytes: int) -> None:
+        """Count messages that were sent to their destinations, or with a minus those that are stored."""
+        if added_bytes < 0 or not self.unstored_bytes:
+            self._progress_ms = self._core.clock.monotonic_ms()
+        self.unstored_bytes += added_bytes
+
     def _has_room(self) -> bool:
+        if self.unstored_bytes and self._core.clock.monotonic_ms() > self._progress_ms + STALLED_MS:
+            return False
         unstored = self._core.destinations.unstored
         return self.unstored_bytes < SESSION_BYTES_MAX and unstored.fits(self._guard.user)
 

@@ -149,7 +149,7 @@ class Publisher:
             else:
                 parcel.waiting += 1
                 parcel.size_bytes += destinations.put(to, parcel.records, guard.user, done)
-        self._flow.unstored_bytes += parcel.size_bytes
+        self._flow.count_unstored(parcel.size_bytes)
         done({})
         if not parcel.waiting:
             destinations.changes.notify()
@@ -160,7 +160,7 @@ class Publisher:
         if parcel.waiting:
             return
         self._unstored -= 1
-        self._flow.unstored_bytes -= parcel.size_bytes
+        self._flow.count_unstored(-parcel.size_bytes)
         first = parcel.first
         for error, indexes in groupby(range(len(parcel.records)), parcel.refusals.get):
             numbers = range(first, first := first + len(list(indexes)))

@@ -1,5 +1,6 @@
 """Clients of the surviving nodes notice the loss of a node only as a pause."""
 
+from streamlog.model.errors import Reason, StreamlogError
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 
 
@@ -58,3 +59,16 @@ def test_a_node_without_a_majority_blocks_its_publishers(three):
     three.kill(2), three.kill(3)
     three.run(4)
     assert "majority" in client.do(client.session.flow.why_blocked)
+
+
+def test_even_a_slow_publisher_is_blocked_while_the_disk_is_full(world, client, monkeypatch):
+    def refuse(*_, **__):
+        raise StreamlogError(Reason.DISK_FULL, "the disk is full")
+
+    client.queue()
+    with monkeypatch.context() as patch:
+        patch.setattr(world.parts(1).data.appender, "append", refuse)
+        client.send(b"m")
+        world.run(13)
+        assert "disk" in client.do(client.session.flow.why_blocked)
+    assert (client.publish(b"n"), client.drain()) == (["OK"], [b"m", b"n"])

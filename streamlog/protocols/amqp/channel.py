@@ -45,7 +45,8 @@ class Channel:
         self._consuming = Consuming(number, client, core)
         self._declaring = Declaring(client.session)
         self._consumers: dict[str, Subscription] = {}
-        self._prefetch = 0
+        self._cancelled: list[str] = []
+        self._prefetch, self._is_deleting = 0, False
         self.is_closing = False
 
     def take(self, kind: int, payload: bytes) -> bool:
@@ -104,8 +105,9 @@ class Channel:
                 self._consuming.recover()
                 answer()
             case "channel.flow":
+                if not given["active"]:
+                    raise AmqpError(Code.NOT_IMPLEMENTED, "active=false")
                 answer(given["active"])
-                self._core.limit(is_active=given["active"])
             case "confirm.select" | "tx.select":
                 self._select(is_transactional=method == "tx.select")
                 answer()
@@ -113,7 +115,10 @@ class Channel:
                 await self._end_transaction(commits=method == "tx.commit")
                 answer()
             case _:
+                self._is_deleting = method == "queue.delete"
                 answer(*await self._declaring.handle(method, given))
+                self._is_deleting = False
+                self._send_cancels()
 
     async def _consume(self, given: dict[str, Any]) -> Subscription:
         random = self._client.shared.random
@@ -167,6 +172,12 @@ class Channel:
             self._publishing.discard()
             self._consuming.rollback()
 
+    def _send_cancels(self) -> None:
+        """Notify the client, but not before `queue.delete-ok`, or py-amqp's deletion would raise."""
+        nowait = True
+        while self._cancelled and not self._is_deleting:
+            self._send("basic.cancel", self._cancelled.pop(), nowait)
+
     def _send(self, method: str, *arguments: object) -> None:
         if not self.is_closing:
             self._client.output.method(self._number, method, *arguments)
@@ -202,8 +213,8 @@ class Channel:
 
     def cancelled(self, consumer: Subscription) -> None:
         if self._consumers.pop(consumer.tag, None) and self._client.terms.takes_cancel:
-            nowait = True
-            self._send("basic.cancel", consumer.tag, nowait)
+            self._cancelled.append(consumer.tag)
+            self._send_cancels()
 
     def failed(self, error: StreamlogError) -> None:
         self.refuse(AmqpError.of(error), 0)

@@ -56,6 +56,7 @@ BAD = {
     "connection 540": (
         method("basic.publish", immediate=True),
         method("basic.qos", prefetch_size=1),
+        method("channel.flow", active=False),
     ),
     "channel 406": (
         PUBLISH + header(1 << 60) + frame(BODY, 1, b"a"),

@@ -58,13 +58,16 @@ def test_a_transaction_holds_publishes_and_acknowledgements(world, client):
     assert drained(world.amqp()) == [b"new"]
 
 
-def test_flow_pauses_deliveries_and_a_lost_connection_returns_them(world, client):
-    client.ok("channel.flow", active=False)
+def test_a_lost_connection_returns_its_deliveries(world, client):
     client.ok("basic.consume", queue="q")
     client.send(message())
-    world.run(1)
-    client.ok("channel.flow", active=True)
     assert not client.next().redelivered
     client.drop()
     (other := world.amqp()).ok("basic.consume", queue="q")
     assert other.next().redelivered
+
+
+def test_a_channel_that_deletes_its_own_queue_gets_the_answer_before_the_cancel(client):
+    client.ok("basic.consume", queue="q")
+    client.ok("queue.delete", queue="q")
+    assert client.next().name == "basic.cancel"

@@ -1,10 +1,11 @@
 """Takes a *cut*: the ends of all partitions and the states of all coordinators, which fit together.
 
-1. Queues and scheduled messages are pinned.
+1. Stored queues stop trimming their topics. Queues and scheduled messages are pinned.
 2. The transaction coordinators pause their commits, and finish the commits that they had decided.
 3. The consumer groups are pinned, and then the partitions with transactions give their bounds.
 4. The coordinators continue, and confirm that their pause was unbroken.
-5. The other partitions give their bounds, and then the schemas and erasures are pinned.
+5. The other partitions give their bounds.
+6. The schemas, the erasures and the messaging catalog are pinned.
 
 Invariants:
 - Each transaction is committed in all its partitions and groups, or in none.
@@ -41,21 +42,26 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import (
     CONSUMER_OFFSETS,
     ERASURES,
+    MESSAGING,
     QUEUES,
     SCHEDULES,
     SCHEMAS,
     TRANSACTIONS,
     is_internal,
 )
+from streamlog.model.messaging.names import is_queue_topic
 from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.per_partition import WIDTH_MAX
+from streamlog.queues.trim_holds import TrimHolds
 from streamlog.transactions.transactions import Transactions
 
 PATTERNS_MAX: Final = 100
 PATTERN_CHARACTERS_MAX: Final = 249
-_BOUNDS, _PIN, _READ = "CutBounds", "CutPin", "CutRead"
+QUEUE_ATTEMPTS: Final = 20
+QUEUE_RETRY_S: Final = 0.1
+_BOUNDS, _HOLD, _PIN, _READ = "CutBounds", "CutHold", "CutPin", "CutRead"
 _DRAIN, _PAUSE, _RESUME = "CutDrain", "CutPause", "CutResume"
 
 _AnswerT = TypeVar("_AnswerT")
@@ -73,9 +79,11 @@ class Cuts:
         random: Random,
         transactions: Transactions,
         sources: Iterable[Coordinators[Any]],
+        holds: TrimHolds,
     ) -> None:
         self._cluster, self._calls, self._clock, self._random = cluster, calls, clock, random
-        self._transactions, self._pins = transactions, Pins()
+        self._transactions, self._pins, self._holds = transactions, Pins(), holds
+        calls.register(_HOLD, pb.HoldQueuesRequest, self._serve_hold)
         calls.register(_BOUNDS, BoundsRequest, frames.bounds_of)
         calls.register(_READ, pb.ReadCutRequest, lambda _, request: self._pins.read(request))
         for each in sources:
@@ -93,20 +101,24 @@ class Cuts:
         )
         pin = partial(self._pin, cut, request.known)
         before = await self._cluster.operations.current_metadata()
+        if request.hold_id:
+            await self.hold(pb.HoldQueuesRequest(hold_id=request.hold_id))
         await pin(before, QUEUES, SCHEDULES)
         pin_groups = partial(pin, before, CONSUMER_OFFSETS)
         bounds = await self._between_commits(cut.cut_id, before, request.excluded, pin_groups)
 
         metadata = await self._cluster.operations.current_metadata()
         included = await _included(metadata, request.excluded)
-        others = await self._bounds([each for each in included if each not in bounds])
+        others = await self._remaining_bounds(
+            metadata, [each for each in included if each not in bounds]
+        )
         is_first_use = any(
             name in metadata.topics_by_name and name not in before.topics_by_name
             for name in (CONSUMER_OFFSETS, TRANSACTIONS)
         )
         if is_first_use or any(each.has_transactions for each in others.values()):
             raise unavailable("a partition had its first transaction or offset during the cut")
-        await pin(await self._cluster.operations.current_metadata(), SCHEMAS, ERASURES)
+        await pin(await self._cluster.operations.current_metadata(), SCHEMAS, ERASURES, MESSAGING)
 
         access = (
             state_pb2.State(access=entries_to_proto([each])) for each in metadata.access.values()
@@ -124,6 +136,20 @@ class Cuts:
             if str(to[1]) == number:
                 return await self._calls.call(to, _READ, request, pb.ReadCutResponse)
         return await self._pins.read(request)
+
+    async def hold(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
+        """Begin, renew or end a hold at every coordinator of queues."""
+        view = self._cluster.view
+        if view.topic(MESSAGING):  # Otherwise some nodes may be too old to know the call.
+            await _ask_all(
+                _partitions(view.topic(QUEUES)),
+                lambda to: self._calls.call(to, _HOLD, request, Done),
+            )
+        return pb.HoldQueuesResponse()
+
+    async def _serve_hold(self, _: Partition, request: pb.HoldQueuesRequest) -> Done:
+        (self._holds.release if request.release else self._holds.hold)(request.hold_id)
+        return Done()
 
     async def _between_commits(
         self,
@@ -144,19 +170,45 @@ class Cuts:
 
         # While a leader is missing, the cut fails here, and delays no commit.
         groups = _partitions(metadata.topics_by_name.get(CONSUMER_OFFSETS))
-        probed = await self._bounds([*included, *groups], is_probe=True)
+        probed = await self._remaining_bounds(metadata, [*included, *groups], is_probe=True)
         await tell(_DRAIN)
         try:
             await tell(_PAUSE)
             await pin_groups()
-            return await self._bounds([each for each in included if probed[each].has_transactions])
+            return await self._bounds(
+                [each for each in included if each in probed and probed[each].has_transactions]
+            )
         finally:
             await tell(_RESUME)
 
-    async def _bounds(
-        self, partitions: Sequence[PartitionId], *, is_probe: bool = False
+    async def _remaining_bounds(
+        self, metadata: MetadataState, partitions: Sequence[PartitionId], *, is_probe: bool = False
     ) -> _Bounds:
-        request = BoundsRequest(is_probe=is_probe)
+        """Return the bounds, except those of stored queues that are deleted meanwhile.
+
+        Applications may create and delete queues all the time, so a new cut would fare no better.
+        """
+        request, found = BoundsRequest(is_probe=is_probe), _Bounds()
+
+        async def ask(to: PartitionId, *, is_last: bool) -> None:
+            try:
+                found[to] = await self._calls.call(to, _BOUNDS, request, state_pb2.Bounds)
+            except StreamlogError:
+                topic = metadata.topics[to[0]]
+                if is_last or not is_queue_topic(topic.name, topic.config.segment_bytes):
+                    raise
+
+        for attempt in range(1, QUEUE_ATTEMPTS + 1):
+            await _ask_all(partitions, partial(ask, is_last=attempt == QUEUE_ATTEMPTS))
+            if not (failed := [each for each in partitions if each not in found]):
+                break
+            await asyncio.sleep(QUEUE_RETRY_S)
+            topics = (await self._cluster.operations.current_metadata()).topics
+            partitions = [each for each in failed if each[0] in topics]
+        return found
+
+    async def _bounds(self, partitions: Sequence[PartitionId]) -> _Bounds:
+        request = BoundsRequest()
         return await _ask_all(
             partitions, lambda to: self._calls.call(to, _BOUNDS, request, state_pb2.Bounds)
         )

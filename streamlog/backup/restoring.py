@@ -1,4 +1,4 @@
-"""Stores the offsets, queues, scheduled messages, schemas and erasures of a backup at their coordinators.
+"""Stores the state of a backup, such as offsets, queues and schemas, at its coordinators.
 
 Everything goes through the coordinators' ordinary records and limits. Storing a piece twice has the
 same effect as storing it once, so an interrupted restore can be repeated.
@@ -21,6 +21,7 @@ from consumer_groups.types import (
     TopicPartition,
 )
 from streamlog.backup.erasures import ErasureList
+from streamlog.backup.messaging import restore_catalog
 from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreStateResponse
 from streamlog.backup.v1.leaders_pb2 import Done
 from streamlog.backup.v1.state_pb2 import GroupOffset, State
@@ -28,6 +29,7 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.groups.groups import Groups
+from streamlog.messaging.core import Core
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.partitioning import PartitionId
@@ -56,8 +58,9 @@ class StateRestorer:
         queues: Queues,
         registry: Registry,
         erasures: ErasureList,
+        messaging: Core,
     ) -> None:
-        self._cluster, self._calls = cluster, calls
+        self._cluster, self._calls, self._messaging = cluster, calls, messaging
         self._groups, self._registry, self._erasures = groups, registry, erasures
         self._queues, self._schedules = queues.coordinators, queues.schedules
         calls.register(_METHOD, State, self._store)
@@ -90,6 +93,8 @@ class StateRestorer:
             (await share_of(self._erasures, "")).erasures.append(erasure)
         for to, share in shares.items():
             await self._calls.call(to, _METHOD, share, Done)
+        if state.messaging:
+            await restore_catalog(self._messaging, state.messaging)
         return RestoreStateResponse()
 
     async def _store(self, partition: Partition, state: State) -> Done:

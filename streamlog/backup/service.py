@@ -53,6 +53,9 @@ class BackupService:
         unary = {
             "TakeCut": handler(pb.TakeCutRequest, lambda _, request: self._cuts.take(request)),
             "ReadCut": handler(pb.ReadCutRequest, lambda _, request: self._cuts.read(request)),
+            "HoldQueues": handler(
+                pb.HoldQueuesRequest, lambda _, request: self._cuts.hold(request)
+            ),
             "ReadFrames": handler(pb.ReadFramesRequest, self._read_frames),
             "RestoreFrames": handler(pb.RestoreFramesRequest, self._restore_frames),
             "RestoreState": handler(

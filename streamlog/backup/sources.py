@@ -15,6 +15,7 @@ from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.limits import METADATA_BYTES_MAX, METADATA_BYTES_PER_REQUEST_MAX
 from replication.raft.recovery_epochs import recovery_epoch_of
 from streamlog.backup.erasures import Erasures
+from streamlog.backup.messaging import pieces_of_catalog
 from streamlog.backup.v1 import state_pb2 as pb
 from streamlog.backup.v1.backup_service_pb2 import ReadCutRequest, ReadCutResponse
 from streamlog.backup.v1.leaders_pb2 import PinRequest, PinResponse
@@ -138,4 +139,5 @@ _PIECES: Final[Mapping[str, Callable[[Any], Iterator[pb.State]]]] = {
     internal_topics.SCHEDULES: _of_schedules,
     internal_topics.SCHEMAS: _of_registry,
     internal_topics.ERASURES: _of_erasures,
+    internal_topics.MESSAGING: pieces_of_catalog,
 }

@@ -221,6 +221,7 @@ class NodeParts:
             registry=registry,
             transactions=transactions,
             erasures=erasures,
+            messaging=messaging,
             login=access.logins.serve,
             problems=problems,
         )

@@ -25,6 +25,7 @@ covers (ADR 54).
 - `allowance` applies the owner's permissions and share of the node.
 - `label_secrets` hides passwords in labels.
 - `holds` keeps retention from deleting unfinished messages.
+- `trim_holds` keeps the settled messages of stored queues while a backup copies them.
 - `schedule` implements scheduled messages.
 - `v1` is the generated code of the stored and internal messages.
 """

@@ -43,6 +43,7 @@ from streamlog.partitions.leader_calls import unavailable
 from streamlog.partitions.orders import has_holes
 from streamlog.partitions.partition import Partition
 from streamlog.queues.core.state import Message
+from streamlog.queues.trim_holds import TrimHolds
 from streamlog.queues.v1.leader_service_pb2 import (
     AppendRequest,
     AppendResponse,
@@ -141,6 +142,7 @@ class TopicAccess:
         self._evictions: dict[int, int] = {}
         """The number of calls of `evict_topic` for each existing topic that had any."""
         self._decompressor = new_decompressor()
+        self.trim_holds = TrimHolds()
         self.recoveries: dict[PartitionId, Sequence[int]] = {}
         """The offsets at which forced recoveries cut each partition, as in ReadResponse."""
         self.on_recovery: dict[Callable[[PartitionId], None], None] = {}
@@ -293,7 +295,8 @@ class TopicAccess:
         return (await self._calls.call(to, "Append", request, AppendResponse)).end
 
     async def trim(self, partition: PartitionId, before: int) -> None:
-        """Delete the partition's records below an offset."""
+        """Delete the partition's records below an offset, once no running backup needs them."""
+        await self.trim_holds.wait()
         await self._calls.call(partition, "Trim", TrimRequest(before=before), ReadResponse)
 
     async def _read(

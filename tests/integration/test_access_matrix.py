@@ -68,7 +68,7 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "TrimPartitions": ("DELETE topic orders", {"trims": [ORDERS]}),
     "EraseKeys": ("DELETE topic orders", {**ERASURE, "partitions": [0], "keys": [b"key"]}),
     "DescribeErasure": (SEE, {**ERASURE, "orders": [{}]}),
-    **dict.fromkeys(("TakeCut", "ReadCut", "RestoreState"), (ALTER, {})),
+    **dict.fromkeys(("TakeCut", "ReadCut", "HoldQueues", "RestoreState"), (ALTER, {})),
     "ReadFrames": (f"{ALTER}, {READ}", ORDERS),
     "RestoreFrames": (f"{ALTER}, {WRITE}", ORDERS),
     "FindCoordinator": (SEE_GROUP, GROUP),

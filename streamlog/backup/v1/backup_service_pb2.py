@@ -26,7 +26,7 @@ from streamlog.backup.v1 import state_pb2 as streamlog_dot_backup_dot_v1_dot_sta
 from streamlog.v1 import error_pb2 as streamlog_dot_v1_dot_error__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(streamlog/backup/v1/backup_service.proto\x12\x13streamlog.backup.v1\x1a\x1fstreamlog/backup/v1/state.proto\x1a\x18streamlog/v1/error.proto\"\x8f\x01\n\x0eTakeCutRequest\x12\x10\n\x08\x65xcluded\x18\x01 \x03(\t\x12=\n\x05known\x18\x02 \x03(\x0b\x32..streamlog.backup.v1.TakeCutRequest.KnownEntry\x1a,\n\nKnownEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xad\x01\n\x0fTakeCutResponse\x12\x0e\n\x06\x63ut_id\x18\x01 \x01(\x06\x12\x13\n\x0btaken_at_ms\x18\x02 \x01(\x03\x12\x44\n\x08versions\x18\x03 \x03(\x0b\x32\x32.streamlog.backup.v1.TakeCutResponse.VersionsEntry\x1a/\n\rVersionsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\">\n\x0eReadCutRequest\x12\x0e\n\x06\x63ut_id\x18\x01 \x01(\x06\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x0c\n\x04page\x18\x03 \x01(\r\"1\n\x0fReadCutResponse\x12\r\n\x05state\x18\x01 \x01(\x0c\x12\x0f\n\x07is_last\x18\x02 \x01(\x08\"u\n\x11ReadFramesRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12+\n\x06\x62ounds\x18\x04 \x01(\x0b\x32\x1b.streamlog.backup.v1.Bounds\"\xb7\x01\n\x12ReadFramesResponse\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\"\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x13.streamlog.v1.Error\x12\x0e\n\x06\x66rames\x18\x04 \x01(\x0c\x12\x15\n\rcleaned_below\x18\x05 \x01(\x04\x12\x17\n\x0f\x63ompacted_below\x18\x06 \x01(\x04\x12\x18\n\x10tombstones_below\x18\x07 \x01(\x04\"}\n\x14RestoreFramesRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06\x66rames\x18\x03 \x01(\x0c\x12\x0e\n\x06\x66inish\x18\x04 \x01(\x08\x12\r\n\x05start\x18\x05 \x01(\x04\x12\x11\n\thas_holes\x18\x06 \x01(\x08\"m\n\x15RestoreFramesResponse\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\"\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x13.streamlog.v1.Error\x12\x0b\n\x03\x65nd\x18\x04 \x01(\x04\"$\n\x13RestoreStateRequest\x12\r\n\x05state\x18\x01 \x01(\x0c\"\x16\n\x14RestoreStateResponse2\xe7\x03\n\rBackupService\x12T\n\x07TakeCut\x12#.streamlog.backup.v1.TakeCutRequest\x1a$.streamlog.backup.v1.TakeCutResponse\x12T\n\x07ReadCut\x12#.streamlog.backup.v1.ReadCutRequest\x1a$.streamlog.backup.v1.ReadCutResponse\x12]\n\nReadFrames\x12&.streamlog.backup.v1.ReadFramesRequest\x1a\'.streamlog.backup.v1.ReadFramesResponse\x12\x66\n\rRestoreFrames\x12).streamlog.backup.v1.RestoreFramesRequest\x1a*.streamlog.backup.v1.RestoreFramesResponse\x12\x63\n\x0cRestoreState\x12(.streamlog.backup.v1.RestoreStateRequest\x1a).streamlog.backup.v1.RestoreStateResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(streamlog/backup/v1/backup_service.proto\x12\x13streamlog.backup.v1\x1a\x1fstreamlog/backup/v1/state.proto\x1a\x18streamlog/v1/error.proto\"\xa0\x01\n\x0eTakeCutRequest\x12\x10\n\x08\x65xcluded\x18\x01 \x03(\t\x12=\n\x05known\x18\x02 \x03(\x0b\x32..streamlog.backup.v1.TakeCutRequest.KnownEntry\x12\x0f\n\x07hold_id\x18\x03 \x01(\x06\x1a,\n\nKnownEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"5\n\x11HoldQueuesRequest\x12\x0f\n\x07hold_id\x18\x01 \x01(\x06\x12\x0f\n\x07release\x18\x02 \x01(\x08\"\x14\n\x12HoldQueuesResponse\"\xad\x01\n\x0fTakeCutResponse\x12\x0e\n\x06\x63ut_id\x18\x01 \x01(\x06\x12\x13\n\x0btaken_at_ms\x18\x02 \x01(\x03\x12\x44\n\x08versions\x18\x03 \x03(\x0b\x32\x32.streamlog.backup.v1.TakeCutResponse.VersionsEntry\x1a/\n\rVersionsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\">\n\x0eReadCutRequest\x12\x0e\n\x06\x63ut_id\x18\x01 \x01(\x06\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x0c\n\x04page\x18\x03 \x01(\r\"1\n\x0fReadCutResponse\x12\r\n\x05state\x18\x01 \x01(\x0c\x12\x0f\n\x07is_last\x18\x02 \x01(\x08\"u\n\x11ReadFramesRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12+\n\x06\x62ounds\x18\x04 \x01(\x0b\x32\x1b.streamlog.backup.v1.Bounds\"\xb7\x01\n\x12ReadFramesResponse\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\"\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x13.streamlog.v1.Error\x12\x0e\n\x06\x66rames\x18\x04 \x01(\x0c\x12\x15\n\rcleaned_below\x18\x05 \x01(\x04\x12\x17\n\x0f\x63ompacted_below\x18\x06 \x01(\x04\x12\x18\n\x10tombstones_below\x18\x07 \x01(\x04\"}\n\x14RestoreFramesRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06\x66rames\x18\x03 \x01(\x0c\x12\x0e\n\x06\x66inish\x18\x04 \x01(\x08\x12\r\n\x05start\x18\x05 \x01(\x04\x12\x11\n\thas_holes\x18\x06 \x01(\x08\"m\n\x15RestoreFramesResponse\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\"\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x13.streamlog.v1.Error\x12\x0b\n\x03\x65nd\x18\x04 \x01(\x04\"$\n\x13RestoreStateRequest\x12\r\n\x05state\x18\x01 \x01(\x0c\"\x16\n\x14RestoreStateResponse2\xc6\x04\n\rBackupService\x12T\n\x07TakeCut\x12#.streamlog.backup.v1.TakeCutRequest\x1a$.streamlog.backup.v1.TakeCutResponse\x12T\n\x07ReadCut\x12#.streamlog.backup.v1.ReadCutRequest\x1a$.streamlog.backup.v1.ReadCutResponse\x12]\n\nHoldQueues\x12&.streamlog.backup.v1.HoldQueuesRequest\x1a\'.streamlog.backup.v1.HoldQueuesResponse\x12]\n\nReadFrames\x12&.streamlog.backup.v1.ReadFramesRequest\x1a\'.streamlog.backup.v1.ReadFramesResponse\x12\x66\n\rRestoreFrames\x12).streamlog.backup.v1.RestoreFramesRequest\x1a*.streamlog.backup.v1.RestoreFramesResponse\x12\x63\n\x0cRestoreState\x12(.streamlog.backup.v1.RestoreStateRequest\x1a).streamlog.backup.v1.RestoreStateResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,29 +38,33 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TAKECUTRESPONSE_VERSIONSENTRY']._loaded_options = None
   _globals['_TAKECUTRESPONSE_VERSIONSENTRY']._serialized_options = b'8\001'
   _globals['_TAKECUTREQUEST']._serialized_start=125
-  _globals['_TAKECUTREQUEST']._serialized_end=268
-  _globals['_TAKECUTREQUEST_KNOWNENTRY']._serialized_start=224
-  _globals['_TAKECUTREQUEST_KNOWNENTRY']._serialized_end=268
-  _globals['_TAKECUTRESPONSE']._serialized_start=271
-  _globals['_TAKECUTRESPONSE']._serialized_end=444
-  _globals['_TAKECUTRESPONSE_VERSIONSENTRY']._serialized_start=397
-  _globals['_TAKECUTRESPONSE_VERSIONSENTRY']._serialized_end=444
-  _globals['_READCUTREQUEST']._serialized_start=446
-  _globals['_READCUTREQUEST']._serialized_end=508
-  _globals['_READCUTRESPONSE']._serialized_start=510
-  _globals['_READCUTRESPONSE']._serialized_end=559
-  _globals['_READFRAMESREQUEST']._serialized_start=561
-  _globals['_READFRAMESREQUEST']._serialized_end=678
-  _globals['_READFRAMESRESPONSE']._serialized_start=681
-  _globals['_READFRAMESRESPONSE']._serialized_end=864
-  _globals['_RESTOREFRAMESREQUEST']._serialized_start=866
-  _globals['_RESTOREFRAMESREQUEST']._serialized_end=991
-  _globals['_RESTOREFRAMESRESPONSE']._serialized_start=993
-  _globals['_RESTOREFRAMESRESPONSE']._serialized_end=1102
-  _globals['_RESTORESTATEREQUEST']._serialized_start=1104
-  _globals['_RESTORESTATEREQUEST']._serialized_end=1140
-  _globals['_RESTORESTATERESPONSE']._serialized_start=1142
-  _globals['_RESTORESTATERESPONSE']._serialized_end=1164
-  _globals['_BACKUPSERVICE']._serialized_start=1167
-  _globals['_BACKUPSERVICE']._serialized_end=1654
+  _globals['_TAKECUTREQUEST']._serialized_end=285
+  _globals['_TAKECUTREQUEST_KNOWNENTRY']._serialized_start=241
+  _globals['_TAKECUTREQUEST_KNOWNENTRY']._serialized_end=285
+  _globals['_HOLDQUEUESREQUEST']._serialized_start=287
+  _globals['_HOLDQUEUESREQUEST']._serialized_end=340
+  _globals['_HOLDQUEUESRESPONSE']._serialized_start=342
+  _globals['_HOLDQUEUESRESPONSE']._serialized_end=362
+  _globals['_TAKECUTRESPONSE']._serialized_start=365
+  _globals['_TAKECUTRESPONSE']._serialized_end=538
+  _globals['_TAKECUTRESPONSE_VERSIONSENTRY']._serialized_start=491
+  _globals['_TAKECUTRESPONSE_VERSIONSENTRY']._serialized_end=538
+  _globals['_READCUTREQUEST']._serialized_start=540
+  _globals['_READCUTREQUEST']._serialized_end=602
+  _globals['_READCUTRESPONSE']._serialized_start=604
+  _globals['_READCUTRESPONSE']._serialized_end=653
+  _globals['_READFRAMESREQUEST']._serialized_start=655
+  _globals['_READFRAMESREQUEST']._serialized_end=772
+  _globals['_READFRAMESRESPONSE']._serialized_start=775
+  _globals['_READFRAMESRESPONSE']._serialized_end=958
+  _globals['_RESTOREFRAMESREQUEST']._serialized_start=960
+  _globals['_RESTOREFRAMESREQUEST']._serialized_end=1085
+  _globals['_RESTOREFRAMESRESPONSE']._serialized_start=1087
+  _globals['_RESTOREFRAMESRESPONSE']._serialized_end=1196
+  _globals['_RESTORESTATEREQUEST']._serialized_start=1198
+  _globals['_RESTORESTATEREQUEST']._serialized_end=1234
+  _globals['_RESTORESTATERESPONSE']._serialized_start=1236
+  _globals['_RESTORESTATERESPONSE']._serialized_end=1258
+  _globals['_BACKUPSERVICE']._serialized_start=1261
+  _globals['_BACKUPSERVICE']._serialized_end=1843
 # @@protoc_insertion_point(module_scope)

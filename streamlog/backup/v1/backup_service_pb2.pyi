@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TakeCutRequest(_message.Message):
-    __slots__ = ("excluded", "known")
+    __slots__ = ("excluded", "known", "hold_id")
     class KnownEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -18,9 +18,23 @@ class TakeCutRequest(_message.Message):
         def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     EXCLUDED_FIELD_NUMBER: _ClassVar[int]
     KNOWN_FIELD_NUMBER: _ClassVar[int]
+    HOLD_ID_FIELD_NUMBER: _ClassVar[int]
     excluded: _containers.RepeatedScalarFieldContainer[str]
     known: _containers.ScalarMap[str, str]
-    def __init__(self, excluded: _Optional[_Iterable[str]] = ..., known: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    hold_id: int
+    def __init__(self, excluded: _Optional[_Iterable[str]] = ..., known: _Optional[_Mapping[str, str]] = ..., hold_id: _Optional[int] = ...) -> None: ...
+
+class HoldQueuesRequest(_message.Message):
+    __slots__ = ("hold_id", "release")
+    HOLD_ID_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
+    hold_id: int
+    release: bool
+    def __init__(self, hold_id: _Optional[int] = ..., release: bool = ...) -> None: ...
+
+class HoldQueuesResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class TakeCutResponse(_message.Message):
     __slots__ = ("cut_id", "taken_at_ms", "versions")

@@ -10,7 +10,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class State(_message.Message):
-    __slots__ = ("topics", "access", "groups", "queues", "scheduled", "schemas", "erasures")
+    __slots__ = ("topics", "access", "groups", "queues", "scheduled", "schemas", "erasures", "messaging")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     ACCESS_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
@@ -18,6 +18,7 @@ class State(_message.Message):
     SCHEDULED_FIELD_NUMBER: _ClassVar[int]
     SCHEMAS_FIELD_NUMBER: _ClassVar[int]
     ERASURES_FIELD_NUMBER: _ClassVar[int]
+    MESSAGING_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedCompositeFieldContainer[Topic]
     access: _containers.RepeatedCompositeFieldContainer[_access_service_pb2.AccessEntry]
     groups: _containers.RepeatedCompositeFieldContainer[Group]
@@ -25,7 +26,8 @@ class State(_message.Message):
     scheduled: _containers.RepeatedCompositeFieldContainer[_schedules_pb2.ScheduleChange]
     schemas: _containers.RepeatedCompositeFieldContainer[_registry_pb2.RegistrySnapshot]
     erasures: _containers.RepeatedCompositeFieldContainer[Erasure]
-    def __init__(self, topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ..., access: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., queues: _Optional[_Iterable[_Union[_queues_pb2.QueueChange, _Mapping]]] = ..., scheduled: _Optional[_Iterable[_Union[_schedules_pb2.ScheduleChange, _Mapping]]] = ..., schemas: _Optional[_Iterable[_Union[_registry_pb2.RegistrySnapshot, _Mapping]]] = ..., erasures: _Optional[_Iterable[_Union[Erasure, _Mapping]]] = ...) -> None: ...
+    messaging: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ..., access: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., queues: _Optional[_Iterable[_Union[_queues_pb2.QueueChange, _Mapping]]] = ..., scheduled: _Optional[_Iterable[_Union[_schedules_pb2.ScheduleChange, _Mapping]]] = ..., schemas: _Optional[_Iterable[_Union[_registry_pb2.RegistrySnapshot, _Mapping]]] = ..., erasures: _Optional[_Iterable[_Union[Erasure, _Mapping]]] = ..., messaging: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Topic(_message.Message):
     __slots__ = ("name", "topic_id", "settings", "replication_factor", "partitions")

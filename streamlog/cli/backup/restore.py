@@ -30,10 +30,11 @@ class Kind(StrEnum):
     SCHEDULED = "scheduled"
     SCHEMAS = "schemas"
     ACCESS = "access"
+    MESSAGING = "messaging"
     ERASURES = "erasures"
 
 
-_OF_TOPICS: Final = frozenset({Kind.GROUPS, Kind.QUEUES, Kind.SCHEDULED})
+_OF_TOPICS: Final = frozenset({Kind.GROUPS, Kind.QUEUES, Kind.SCHEDULED, Kind.MESSAGING})
 
 
 def restore(
@@ -70,7 +71,7 @@ def restore(
         typer.Option(
             "--without",
             metavar="KIND",
-            help="Leave out 'groups', 'queues', 'scheduled', 'schemas' or 'access'. Without 'erasures', erased records come back. You can repeat it.",
+            help="Leave out 'groups', 'queues', 'scheduled', 'schemas', 'access' or 'messaging' (exchanges, their queues and bindings). Without 'erasures', erased records come back. You can repeat it.",
         ),
     ] = None,
     replication_factor: Annotated[
@@ -189,13 +190,19 @@ def _kinds(
 
 
 def _report(plan: Plan, erased: int, output: Output, *, dry_run: bool) -> None:
+    from streamlog.messaging.v1.catalog_pb2 import Entry
+
     manifest, state = plan.manifest, plan.state
+    entries = [Entry.FromString(each).WhichOneof("kind") for each in state.messaging]
     partitions = (each for topic in plan.topics for each in topic.saved.partitions)
     counts = {
         "topic": len(plan.topics),
         "record": sum(chunk.records for each in partitions for chunk in each.chunks) - erased,
         "consumer group": len({each.name for each in state.groups}),
         "queue": len(state.queues),
+        "virtual host": entries.count("vhost"),
+        "exchange": entries.count("exchange"),
+        "binding": entries.count("binding"),
         "scheduled message": len(state.scheduled),
         "schema": sum(len(each.schemas) for each in state.schemas),
         "user": sum(each.HasField("user") for each in state.access),

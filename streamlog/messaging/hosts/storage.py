@@ -22,7 +22,7 @@ from streamlog.messaging.waiting import is_temporary
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
 from streamlog.model.messaging.entries import Leftover, Queue, key_of
-from streamlog.model.messaging.names import NATIVE_PREFIX
+from streamlog.model.messaging.names import NATIVE_PREFIX, SEGMENT_BYTES
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import PRIORITIES
 from streamlog.partitions.leader_calls import unavailable
@@ -33,7 +33,6 @@ from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1 import queue_service_pb2 as pb
 
-SEGMENT_BYTES: Final = 15 << 20
 UNSETTLED_MAX: Final = 50_000
 _TOPIC_SETTINGS: Final = {
     "retention.ms": "-1",
@@ -88,6 +87,9 @@ class Storage:
                 raise unknown_queue(name)
             return LogStore(native, self._topic_access, None, wake)
         topic_name = queue.source_topic or name
+        if (topic := self._view.topic(topic_name)) and topic.config.restore_in_progress:
+            # Its messages could otherwise be forwarded before their bindings are back.
+            raise unavailable(f"the topic {topic_name} is being restored from a backup")
         if not queue.source_topic and (native is None or self._view.topic(name) is None):
             await self._create_topic(name, queue.owner)
         if native is None:

@@ -217,6 +217,7 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
     "streamlog.backup.v1.BackupService": {
         "TakeCut": _ALTER_CLUSTER,
         "ReadCut": Rule(_ALTER_CLUSTER.needs),
+        "HoldQueues": Rule(_ALTER_CLUSTER.needs),
         "ReadFrames": Rule(_ALTER_CLUSTER.needs, _topic(_READ), Usage.FETCH),
         "RestoreFrames": Rule(_ALTER_CLUSTER.needs, _topic(Operation.WRITE), Usage.PRODUCE),
         "RestoreState": _ALTER_CLUSTER,

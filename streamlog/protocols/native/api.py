@@ -19,6 +19,7 @@ from streamlog.groups.groups import Groups
 from streamlog.groups.lag import GroupLagReader
 from streamlog.groups.service import GroupService
 from streamlog.groups.watch import GroupWatch
+from streamlog.messaging.messaging import Messaging
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.data_plane import DataPlane, log_task_failure
 from streamlog.protocols.native.access import AccessService
@@ -63,6 +64,7 @@ class NativeApi:
         registry: Registry,
         transactions: Transactions,
         erasures: ErasureList,
+        messaging: Messaging,
         login: StreamHandler,
         problems: NodeProblems,
     ) -> None:
@@ -112,10 +114,25 @@ class NativeApi:
         self.records = RecordService(
             settings, replace(ports, clock=clock), [log, admin], view, validator
         )
-        sources = consumer_groups, queues.coordinators, queues.schedules, registry, erasures
-        cuts = Cuts(cluster, data.leader_calls, clock, ports.random, transactions, sources)
+        sources = (
+            consumer_groups,
+            queues.coordinators,
+            queues.schedules,
+            registry,
+            erasures,
+            messaging.core.replicas,
+        )
+        cuts = Cuts(
+            cluster,
+            data.leader_calls,
+            clock,
+            ports.random,
+            transactions,
+            sources,
+            queues.topic_access.trim_holds,
+        )
         restorer = StateRestorer(
-            cluster, data.leader_calls, consumer_groups, queues, registry, erasures
+            cluster, data.leader_calls, consumer_groups, queues, registry, erasures, messaging.core
         )
         self.services = [
             log,

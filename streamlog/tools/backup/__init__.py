@@ -3,7 +3,8 @@
 - `repository` reads and writes the objects at a backup location, and `housekeeping` locks and prunes it.
 - `calls` talks to the cluster, whose side is `streamlog.backup`.
 - `saving` makes a backup, and `partition_copy` brings the copy of one partition up to a cut.
+- `queue_hold` keeps stored queues from deleting messages meanwhile.
 - `verifying` checks a backup.
 - `plan` decides what a restore does, and `restoring` does it. `renumbering` gives saved state the new
-  topic ids, and `sieving` removes erased records.
+  topic ids, and `sieving` removes erased records. `messaging` chooses the exchanges and their queues.
 """

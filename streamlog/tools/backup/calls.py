@@ -53,9 +53,9 @@ class Calls:
         self.trouble: ClientError | None = None
         """The reason why a cut or a call to a leader is being retried."""
 
-    async def cut(self, excluded: Sequence[str], known: Mapping[str, str]) -> Cut:
+    async def cut(self, excluded: Sequence[str], known: Mapping[str, str], hold_id: int = 0) -> Cut:
         """Take a cut, and read the sources that have another version than in `known`."""
-        request = pb.TakeCutRequest(excluded=excluded, known=known)
+        request = pb.TakeCutRequest(excluded=excluded, known=known, hold_id=hold_id)
         await self._metadata.refresh()
         retries = RetryBudget(self.environment, self._metadata.policy.total_timeout_ms)
         while True:

@@ -15,14 +15,18 @@ from streamlog.backup.v1.state_pb2 import State
 from streamlog.cluster.metadata.stored_access import entries_from_proto
 from streamlog.model import internal_topics
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.names import FORWARDER_PREFIX
 from streamlog.model.settings.kafka_topic import DECLARED
 from streamlog.model.settings.topic import RESTORE_ID, RESTORE_IN_PROGRESS, UNLIMITED, TopicConfig
 from streamlog.model.text import duration_text, first_of
 from streamlog.queues.core.definition import bound_topics, named_topics
+from streamlog.queues.v1.queues_pb2 import QueueChange
 from streamlog.registry.decisions import conflict_of
 from streamlog.registry.state import RegistryMachine
 from streamlog.registry.v1.registry_pb2 import RegistrySnapshot
 from streamlog.tools.backup.calls import Cut
+from streamlog.tools.backup.messaging import CATALOG, SavedCatalog, is_of_queue
 
 SOURCES: Final = {
     "groups": internal_topics.CONSUMER_OFFSETS,
@@ -30,6 +34,7 @@ SOURCES: Final = {
     "scheduled": internal_topics.SCHEDULES,
     "schemas": internal_topics.SCHEMAS,
     "access": "access",
+    "messaging": internal_topics.MESSAGING,
 }
 """The kinds of state that a restore can include, each with the name of its sources in a cut."""
 RETENTION_SHARE: Final = 0.1
@@ -88,9 +93,14 @@ class Plan:
 def plan_restore(manifest: Manifest, saved: State, target: Cut, choice: Choice) -> Plan:
     """Plan a restore. `saved` has the chosen kinds of state, and the schemas. Raises CommandFailed."""
     plan, present = Plan(manifest), target.state(*target.versions)
-    _plan_topics(plan, present, target, choice)
+    catalog, leftovers, queues = SavedCatalog(manifest, saved), set[str](), list(saved.queues)
+    if "messaging" in choice.kinds and CATALOG in manifest.states:
+        leftovers = catalog.leftover_topics()
+        queues = [each for each in queues if not catalog.is_leftover(each)]
+    _plan_topics(plan, present, target, choice, leftovers)
     _plan_groups(plan, saved, present)
-    _plan_queues(plan, saved, present)
+    _plan_queues(plan, queues, present, leftovers)
+    _plan_messaging(plan, catalog, present, choice)
     ids = {each.saved.topic.topic_id for each in plan.topics}
     plan.state.scheduled.extend(each for each in saved.scheduled if each.topic_id in ids)
     _plan_schemas(plan, saved, present, restores="schemas" in choice.kinds)
@@ -98,7 +108,9 @@ def plan_restore(manifest: Manifest, saved: State, target: Cut, choice: Choice) 
     return plan
 
 
-def _plan_topics(plan: Plan, present: State, target: Cut, choice: Choice) -> None:
+def _plan_topics(
+    plan: Plan, present: State, target: Cut, choice: Choice, leftovers: set[str]
+) -> None:
     manifest, existing = plan.manifest, {each.name: each for each in present.topics}
     restore_id = str(manifest.cut_id % 2**53 + 1)
     for each in (saved.topic for saved in manifest.topics):
@@ -109,6 +121,11 @@ def _plan_topics(plan: Plan, present: State, target: Cut, choice: Choice) -> Non
             plan.present_ids[each.topic_id] = found.topic_id
     in_the_way, finished = [], []
     for saved in _chosen(manifest, choice):
+        if saved.topic.name in leftovers:
+            plan.notes.append(
+                f"topic {saved.topic.name} is left out, because its queue had been deleted"
+            )
+            continue
         found = existing.get(name := choice.new_name or saved.topic.name)
         # A copy under another name must not be continued with the records of another topic.
         own_id = (
@@ -130,6 +147,8 @@ def _plan_topics(plan: Plan, present: State, target: Cut, choice: Choice) -> Non
             )
     if taken := in_the_way + ([] if plan.is_resumed else finished):
         advice = "delete it, leave it out with --exclude, or restore one topic under another name with --as"
+        if all(is_of_queue(existing[name]) for name in taken):
+            advice = "stop the applications that declare its queue and delete that queue, or leave the topic out with --exclude"
         if any(RESTORE_IN_PROGRESS in existing[name].settings for name in taken):
             advice = "an interrupted restore of another backup has left it, so name that one with --backup, or delete it"
         raise _refusal(f"the cluster already has the topic {first_of(taken)}", advice)
@@ -189,16 +208,18 @@ def _plan_groups(plan: Plan, saved: State, present: State) -> None:
         raise _refusal(why, "stop its consumers, or add --without groups")
 
 
-def _plan_queues(plan: Plan, saved: State, present: State) -> None:
+def _plan_queues(
+    plan: Plan, saved: Sequence[QueueChange], present: State, leftovers: set[str]
+) -> None:
     restored = {each.name for each in plan.topics}
     absent = {
         each.topic.name
         for each in plan.manifest.topics
         if each.topic.topic_id not in plan.present_ids
     } - restored
-    in_backup = {each.topic.name for each in plan.manifest.topics}
+    in_backup = {each.topic.name for each in plan.manifest.topics} - leftovers
     existing = {each.head.name: each.head.queue_id for each in present.queues}
-    for queue in saved.queues:
+    for queue in saved:
         name, reads = queue.head.name, bound_topics(queue.definition)
         queue_id = queue.head.queue_id ^ plan.manifest.cut_id  # Old receipts must not be accepted.
         is_stored = plan.is_resumed and existing.get(name) == queue_id
@@ -210,12 +231,25 @@ def _plan_queues(plan: Plan, saved: State, present: State) -> None:
             continue
         if name in existing:
             advice = "delete it to get its saved state back, or add --without queues to let the present queue deliver all restored records"
+            if f".{FORWARDER_PREFIX}" in name:
+                advice = "it feeds an exchange from the topic, so remove that binding first"
             raise _refusal(f"the cluster already has the queue {name}", advice)
         if lacking := sorted(absent.intersection(named_topics(queue.definition))):
             why = f"the queue {name} also needs the topic {first_of(lacking)}"
             raise _refusal(why, "restore that too, or add --without queues")
         plan.state.queues.append(queue)
         plan.state.queues[-1].head.queue_id = queue_id
+
+
+def _plan_messaging(plan: Plan, catalog: SavedCatalog, present: State, choice: Choice) -> None:
+    restored = {each.name for each in plan.topics}
+    try:
+        plan.state.messaging.extend(
+            catalog.additions(restored, present, is_whole=not choice.topics)
+        )
+    except StreamlogError as error:
+        why = f"the saved exchanges and queues do not fit those of the cluster ({error.message})"
+        raise _refusal(why, "delete what is in the way, or add --without messaging") from None
 
 
 def _plan_schemas(plan: Plan, saved: State, present: State, *, restores: bool) -> None:

@@ -27,6 +27,8 @@ def pieces_of(state: State, ids: Mapping[int, int]) -> Iterator[State]:
         yield State(queues=[_queue(queue, ids)])
     for change in state.scheduled:
         yield State(scheduled=[{"topic_id": ids[change.topic_id], "added": change.added}])
+    # These come last, because a stored queue creates its native queue if that is missing.
+    yield from (State(messaging=[each]) for each in state.messaging)
 
 
 def _schemas(state: State) -> Iterator[State]:

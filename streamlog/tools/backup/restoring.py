@@ -18,12 +18,14 @@ from streamlog.backup.v1.manifest_pb2 import Manifest
 from streamlog.backup.v1.state_pb2 import Erasure, State
 from streamlog.client import ClientError
 from streamlog.model.batch import read_place
+from streamlog.model.cluster_version import MESSAGING, version_needed
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason
 from streamlog.model.internal_topics import ERASURES
 from streamlog.model.settings.topic import RESTORE_IN_PROGRESS
 from streamlog.storage.history.rewriter import SPAN_MAX
 from streamlog.tools.backup.calls import Calls, Cut
+from streamlog.tools.backup.messaging import is_of_queue
 from streamlog.tools.backup.plan import SOURCES, Choice, Plan, PlannedTopic, plan_restore
 from streamlog.tools.backup.renumbering import pieces_of
 from streamlog.tools.backup.repository import Damaged, Repository
@@ -68,6 +70,8 @@ class Restorer:
             if source.partition("/")[0] in wanted:
                 saved.MergeFrom(await repository.state(state.pages, f"the state of {source}"))
         plan = plan_restore(manifest, saved, target, choice)
+        if plan.state.messaging:
+            await self._check_has_messaging()
         for topic in plan.topics:
             await self._create(topic, validate_only=True)
         await self._add_access(plan.state.access[:ENTRIES_PER_CALL], validate_only=True)
@@ -78,6 +82,14 @@ class Restorer:
         for problem in await check(repository, needed):
             raise problem
         return plan
+
+    async def _check_has_messaging(self) -> None:
+        cluster = await self._calls.at_any(
+            admin.DescribeClusterRequest(), admin.DescribeClusterResponse
+        )
+        if cluster.cluster_version < MESSAGING:
+            why = version_needed("exchanges and their queues", MESSAGING, cluster.cluster_version)
+            raise CommandFailed(f"nothing was restored, because {why}, or add --without messaging")
 
     async def _learn_erasures(self, plan: Plan, target: Cut, choice: Choice) -> None:
         numbers = await self._repository.numbers()
@@ -135,7 +147,8 @@ class Restorer:
                 pb.RestoreStateRequest(state=b"".join(some)), pb.RestoreStateResponse
             )
         await self._add_access([each for each in plan.state.access if each.HasField("quota")])
-        for topic in plan.topics:
+        # Stored queues begin to work now, and may forward messages to the other topics.
+        for topic in sorted(plan.topics, key=lambda each: is_of_queue(each.saved.topic)):
             # The backup may have become too old for the retention during an interruption.
             retention = {key: text for key, text in topic.settings.items() if key == "retention.ms"}
             request = admin.AlterTopicRequest(

@@ -19,7 +19,9 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.model.internal_topics import ERASURES
 from streamlog.model.settings.topic import RESTORE_IN_PROGRESS, TopicConfig
 from streamlog.tools.backup.calls import Calls, Cut
+from streamlog.tools.backup.messaging import CATALOG, is_of_queue
 from streamlog.tools.backup.partition_copy import PartitionCopy, still_valid
+from streamlog.tools.backup.queue_hold import QueueHold, queue_hold
 from streamlog.tools.backup.repository import (
     FORMAT_VERSION,
     UNFINISHED,
@@ -32,6 +34,8 @@ from streamlog.tools.backup.verifying import missing_objects
 from streamlog.tools.concurrency import for_each
 
 ROUNDS_MAX: Final = 12
+EXACT_ROUNDS: Final = 3
+"""After these rounds, a stored queue that is deleted during the copy is saved as an empty one."""
 PARTITIONS_AT_ONCE: Final = 8
 PROGRESS_S: Final = 30.0
 """How often a long backup stores its progress, from which an interrupted one continues."""
@@ -72,7 +76,8 @@ class Saver:
         number, base = (last.number + 1, last) if last and not full else await self._base(full=full)
         writer = PartWriter(self._repository.store, number, self._calls.environment)
         try:
-            base = await self._written(number, base, writer)
+            async with queue_hold(self._calls) as hold:
+                base = await self._written(number, base, writer, hold)
             await writer.flush()
         except Exception:
             await writer.discard()  # Otherwise each attempt would leave less room for the next.
@@ -84,14 +89,18 @@ class Saver:
         self._last, self._has_noted_progress = base, False
         return Saved(base, writer.size_bytes)
 
-    async def _written(self, number: int, base: Manifest, writer: PartWriter) -> Manifest:
+    async def _written(
+        self, number: int, base: Manifest, writer: PartWriter, hold: QueueHold
+    ) -> Manifest:
         """Copy the cluster up to some cut, and return the manifest."""
-        for _ in range(ROUNDS_MAX):
+        for done in range(ROUNDS_MAX):
             self._tally.begin("choosing a consistent moment")
             known = {source: state.version for source, state in base.states.items()}
-            cut = await self._calls.cut(self._excluded, known)
+            cut = await self._calls.cut(self._excluded, known, hold.hold_id)
+            hold.has_begun = CATALOG in cut.versions
             base = await self._manifest_of(cut, number, base, writer)
-            if not (overtaken := await self._copy(base, writer)):
+            hold.is_needed = any(is_of_queue(each.topic) for each in base.topics)
+            if not (overtaken := await self._copy(base, writer, is_exact=done < EXACT_ROUNDS)):
                 return base
         raise CommandFailed(
             f"retention or compaction removed records of topic {overtaken[0]} faster than they could"
@@ -187,7 +196,7 @@ class Saver:
             )
         return is_whole and follows
 
-    async def _copy(self, manifest: Manifest, writer: PartWriter) -> list[str]:
+    async def _copy(self, manifest: Manifest, writer: PartWriter, *, is_exact: bool) -> list[str]:
         """Copy the partitions into the manifest, and return the topics that need a later cut."""
         copies = [
             copy
@@ -196,12 +205,15 @@ class Saver:
             if (copy := PartitionCopy(saved.topic, number, partition)).offsets_left
         ]
         self._tally.begin("copying", sum(each.offsets_left for each in copies))
+        deleted: set[str] = set()
 
         async def run(copy: PartitionCopy) -> bool:
             try:
                 return await copy.run(self._calls, writer, self._tally.add)
             except TopicUnknown:
-                return False
+                if not is_exact and is_of_queue(copy.topic):
+                    deleted.add(copy.topic.name)
+                return copy.topic.name in deleted
 
         copying = asyncio.create_task(for_each(copies, run, PARTITIONS_AT_ONCE))
         try:
@@ -213,6 +225,9 @@ class Saver:
         finally:
             copying.cancel()
             await asyncio.gather(copying, return_exceptions=True)
+        for index in reversed(range(len(manifest.topics))):
+            if manifest.topics[index].topic.name in deleted:
+                del manifest.topics[index]
         return [copy.topic.name for copy, fits in copying.result().items() if not fits]
 
 

@@ -1,0 +1,70 @@
+"""Saves and restores the entries of the messaging catalog that do not depend on a running node."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+
+from google.protobuf.message import DecodeError
+
+from streamlog.backup.v1.state_pb2 import State
+from streamlog.messaging.catalog.state import Stored, decode_entry
+from streamlog.messaging.core import Core
+from streamlog.messaging.v1.catalog_pb2 import ACTION_DECLARE
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import (
+    EXCHANGE,
+    QUEUE,
+    TOPIC,
+    Binding,
+    Entry,
+    Exchange,
+    Queue,
+    VirtualHost,
+    key_of,
+)
+
+
+def pieces_of_catalog(stored: Stored) -> Iterator[State]:
+    """Yield a piece for each entry. It is empty if the entry is left out, so each takes little time."""
+    for bucket in stored.buckets:
+        for data in bucket.values():
+            entry = decode_entry(data)
+            if isinstance(entry, Binding) and entry.kind == QUEUE:
+                key = key_of(Queue(entry.vhost, entry.destination))
+                entry = decode_entry(stored.buckets[key[0]][key])
+            yield State(messaging=[data] if _is_saved(entry) else [])
+
+
+async def restore_catalog(core: Core, saved: Sequence[bytes]) -> None:
+    """Declare entries, which must come after those that they depend on. Raises StreamlogError."""
+    entries = list(map(_checked, saved))
+    await core.current()
+    for _, alike in groupby(entries, type):
+        commands = (core.mirror.execute(ACTION_DECLARE, each) for each in alike)
+        for result in await asyncio.gather(*commands, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+
+
+def _is_saved(entry: Entry) -> bool:
+    if isinstance(entry, Queue):
+        return bool(entry.queue_id) and not (entry.node or entry.member or entry.session)
+    return isinstance(entry, VirtualHost | Exchange | Binding)
+
+
+def _checked(data: bytes) -> Entry:
+    """Refuse what the catalog's leader could not decide, because that would stop its node."""
+    try:
+        entry = decode_entry(data)
+        arguments = json.loads(getattr(entry, "arguments", "{}"))
+    except (DecodeError, ValueError) as error:
+        why = f"a saved entry of the messaging catalog cannot be read: {error}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why) from None
+    is_misbound = isinstance(entry, Binding) and entry.kind not in (QUEUE, EXCHANGE, TOPIC)
+    if is_misbound or not (_is_saved(entry) and isinstance(arguments, dict)):
+        why = f"{entry!r:.300} is not a valid virtual host, exchange, stored queue or binding"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    return entry

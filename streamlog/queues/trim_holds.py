@@ -1,0 +1,46 @@
+"""Delays the trims of stored queues while a backup copies their messages.
+
+A message that is settled after a backup's cut may have moved to another queue, beyond the cut. The
+backup therefore needs it in the queue that it came from.
+
+Holds live only in memory. If one is lost, the backup misses records and takes a later cut.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+HOLD_S: Final = 60.0
+"""A hold that is not renewed ends after this time."""
+HOLDS_MAX: Final = 16
+"""A further hold displaces the one that was renewed longest ago."""
+
+
+class TrimHolds:
+    """The holds on the queues that one node coordinates."""
+
+    def __init__(self) -> None:
+        self._holds: dict[int, tuple[asyncio.Event, asyncio.TimerHandle]] = {}
+
+    def hold(self, hold_id: int) -> None:
+        """Begin or renew a hold."""
+        ended, expiry = self._holds.pop(hold_id, (asyncio.Event(), None))
+        if expiry is not None:
+            expiry.cancel()
+        if len(self._holds) >= HOLDS_MAX:
+            self.release(next(iter(self._holds)))
+        expiry = asyncio.get_running_loop().call_later(HOLD_S, self.release, hold_id)
+        self._holds[hold_id] = ended, expiry
+
+    def release(self, hold_id: int) -> None:
+        """End a hold, if it exists."""
+        if hold_id in self._holds:
+            ended, expiry = self._holds.pop(hold_id)
+            expiry.cancel()
+            ended.set()
+
+    async def wait(self) -> None:
+        """Wait only for the present holds, so that a series of backups cannot delay a trim forever."""
+        for ended, _ in list(self._holds.values()):
+            await ended.wait()

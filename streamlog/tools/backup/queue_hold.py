@@ -1,0 +1,52 @@
+"""Keeps stored queues from deleting the messages that a backup has yet to copy."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import Final
+
+from streamlog.backup.v1.backup_service_pb2 import HoldQueuesRequest, HoldQueuesResponse
+from streamlog.client import ClientError
+from streamlog.queues.trim_holds import HOLD_S
+from streamlog.tools.backup.calls import Calls
+
+CALL_S: Final = 5.0
+
+
+@dataclass(slots=True)
+class QueueHold:
+    """The hold of one backup. A cut with its id begins it, if the cluster has a messaging catalog."""
+
+    hold_id: int
+    has_begun: bool = False
+    is_needed: bool = True
+    """Whether the backup includes any stored queue."""
+
+
+@asynccontextmanager
+async def queue_hold(calls: Calls) -> AsyncIterator[QueueHold]:
+    """Renew a hold during the block, and then release it. After a failure, it expires by itself."""
+    hold = QueueHold(calls.environment.random.getrandbits(63) + 1)
+
+    async def send(*, release: bool) -> None:
+        if hold.has_begun:
+            request = HoldQueuesRequest(hold_id=hold.hold_id, release=release)
+            with suppress(ClientError, TimeoutError):  # A lost hold only costs a later cut.
+                async with asyncio.timeout(CALL_S):
+                    await calls.at_any(request, HoldQueuesResponse)
+
+    async def renew() -> None:
+        while True:
+            await asyncio.sleep(HOLD_S / 4)
+            await send(release=not hold.is_needed)
+
+    renewing = asyncio.create_task(renew())
+    try:
+        yield hold
+    finally:
+        renewing.cancel()
+        await asyncio.gather(renewing, return_exceptions=True)
+    await send(release=True)

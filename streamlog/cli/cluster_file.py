@@ -146,7 +146,7 @@ async def dump(
     records, users or passwords.
     """
     from streamlog.client import PermissionDenied
-    from streamlog.tools.cluster_file.layout import GATEWAY_PREFIXES, SECTIONS, read_layout
+    from streamlog.tools.cluster_file.layout import MANAGED_PREFIXES, SECTIONS, read_layout
     from streamlog.tools.cluster_file.writing import json_text, yaml_text
 
     try:
@@ -159,8 +159,8 @@ async def dump(
     else:
         _write(Path(file), content, overwrite=overwrite)
     names = sorted({*layout.topics, *layout.queues})
-    if left_out := [name for name in names if name.startswith(GATEWAY_PREFIXES)]:
-        note(f"left out the topics and queues of the SQS gateway: {first_of(left_out)}")
+    if left_out := [name for name in names if name.startswith(MANAGED_PREFIXES)]:
+        note(f"left out the topics and queues of SQS and AMQP clients: {first_of(left_out)}")
 
 
 def _sections(option: str, given: list[str] | None) -> list[str]:

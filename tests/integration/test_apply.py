@@ -143,7 +143,8 @@ def test_a_late_mistake_prevents_the_earlier_changes(operator):
 
 def test_data_is_removed_only_on_request(operator, admin):
     operator.apply("topics: {a: {settings: {retention.ms: 30d}}, b: }\nqueues: {q: }", "--yes")
-    admin.create_queue("sqs.jobs", settings={"dead.letter.topic": ""})
+    for name in (managed := ("sqs.jobs", "mq.default.jobs")):
+        admin.create_queue(name, settings={"dead.letter.topic": ""})
     before = operator.dump()
     assert "LOSES DATA: records older than 7d" in operator.apply("topics: {a: }", "--yes", code=2)
     assert "does not list (see --prune): a, b" in operator.apply("topics: {}\nqueues: {}", "--yes")
@@ -153,8 +154,9 @@ def test_data_is_removed_only_on_request(operator, admin):
     assert operator.names("topics") == ["a", "q", "q.dlq"]
     operator.apply("topics: {}\nqueues: {}", "--prune=topics,queues", "--yes")
     assert operator.names("topics") == []
-    admin.delete_queue("sqs.jobs")  # The gateway's queue and topic are still there.
-    admin.delete_topic("sqs.jobs")
+    for name in managed:  # Their queues and topics are still there.
+        admin.delete_queue(name)
+        admin.delete_topic(name)
 
 
 def test_a_topic_gains_partitions_and_replicas(operator, admin):

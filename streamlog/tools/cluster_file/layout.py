@@ -10,16 +10,20 @@ from streamlog.client import Admin, Binding, QueueUnknown, TopicUnknown
 from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
 from streamlog.model.access.entries import Acl, Quota, User
 from streamlog.model.internal_topics import is_internal
+from streamlog.model.messaging.names import STORED_PREFIX
 from streamlog.model.redaction import REDACTED, is_secret_name, redact_urls
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.topic import RESTORE_SETTINGS, TOPIC_SETTINGS
 from streamlog.tools.concurrency import for_each
 
 SECTIONS: Final = ("topics", "queues", "acls", "quotas")
-GATEWAY_PREFIXES: Final = ("sqs.", "sns.")
-"""The SQS gateway keeps changing state in topics and queues with these names, which a file would
-overwrite.
-"""
+MANAGERS: Final = {
+    "sqs.": "the SQS gateway",
+    "sns.": "the SQS gateway",
+    STORED_PREFIX: "the AMQP broker",
+}
+"""These keep changing state in the topics and queues with a prefix, which a file would overwrite."""
+MANAGED_PREFIXES: Final = tuple(MANAGERS)
 DECLARABLE: Final = {
     key: each for key, each in TOPIC_SETTINGS.items() if key not in RESTORE_SETTINGS
 }

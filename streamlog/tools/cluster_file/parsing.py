@@ -34,7 +34,7 @@ from streamlog.model.settings.topic import TopicConfig
 from streamlog.queues.core.definition import DEAD_LETTER_TOPIC, check_queue_name, checked
 from streamlog.tools.cluster_file.layout import (
     DECLARABLE,
-    GATEWAY_PREFIXES,
+    MANAGERS,
     SECTIONS,
     Layout,
     Queue,
@@ -84,7 +84,7 @@ def _at(value: Value) -> Iterator[None]:
 def _topic(name: str, value: Value) -> Topic:
     check_topic_name(name)
     check_not_internal(name)
-    _check_not_of_gateway(name)
+    _check_not_managed(name)
     fields = value.fields("partitions", "replication_factor", "settings")
     settings = _settings(fields.get("settings", MISSING), DECLARABLE, "a topic")
     return Topic(
@@ -97,7 +97,7 @@ def _topic(name: str, value: Value) -> Topic:
 
 def _queue(name: str, value: Value) -> Queue:
     check_queue_name(name)
-    _check_not_of_gateway(name)
+    _check_not_managed(name)
     fields = value.fields("bindings", "settings", "labels", "from_end")
     bindings: tuple[Binding, ...] = (Binding(name),)
     if "bindings" in fields:
@@ -111,10 +111,10 @@ def _queue(name: str, value: Value) -> Queue:
     return Queue(bindings, dict(stored.settings), labels, _flag(fields.get("from_end")), value.line)
 
 
-def _check_not_of_gateway(name: str) -> None:
-    if name.startswith(GATEWAY_PREFIXES):
-        prefixes = " or ".join(map(repr, GATEWAY_PREFIXES))
-        raise ValueError(f"{name!r} begins with {prefixes}, so the SQS gateway manages it")
+def _check_not_managed(name: str) -> None:
+    for prefix, manager in MANAGERS.items():
+        if name.startswith(prefix):
+            raise ValueError(f"{name!r} begins with {prefix!r}, so {manager} manages it")
 
 
 def _binding(value: Value) -> Binding:

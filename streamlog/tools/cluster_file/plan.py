@@ -13,7 +13,7 @@ from functools import partial
 from streamlog.client import Admin
 from streamlog.tools.cluster_file.access import access_steps
 from streamlog.tools.cluster_file.changes import Change, Step
-from streamlog.tools.cluster_file.layout import GATEWAY_PREFIXES, Layout, read_layout, section_of
+from streamlog.tools.cluster_file.layout import MANAGED_PREFIXES, Layout, read_layout, section_of
 from streamlog.tools.cluster_file.queues import own_topics, queue_step
 from streamlog.tools.cluster_file.topics import topic_steps
 
@@ -85,5 +85,5 @@ def _definition_steps(admin: Admin, present: Layout, wanted: Layout) -> list[Ste
 
 
 def _unlisted(present: Collection[str], listed: Collection[str]) -> list[str]:
-    names = (name for name in present if not name.startswith(GATEWAY_PREFIXES))
+    names = (name for name in present if not name.startswith(MANAGED_PREFIXES))
     return sorted(name for name in names if name not in listed)

@@ -24,7 +24,7 @@ from streamlog.model.settings.setting import Setting, readable
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 from streamlog.model.text import printable
 from streamlog.tools.cluster_file.layout import (
-    GATEWAY_PREFIXES,
+    MANAGED_PREFIXES,
     SECTIONS,
     Layout,
     Queue,
@@ -59,7 +59,7 @@ def json_text(layout: Layout) -> str:
 
 def _document(layout: Layout, *, units: bool) -> dict[str, Any]:
     def own(named: Mapping[str, Any]) -> list[tuple[str, Any]]:
-        return sorted(each for each in named.items() if not each[0].startswith(GATEWAY_PREFIXES))
+        return sorted(each for each in named.items() if not each[0].startswith(MANAGED_PREFIXES))
 
     access = sorted(layout.access, key=lambda each: each.key)
     sections = {

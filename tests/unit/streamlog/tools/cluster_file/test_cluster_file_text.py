@@ -32,6 +32,7 @@ MISTAKES = {
     "line 1: the tag": "topics: !!set {}",
     "line 2: topic '__queues' is reserved": "topics:\n  __queues:",
     "line 2: topic name 'a b'": "topics:\n  a b:",
+    "the AMQP broker manages it": "topics:\n  mq.default.a:",
     "the SQS gateway manages it": "queues:\n  sns.a:",
     "line 3: partitions is '010'; give a number without": TOPIC + "partitions: 010",
     "line 3: partitions is '1:30'": TOPIC + "partitions: 1:30",

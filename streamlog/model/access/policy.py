@@ -31,7 +31,7 @@ from streamlog.model.access.entries import (
     RoleMember,
     User,
 )
-from streamlog.model.internal_topics import ERASURES, SCHEDULES, SCHEMAS
+from streamlog.model.internal_topics import ERASURES, MESSAGING, SCHEDULES, SCHEMAS
 
 _IMPLY_DESCRIBE: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)
 _READ_TOPIC: Final = (Operation.READ, ResourceType.TOPIC)
@@ -125,9 +125,10 @@ class Policy:
         `name`.
         """
         allowing = None
-        # These hold records of all topics and all subjects, so a wildcard would bypass their ACLs.
+        # These hold data of all topics, subjects or exchanges, whose ACLs a wildcard would bypass.
         by_name_only = (
-            name in (ERASURES, SCHEDULES, SCHEMAS) and (operation, resource_type) == _READ_TOPIC
+            name in (ERASURES, MESSAGING, SCHEDULES, SCHEMAS)
+            and (operation, resource_type) == _READ_TOPIC
         )
         for principal in principals:
             acls = self._acls.get((principal, resource_type))

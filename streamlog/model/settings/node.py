@@ -366,7 +366,8 @@ class NodeConfig:
     groups_replication_factor: int = setting(
         IntegerSetting(3, 1, 7),
         "The number of replicas per partition of the internal topics __consumer_offsets,"
-        " __queues, __schedules, __schemas and __erasures. The value applies when this node creates one of"
+        " __queues, __schedules, __schemas, __erasures and __messaging."
+        " The value applies when this node creates one of"
         " those topics."
         " A cluster with fewer hosts uses one replica per host.",
     )

@@ -5,6 +5,8 @@ from itertools import product
 from pathlib import Path
 from random import Random
 
+import pytest
+
 from consumer_groups.patterns import literal_prefixes
 from contract.pages.permissions import render
 from streamlog.model.access.entries import OPERATIONS, Acl, Operation, ResourceType, RoleMember
@@ -72,11 +74,12 @@ def test_the_page_of_rules_is_current():
     ).read_text() == render()
 
 
-def test_no_wildcard_shows_the_scheduled_records_of_all_topics():
+@pytest.mark.parametrize("topic", ["__schedules", "__messaging"])
+def test_no_wildcard_shows_a_topic_with_the_data_of_other_resources(topic):
     for name, prefixed, allowed in [
         ("*", False, False),
         ("_", True, False),
-        ("__schedules", False, True),
+        (topic, False, True),
     ]:
         policy = Policy([Acl("User:a", Operation.ALL, TOPIC, name, prefixed)])
-        assert policy.decide(OWN, Operation.READ, TOPIC, "__schedules").allowed == allowed
+        assert policy.decide(OWN, Operation.READ, TOPIC, topic).allowed == allowed

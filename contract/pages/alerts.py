@@ -120,6 +120,14 @@ _CRITICAL: Final = (
         "Raise the retention of its topics, and add workers.",
         "developers/queues#limits",
     ),
+    Alert(
+        "MessagingCatalogStale",
+        "streamlog_messaging_catalog_current == 0",
+        2,
+        "{instance} cannot reach the messaging catalog, so its AMQP clients cannot publish.",
+        "Check the node's network, and that `__messaging` has a leader.",
+        "operators/monitoring#exchanges-and-their-queues",
+    ),
 )
 
 _WARNINGS: Final = (
@@ -402,7 +410,8 @@ _WARNINGS: Final = (
     Alert(
         "QueueNotWorked",
         'max by (job, queue) (streamlog_queue_messages{state="ready"}) > 0'
-        " and max by (job, queue) (rate(streamlog_queue_acknowledged_total[5m])) == 0",
+        " and max by (job, queue) (rate(streamlog_queue_acknowledged_total[5m])) == 0"
+        " unless on (job, queue) streamlog_messaging_queue_delays",
         15,
         "Messages are waiting in the queue {queue}, but none are being acknowledged.",
         "Start workers. `streamlog queue describe` says whether it is paused, and why.",
@@ -431,6 +440,41 @@ _WARNINGS: Final = (
         "The queue {queue} has new dead letters.",
         "`streamlog queue dlq list` shows their errors. Fix the cause, then redrive them.",
         "developers/dead-letters#inspect-and-redrive-dead-letters",
+    ),
+    Alert(
+        "PublishersBlocked",
+        "streamlog_messaging_blocked_connections > 0 and on (job, instance)"
+        ' rate(streamlog_messaging_messages_total{outcome="published"}[5m]) == 0',
+        5,
+        "AMQP connections to {instance} are blocked, and nothing is being published.",
+        "Look for partitions without a leader, and for a slow disk.",
+        "operators/monitoring#exchanges-and-their-queues",
+    ),
+    Alert(
+        "MessagesRefused",
+        'increase(streamlog_messaging_messages_total{outcome="refused"}[15m]) > 0',
+        0,
+        "Queues or topics have refused messages that were published at {instance}.",
+        "The log event `messages_refused` says why. Publishers without confirms lose"
+        " these messages.",
+        "operators/monitoring#exchanges-and-their-queues",
+    ),
+    Alert(
+        "TransientQueuesNearLimit",
+        "streamlog_messaging_transient_bytes / streamlog_messaging_transient_limit_bytes > 0.8",
+        5,
+        "The transient queues of {instance} have nearly used up their memory.",
+        "Find the slow consumer, or give its queue a length limit.",
+        "operators/monitoring#exchanges-and-their-queues",
+    ),
+    Alert(
+        "MessagingQueueProblem",
+        "streamlog_messaging_queues_with_problems > 0",
+        15,
+        "Queues at {instance} cannot start, or cannot forward their messages.",
+        "Look for a full or missing destination, an owner who has lost a permission,"
+        " and an unfinished restore.",
+        "operators/monitoring#exchanges-and-their-queues",
     ),
 )
 

@@ -90,6 +90,22 @@ GRAPHS: Final = {
         _queues("Redeliveries", "streamlog_queue_redeliveries_total"),
         _queues("Dead letters", "streamlog_queue_dead_letters_total"),
     ),
+    "Exchanges and their queues": (
+        Panel(
+            "AMQP messages",
+            _rate("streamlog_messaging_messages_total", "outcome"),
+            "{{outcome}}",
+            "ops",
+        ),
+        Panel("AMQP connections", "streamlog_messaging_connections"),
+        Panel("Blocked connections", "streamlog_messaging_blocked_connections"),
+        Panel("Channels", "streamlog_messaging_channels"),
+        Panel("Consumers", "streamlog_messaging_consumers"),
+        Panel("Messages not stored yet", "streamlog_messaging_unstored_bytes", unit="bytes"),
+        Panel("Memory of transient queues", "streamlog_messaging_transient_bytes", unit="bytes"),
+        Panel("Catalog entries", "streamlog_messaging_catalog_entries"),
+        Panel("Queues with problems", "streamlog_messaging_queues_with_problems"),
+    ),
     "Transactions": (
         _top(
             "Oldest open",

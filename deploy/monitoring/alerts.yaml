@@ -65,6 +65,13 @@ groups:
         annotations:
           summary: 'Messages of the queue {{ $labels.queue }} were deleted before they were processed.'
           description: 'Raise the retention of its topics, and add workers.'
+      - alert: StreamlogMessagingCatalogStale
+        expr: 'streamlog_messaging_catalog_current == 0'
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot reach the messaging catalog, so its AMQP clients cannot publish.'
+          description: 'Check the node''s network, and that `__messaging` has a leader.'
   - name: streamlog-warning
     rules:
       - alert: StreamlogNodeNotReady
@@ -292,7 +299,7 @@ groups:
           summary: 'Consumer groups of {{ $labels.job }} subscribe to partitions that no member reads.'
           description: '`streamlog group describe` shows which member blocks the rebalance.'
       - alert: StreamlogQueueNotWorked
-        expr: 'max by (job, queue) (streamlog_queue_messages{state="ready"}) > 0 and max by (job, queue) (rate(streamlog_queue_acknowledged_total[5m])) == 0'
+        expr: 'max by (job, queue) (streamlog_queue_messages{state="ready"}) > 0 and max by (job, queue) (rate(streamlog_queue_acknowledged_total[5m])) == 0 unless on (job, queue) streamlog_messaging_queue_delays'
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -319,3 +326,31 @@ groups:
         annotations:
           summary: 'The queue {{ $labels.queue }} has new dead letters.'
           description: '`streamlog queue dlq list` shows their errors. Fix the cause, then redrive them.'
+      - alert: StreamlogPublishersBlocked
+        expr: 'streamlog_messaging_blocked_connections > 0 and on (job, instance) rate(streamlog_messaging_messages_total{outcome="published"}[5m]) == 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'AMQP connections to {{ $labels.instance }} are blocked, and nothing is being published.'
+          description: 'Look for partitions without a leader, and for a slow disk.'
+      - alert: StreamlogMessagesRefused
+        expr: 'increase(streamlog_messaging_messages_total{outcome="refused"}[15m]) > 0'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Queues or topics have refused messages that were published at {{ $labels.instance }}.'
+          description: 'The log event `messages_refused` says why. Publishers without confirms lose these messages.'
+      - alert: StreamlogTransientQueuesNearLimit
+        expr: 'streamlog_messaging_transient_bytes / streamlog_messaging_transient_limit_bytes > 0.8'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The transient queues of {{ $labels.instance }} have nearly used up their memory.'
+          description: 'Find the slow consumer, or give its queue a length limit.'
+      - alert: StreamlogMessagingQueueProblem
+        expr: 'streamlog_messaging_queues_with_problems > 0'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Queues at {{ $labels.instance }} cannot start, or cannot forward their messages.'
+          description: 'Look for a full or missing destination, an owner who has lost a permission, and an unfinished restore.'

@@ -71,6 +71,12 @@ class Storage:
         found = placed and self._coordinators.coordinator(placed.group_id)
         return found if found and found.leads else None
 
+    def coordinates(self, name: str) -> bool:
+        """Return whether this node coordinates a native queue, or would if it existed."""
+        if (topic := self._coordinators.topic.known) is None:
+            return False
+        return bool(self.coordinator((topic.topic_id, partition_of(name, len(topic.partitions)))))
+
     def check_unused(self, queue: Queue) -> None:
         """Refuse a new queue whose topic somebody else has created, because it would consume that."""
         topic = self._view.topic(queue.stored_name)

@@ -50,6 +50,8 @@ QUEUE: Final = ("queue",)
 QUEUES_SHOWN: Final = 500
 METADATA_TOPIC: Final = "(metadata)"
 """The value of the label `topic` for the metadata log. No topic can have this name."""
+QUEUE_TOPICS: Final = "(stored queues)"
+"""The value of the label `topic` for the sum over the topics of stored queues, which may be thousands."""
 
 _C, _G, _H, _S = Kind.COUNTER, Kind.GAUGE, Kind.HISTOGRAM, Kind.SUMMARY
 
@@ -1075,6 +1077,97 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "The transactional ids of this node's fullest coordinator, divided by its limit.",
                 "At 1, new ids are refused, and one user's are refused a little earlier. Reuse"
                 " ids, or lower transactional.id.expiration.ms.",
+            ),
+        ),
+    ),
+    (
+        "Exchanges and their queues",
+        (
+            MetricInfo(
+                "streamlog_messaging_connections",
+                _G,
+                "Connections of AMQP clients that have opened a virtual host on this node.",
+                "If it keeps growing, an application does not close its connections.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_blocked_connections",
+                _G,
+                "Connections that may not publish at the moment.",
+                "If it stays above 0, the node is cut off, storing is slow, or a user has"
+                " reached its quota.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_channels",
+                _G,
+                "Open channels of those connections.",
+                "If it keeps growing, an application does not close its channels.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_consumers",
+                _G,
+                "Consumers on those channels.",
+                "If it drops, check that the workers are running.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_messages_total",
+                _C,
+                "Messages by what has happened to them on this node: published, unroutable,"
+                " refused, delivered, acknowledged, requeued, rejected, expired, maxlen (over a"
+                " queue's length limit) or delivery_limit.",
+                "Unroutable messages matched no binding. For refused ones, the log event"
+                " messages_refused gives the reason.",
+                ("outcome",),
+            ),
+            MetricInfo(
+                "streamlog_messaging_unstored_bytes",
+                _G,
+                "Memory of published messages that are not stored yet.",
+                "At 128 MiB, publishers wait. Look for slow disks and for partitions without a"
+                " leader.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_transient_bytes",
+                _G,
+                "Memory of the messages in this node's transient queues.",
+                "If it grows, the consumer of an exclusive or auto-delete queue is too slow.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_transient_limit_bytes",
+                _G,
+                "The limit of streamlog_messaging_transient_bytes.",
+                "At the limit, transient queues refuse messages.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_catalog_entries",
+                _G,
+                "Virtual hosts, exchanges, queues, bindings and internal entries in this node's"
+                " copy of the catalog.",
+                "If it keeps growing, an application declares queues or bindings and never"
+                " deletes them.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_catalog_current",
+                _G,
+                "1 while this node's copy of the catalog is current. It is absent until the"
+                " cluster has a catalog.",
+                "At 0, the node routes no messages. Check that it reaches the leader of"
+                " __messaging.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_queues_with_problems",
+                _G,
+                "Queues at this node that cannot start, or cannot forward their dead letters,"
+                " delayed messages or records.",
+                "Look for a full or missing destination, an owner who has lost a permission,"
+                " and an unfinished restore.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_queue_delays",
+                _G,
+                "1 for a stored queue that only delays messages: it has a message TTL and a"
+                " dead-letter exchange, and no consumers.",
+                "Waiting messages are normal in such a queue.",
+                ("queue",),
             ),
         ),
     ),

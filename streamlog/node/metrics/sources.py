@@ -14,15 +14,17 @@ from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason
+from streamlog.model.messaging.names import is_queue_topic
 from streamlog.model.node_security import NodeSecurity
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import UNLIMITED
 from streamlog.model.subjects import REGISTRY_BYTES_MAX
 from streamlog.model.version import VERSION
 from streamlog.node.calls import CallCounters
-from streamlog.node.metrics.catalog import METADATA_TOPIC, QUEUES_SHOWN
+from streamlog.node.metrics.catalog import METADATA_TOPIC, QUEUE_TOPICS, QUEUES_SHOWN
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.metrics.measured_disk import OPERATIONS
+from streamlog.node.metrics.messaging import sample_messaging, sample_stored_queue
 from streamlog.node.metrics.samples import Samples
 from streamlog.node.metrics.survey import Survey, Use, worst
 from streamlog.node.parts import NodeParts
@@ -107,6 +109,7 @@ def sample_member(
     _sample_replication(samples, parts)
     _sample_groups(samples, parts, config, monotonic_ms)
     _sample_queues(samples, parts)
+    sample_messaging(samples, parts.messaging)
     _sample_transactions(samples, parts, survey)
     _sample_registry(samples, parts)
     _sample_cluster(samples, parts, NodeId(config.node_id))
@@ -117,6 +120,8 @@ def _sample_topics(samples: Samples, counters: TrafficCounters, view: ClusterVie
     for topic_id, counted in counters.topics():
         topic = view.topic_by_id(topic_id)
         assert topic is not None
+        if is_queue_topic(topic.name, topic.config.segment_bytes):
+            continue  # A sum would drop when a queue is deleted, which a counter must not.
         for name, value in (
             ("streamlog_produce_batches_total", counted.produced_batches),
             ("streamlog_produce_records_total", counted.produced_records),
@@ -197,17 +202,18 @@ def _sample_damage(samples: Samples, parts: NodeParts) -> None:
 
 
 def _sample_use(samples: Samples, view: ClusterView, survey: Survey) -> None:
-    uses: list[tuple[str, Use]] = [(METADATA_TOPIC, survey.metadata_use)]
+    uses: dict[str, list[Use]] = {METADATA_TOPIC: [survey.metadata_use]}
     for topic_id, use in survey.use_by_topic.items():
         topic = view.topic_by_id(topic_id)
         if topic is not None:  # Else it was deleted, and its files are about to go.
-            uses.append((topic.name, use))
+            is_of_queue = is_queue_topic(topic.name, topic.config.segment_bytes)
+            uses.setdefault(QUEUE_TOPICS if is_of_queue else topic.name, []).append(use)
             if (kept_ms := topic.config.effective_retention_ms) != UNLIMITED:
                 samples.number("streamlog_topic_retention_seconds", kept_ms / 1_000, topic.name)
-    for name, use in uses:
-        samples.number("streamlog_topic_disk_bytes", use.size_bytes, name)
-        samples.number("streamlog_topic_segments", use.segments, name)
-        samples.number("streamlog_topic_replicas", use.replicas, name)
+    for name, some in uses.items():
+        samples.number("streamlog_topic_disk_bytes", sum(use.size_bytes for use in some), name)
+        samples.number("streamlog_topic_segments", sum(use.segments for use in some), name)
+        samples.number("streamlog_topic_replicas", sum(use.replicas for use in some), name)
 
 
 def _sample_cleaning(samples: Samples, parts: NodeParts, survey: Survey) -> None:
@@ -333,6 +339,7 @@ def _sample_queues(samples: Samples, parts: NodeParts) -> None:
     samples.number("streamlog_queues", len(queues))
     for queue in heapq.nlargest(QUEUES_SHOWN, queues, key=lambda each: each.open_count):
         status = queue.description().status
+        sample_stored_queue(samples, parts.messaging, queue.name)
         for state in ("ready", "leased", "delayed", "dead"):
             samples.number("streamlog_queue_messages", getattr(status, state), queue.name, state)
         for name, value in (

@@ -57,6 +57,7 @@ def cleaner(due, failing=0, read="0+9"):
 
 READY = 'queue_messages{queue="q",state="ready"}'
 DONE = 'queue_acknowledged_total{queue="q"}'
+PUBLISHED = 'messaging_messages_total{outcome="published"}'
 COPIED = "replication_copied_bytes_total"
 RESERVE = "disk_reserve_bytes 100"
 CASES = {
@@ -188,7 +189,31 @@ CASES = {
     "GroupPartitionsUnowned": (["groups_partitions_unowned 1"], ["groups_partitions_unowned 0"]),
     "QueueNotWorked": (
         [f"{READY} 1; {DONE} 7"],
-        [f"{READY} 1; {DONE} 0+1", f"{READY} 0; {DONE} 7"],
+        [
+            f"{READY} 1; {DONE} 0+1",
+            f"{READY} 0; {DONE} 7",
+            f'{READY} 1; {DONE} 7; messaging_queue_delays{{queue="q"}} 1',
+        ],
+    ),
+    "MessagingCatalogStale": (["messaging_catalog_current 0"], ["messaging_catalog_current 1"]),
+    "PublishersBlocked": (
+        [f"messaging_blocked_connections 1; {PUBLISHED} 7"],
+        [
+            f"messaging_blocked_connections 1; {PUBLISHED} 0+9",
+            f"messaging_blocked_connections 0; {PUBLISHED} 7",
+        ],
+    ),
+    "MessagesRefused": (
+        ['messaging_messages_total{outcome="refused"} 0x55 1'],
+        ['messaging_messages_total{outcome="refused"} 5', f"{PUBLISHED} 0+9"],
+    ),
+    "TransientQueuesNearLimit": (
+        ["messaging_transient_bytes 81; messaging_transient_limit_bytes 100"],
+        ["messaging_transient_bytes 79; messaging_transient_limit_bytes 100"],
+    ),
+    "MessagingQueueProblem": (
+        ["messaging_queues_with_problems 1"],
+        ["messaging_queues_with_problems 0"],
     ),
     "QueueNearRetention": (
         ['queue_retention_used_ratio{queue="q"} 0.6'],

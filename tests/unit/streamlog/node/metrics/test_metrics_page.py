@@ -13,7 +13,7 @@ from streamlog.node.metrics.catalog import METRICS, SECTIONS, Kind, MetricInfo
 
 ROOT = Path(__file__).parents[5]
 PAGE = ROOT / "docs" / "reference" / "metrics.md"
-FILLING = ("node/metrics/sources.py", "node/operations.py")
+FILLING = ("node/metrics/messaging.py", "node/metrics/sources.py", "node/operations.py")
 UNBOUNDED = {"client", "peer", "address", "producer", "member", "offset", "key"}
 
 

@@ -39,6 +39,7 @@ from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType, 
 from streamlog.tools.local_cluster import LocalCluster
 from streamlog.v1 import log_service_pb2 as log
 from tests.compatibility.stored_history import COMPACTED, fill_compacted
+from tests.compatibility.stored_messaging import fill_messaging
 from tests.compatibility.stored_queue import DEAD_LETTERS, fill_queue
 from tests.compatibility.stored_transactions import (
     TRANSACTIONAL,
@@ -97,7 +98,7 @@ async def contents(bootstrap: str) -> Contents:
     topics: dict[str, Any] = {}
     async with Admin(bootstrap, policy=PATIENT) as admin:
         for listed in await admin.list_topics():
-            if listed.name.startswith("__"):
+            if listed.name.startswith(("__", "mq.")):  # Stored queues trim their own topics.
                 continue
             topic = await admin.describe_topic(listed.name)
             count = len(topic.partitions)
@@ -368,12 +369,13 @@ def commit_as_kafka(cluster: LocalCluster, upto: int) -> None:
 async def make(directory: Path) -> Contents:
     """Write `stopped` and `killed` into the directory; returns what is in them."""
     work = directory / "work"
-    cluster = LocalCluster(work, nodes=3, kafka=True)
+    cluster = LocalCluster(work, nodes=3, kafka=True, amqp=True)
     found: Contents = {}
     writer = Writer(cluster.bootstrap)
     try:
         await cluster.start()
         keys = {"early": await add_user(cluster.bootstrap, "early")}
+        fill_messaging(cluster)
         await fill(writer, cluster.bootstrap)
         await fill_transactions(cluster)
         committed = await _read(cluster.bootstrap, TRANSACTIONAL, 0)
@@ -405,7 +407,7 @@ async def make(directory: Path) -> Contents:
     finally:
         cluster.kill_all()
     _keep(work, directory / "killed")
-    return found
+    return {**found, "has_messaging": True}
 
 
 def _keep(work: Path, kept: Path) -> None:

@@ -23,6 +23,8 @@ from streamlog.storage.segments.log_state import StateUndo
 
 TAIL_BYTES_MAX: Final = 32 * 1024 * 1024
 """Default budget of a node for written frames that stay in memory."""
+TAIL_FRAMES_MAX: Final = 10_000
+"""The most written frames that a node keeps track of, including those of deleted logs."""
 FRAME_OVERHEAD_BYTES: Final = 400
 """The memory that a frame takes in addition to its bytes."""
 
@@ -56,18 +58,17 @@ class TailMemory:
         for frame in frames:
             self._written.append((tail, frame))
             self.used_bytes += len(frame.frame) + FRAME_OVERHEAD_BYTES
-        while self.used_bytes > self.limit_bytes and self._written:
+        while self.used_bytes > self.limit_bytes or len(self._written) > TAIL_FRAMES_MAX:
             owner, oldest = self._written.popleft()
             if oldest.alive:
                 owner.drop_oldest(oldest)
                 self.forget(oldest)
-                # The tail compacts its list only occasionally, so release the bytes now.
-                oldest.frame = b""
 
     def forget(self, frame: TailFrame) -> None:
         """Stop counting a written frame that has left its tail."""
         frame.alive = False
         self.used_bytes -= len(frame.frame) + FRAME_OVERHEAD_BYTES
+        frame.frame = b""  # This queue or the tail's list may refer to the frame for a long time.
 
 
 class LogTail:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from streamlog.storage.segments.log_state import StateUndo
-from streamlog.storage.segments.log_tail import LogTail, TailFrame, TailMemory
+from streamlog.storage.segments.log_tail import TAIL_FRAMES_MAX, LogTail, TailFrame, TailMemory
 
 FRAME_BYTES = 10_000
 LIMIT_BYTES = 30 * FRAME_BYTES
@@ -38,3 +38,15 @@ def test_a_tail_keeps_no_object_of_the_frames_that_have_left_it() -> None:
         tail.push(frame(number, StateUndo(data_end=0, producer=None)))
         tail.mark_written(tail.next_run(1 << 40, 1 << 20, 16))
     assert not tail._frames
+
+
+def test_the_frames_of_deleted_logs_do_not_pile_up() -> None:
+    """They leave the budget, so its limit on bytes would never evict them."""
+    memory = TailMemory()
+    tail = LogTail(memory)
+    for number in range(TAIL_FRAMES_MAX + 10):
+        tail.push(made := frame(number, StateUndo(data_end=0, producer=None)))
+        tail.mark_written([made])
+        tail.clear()
+        assert not made.frame
+    assert len(memory._written) == TAIL_FRAMES_MAX

@@ -23,6 +23,7 @@ from replication.errors import (
     violate,
 )
 from replication.group import Proposal, SnapshotSource
+from replication.interning import interned
 from replication.log import EntryDraft, ReplicaLog
 from replication.multiraft.context import NodeContext
 from replication.multiraft.following import Following
@@ -374,7 +375,7 @@ class Group(ReplicaDriver):
         """Step LivePeersChanged if the live peers differ from those that the core knows."""
         live = self.live_peers()
         if live != self.core.live:
-            self.step(LivePeersChanged(live))
+            self.step(LivePeersChanged(interned(live)))
 
     def live_peers(self) -> frozenset[ReplicaId]:
         """Return the peers whose nodes respond, or no peers while this node's disk is stalled."""

@@ -30,6 +30,7 @@ from replication.errors import (
     UnknownGroup,
 )
 from replication.group import AddressBook, ForcedRecovery, KnownLeader, MembershipClaim
+from replication.interning import interned
 from replication.log import EntryCodec, LogStore, ReplicaLog
 from replication.multiraft.budget import NodeBudget
 from replication.multiraft.context import NodeContext
@@ -395,7 +396,7 @@ class MultiRaft:
             if node_id not in by_node:
                 directories.pop(group_id, None)
         for node_id, directory_ids in by_node.items():
-            self._directories.setdefault(node_id, {})[group_id] = directory_ids
+            self._directories.setdefault(node_id, {})[group_id] = interned(directory_ids)
         if self._mesh.members_changed(group_id, membership):
             self._peers.refresh()
 

@@ -27,6 +27,7 @@ from itertools import islice
 from typing import Final
 
 from replication.group import AddressBook
+from replication.interning import interned
 from replication.multiraft.reports import ReportReader
 from replication.multiraft.settings import ReplicationSettings
 from replication.transport.messages import ClusterReport
@@ -117,7 +118,8 @@ class Mesh:
             nodes = self._controllers = tuple(dict.fromkeys(voter.node_id for voter in voters))
         else:
             self.group_closed(group_id)
-            nodes = self._members[group_id] = tuple(r.node_id for r in membership.replicas())
+            nodes = tuple(r.node_id for r in membership.replicas())
+            self._members[group_id] = interned(nodes)
             self._partners.update(nodes)
         before = len(self._added_ms)
         self.keep(nodes)

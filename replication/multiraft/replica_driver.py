@@ -19,11 +19,13 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from bisect import bisect_left
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
 from typing import assert_never
 
 from replication.errors import InvariantViolation, violate
 from replication.group import GroupObserver
+from replication.interning import VALUES_MAX
 from replication.log import EntryDraft, ReplicaLog
 from replication.multiraft.context import NodeContext
 from replication.multiraft.entry_sender import EntrySender
@@ -140,7 +142,7 @@ class ReplicaDriver(ABC):
         )
         self.membership: Membership = self.core.membership
         self.sender = EntrySender(self)
-        self._nodes: dict[ReplicaId, NodeId] = {}
+        self._nodes: Mapping[ReplicaId, NodeId] = {}
         self._learned: dict[ReplicaId, NodeId] = {}
         self._remember_members()
         self._written = WriteSequence(0)
@@ -353,7 +355,7 @@ class ReplicaDriver(ABC):
         return True
 
     def _remember_members(self) -> None:
-        self._nodes = {r.replica_id: r.node_id for r in self.membership.replicas()}
+        self._nodes = _nodes_of(self.membership)
         self.node.members_changed(self.group_id, self.membership)
 
     # -- observers -----------------------------------------------------------------------------
@@ -428,3 +430,9 @@ class ReplicaDriver(ABC):
 
     @abstractmethod
     def _read_refused(self, context: int) -> None: ...
+
+
+@lru_cache(VALUES_MAX)
+def _nodes_of(membership: Membership) -> Mapping[ReplicaId, NodeId]:
+    """Return the node of each member. Groups with equal members share the result."""
+    return {r.replica_id: r.node_id for r in membership.replicas()}

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from replication.errors import invariant
+from replication.interning import interned
 from replication.raft.effects import (
     AppendControl,
     CommitAdvanced,
@@ -95,7 +96,7 @@ class ReplicaState:
         self.role = Role.FOLLOWER
         self.leader: ReplicaId | None = None
         self._announced = RoleChanged(self.role, self.term, self.leader)
-        self.live: frozenset[ReplicaId] = frozenset()
+        self.live: frozenset[ReplicaId] = interned(frozenset())
         """The peers whose nodes responded recently, as last reported by the driver."""
         self.needs_install = needs_install or lost
         self.lost = lost

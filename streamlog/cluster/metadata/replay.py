@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import assert_never, cast
 
+from replication.interning import interned
 from replication.types import NodeId, Position, Replica
 from streamlog.cluster.metadata.records import (
     AccessChanged,
@@ -75,7 +76,7 @@ def _partitions(
             topic_id,
             number,
             each.group_id,
-            each.replicas,
+            interned(each.replicas),
             (offset,) * len(each.replicas),
             1 + max(replica.replica_id for replica in each.replicas),
         )
@@ -90,11 +91,11 @@ def new_topic(record: TopicCreated, offset: Position) -> Topic:
         record.name,
         _partitions(record.topic_id, record.partitions, 0, offset),
         config_of(record.overrides),
-        record.overrides,
+        interned(record.overrides),
         1,
         record.request_id,
         record.user,
-        _with_created((), record.user, len(record.partitions)),
+        interned(_with_created((), record.user, len(record.partitions))),
         record.slot_bits,
     )
 

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from functools import lru_cache
 
+from replication.interning import interned
 from replication.types import DirectoryId, GroupId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.model.access.entries import AccessEntry
 from streamlog.model.cluster_version import FIRST
@@ -145,7 +146,7 @@ class Partition:
         nobody to copy from, and would mistake its blank log for the partition's.
         """
         if self.is_initial_member(replica):
-            return Membership(tuple(sorted(self.initial_members)))
+            return interned(Membership(tuple(sorted(self.initial_members))))
         every = (*self.replicas, *self.leaving)
         others = tuple(sorted(other for other in every if other != replica))
         return Membership(others, learners=(replica,)) if others else None

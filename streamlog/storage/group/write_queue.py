@@ -257,6 +257,7 @@ class WriteQueue:
         self._skipped.clear()
         if write.on_durable is not None:
             write.on_durable()
+            write.on_durable = None
         if write.sequence is not None:
             self._on_completed(self._group_id, write.sequence)
         pending = self._settling

@@ -57,6 +57,7 @@ class SavedStates:
                 del self._pending[end]
             else:
                 self._discard(end)
+        self._pending = self._pending or {}  # A dict that was emptied keeps its former size.
 
     async def newest(self, first: int, last: int) -> tuple[LogState, int] | None:
         """Return the newest valid state that ends in [first, last] and its end, or None.

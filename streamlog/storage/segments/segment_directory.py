@@ -73,6 +73,7 @@ class SegmentDirectory:
         for name in list(self.written):
             await self.resources.files.sync(f"{self.path}/{name}")
             self.written.pop(name, None)
+        self.written = self.written or {}  # A dict that was emptied keeps its former size.
         if self.names_changed:
             await self.resources.disk.sync_directory(self.path)
             self.names_changed = False

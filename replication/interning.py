@@ -1,0 +1,21 @@
+"""Lets thousands of Raft groups or topics share one copy of a value that they have in common."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from functools import lru_cache
+from typing import Final, TypeVar, cast
+
+VALUES_MAX: Final = 4_096
+
+ValueT = TypeVar("ValueT", bound=Hashable)
+
+
+def interned(value: ValueT) -> ValueT:
+    """Return an equal value that was interned recently, or else this one. It must be immutable."""
+    return cast(ValueT, _first_seen(value))
+
+
+@lru_cache(VALUES_MAX, typed=True)
+def _first_seen(value: Hashable) -> Hashable:
+    return value

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Sequence
-from copy import deepcopy
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -167,9 +166,9 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
                 raise unavailable("most nodes must first agree on the time")
             if stored.owner.user and not self._caught_up.is_set():
                 raise unavailable("the node has just started, and may have missed a revocation")
-            head, first_id = deepcopy(stored.head), recovery_epoch_of(self.term) * IDS_PER_RECOVERY
+            head, first_id = stored.head, recovery_epoch_of(self.term) * IDS_PER_RECOVERY
             head.next_message_id = max(head.next_message_id, first_id)
-            stored = replace(stored, head=head)
+            stored = replace(stored, head_data=head.SerializeToString())
             return Queue(
                 stored,
                 self.execute,

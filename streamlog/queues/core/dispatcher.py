@@ -88,8 +88,8 @@ class Dispatcher:
     """
 
     def __init__(self, stored: QueueState, now: Now, random: Callable[[], float]) -> None:
-        self.head, self.definition = deepcopy(stored.head), stored.definition
-        self.owner, self.topics = stored.owner, bound_topics(stored.definition)
+        self.head, self.definition = stored.head, stored.definition
+        self.owner, self.topics = stored.owner, bound_topics(self.definition)
         self.held = ""
         """Why the queue may neither read nor deliver, or "" if it may."""
         self.config = QueueConfig.from_overrides(self.definition.settings)

@@ -116,16 +116,27 @@ class QueueState:
     """The committed state of one queue. Its rows are keyed by the id of their first message.
 
     Ids increase in the order of reading, except that reserved offsets get theirs in advance.
+    The head and the definition stay serialized, because each takes a kilobyte when it is parsed.
     """
 
-    head: QueueHead
-    definition: QueueDefinition
+    head_data: bytes
+    definition_data: bytes
     cursors: Cursors
     messages: dict[int, Message]
     deliveries: dict[int, Delivery]
     resolved: Mapping[PartitionId, Resolved] = field(default_factory=dict)
     owner: Owner = field(default_factory=Owner)
     """Its user is empty if the queue has no owner."""
+
+    @property
+    def head(self) -> QueueHead:
+        """A new copy of the queue's head."""
+        return QueueHead.FromString(self.head_data)
+
+    @property
+    def definition(self) -> QueueDefinition:
+        """A new copy of the queue's definition."""
+        return QueueDefinition.FromString(self.definition_data)
 
     @cached_property
     def snapshot(self) -> bytes:
@@ -138,7 +149,7 @@ class QueueState:
 
 
 State = Mapping[str, QueueState]
-_BLANK: Final = QueueState(QueueHead(), QueueDefinition(), {}, {}, {})
+_BLANK: Final = QueueState(b"", b"", {}, {}, {})
 
 
 class QueueMachine(StateMachine[State, QueueChange, QueueChange]):
@@ -241,11 +252,11 @@ def _changed(before: QueueState, change: QueueChange) -> QueueState:
     for id_ in change.closed:
         messages.pop(id_, None)
         deliveries.pop(id_, None)
-    # The state gets copies, because a part of a protobuf message keeps all of it in memory.
-    head, definition, owner = QueueHead(), before.definition, before.owner
-    head.CopyFrom(change.head)
+    head = change.head.SerializeToString(deterministic=True)
+    definition, owner = before.definition_data, before.owner
     if change.HasField("definition"):
-        definition = deepcopy(change.definition)
+        definition = change.definition.SerializeToString(deterministic=True)
+        # The state gets a copy, because a part of a protobuf message keeps all of it in memory.
         owner = deepcopy(change.owner) if change.HasField("owner") else _BLANK.owner
     resolved = dict(before.resolved)
     for told in change.resolved:

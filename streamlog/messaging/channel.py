@@ -6,7 +6,6 @@ messages, and the channel's prefetch limits those of all its consumers together.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import takewhile
@@ -77,7 +76,7 @@ class Subscription:
         self.told, self.auto_ack = told, auto_ack
         self.prefetch = self.unsettled = self._received = self._received_bytes = 0
         self.timeout_ms, self.is_running = link.options.consumer_timeout_ms, False
-        self.waiting: deque[pb.Delivery] = deque()
+        self.waiting: list[pb.Delivery] = []
         """The messages for which the channel's own prefetch has no room yet."""
 
     def start(self, prefetch: int = 0) -> None:
@@ -204,7 +203,7 @@ class Channel:
         consumer.link.unsubscribe(consumer)
         self._unflushed[consumer.link] = None
         while consumer.waiting:
-            consumer.link.settle(consumer.waiting.popleft().receipts[:], "unseen")
+            consumer.link.settle(consumer.waiting.pop(0).receipts[:], "unseen")
         if consumer.link.queue.name == self.publisher.reply_queue:
             del self._core.hosts.reply_queues[self.publisher.reply_queue]
             self.publisher.reply_queue = ""
@@ -223,7 +222,7 @@ class Channel:
             delivery, count = consumer.waiting[0], None if consumer.auto_ack else self.room
             receipts, records = delivery.receipts[:count], delivery.records[:count]
             if len(receipts) == len(delivery.receipts):
-                consumer.waiting.popleft()
+                consumer.waiting.pop(0)
             else:
                 del delivery.receipts[:count], delivery.records[:count]
             first = self._number(link, consumer, receipts, auto_ack=consumer.auto_ack)

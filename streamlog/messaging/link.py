@@ -9,7 +9,6 @@ Invariant: a settlement is kept until the host has confirmed its commit.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, Protocol
@@ -71,7 +70,7 @@ class Link(Outlet):
         self._held: dict[bytes, None] = {}
         self._update: pb.Update | None = None
         self._credited: dict[int, None] = {}
-        self._unconfirmed: deque[pb.Update] = deque()
+        self._unconfirmed: list[pb.Update] = []
 
     @property
     def is_idle(self) -> bool:
@@ -259,7 +258,7 @@ class Link(Outlet):
 
     def _receive(self, response: pb.CarryResponse) -> None:
         while self._unconfirmed and self._unconfirmed[0].number <= response.settled:
-            self._unconfirmed.popleft()
+            self._unconfirmed.pop(0)
         for delivery in response.deliveries:
             self._held |= dict.fromkeys(delivery.receipts)
         if response.call == self._id:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
@@ -62,7 +61,7 @@ class Outlet(ABC):
 
     def __init__(self, tasks: TaskOwner) -> None:
         self._tasks, self._is_sending = tasks, False
-        self._parcels: deque[tuple[Sequence[bytes], Callable[[Refusals], None]]] = deque()
+        self._parcels: list[tuple[Sequence[bytes], Callable[[Refusals], None]]] = []
 
     @property
     def is_idle(self) -> bool:
@@ -83,11 +82,13 @@ class Outlet(ABC):
     async def _send(self) -> None:
         while self._parcels:
             batch, waiting, size_bytes = list[bytes](), [], 0
-            while self._parcels and len(batch) < BATCH_RECORDS and size_bytes < BATCH_BYTES:
-                records, done = self._parcels.popleft()
+            for records, done in self._parcels:
+                if len(batch) >= BATCH_RECORDS or size_bytes >= BATCH_BYTES:
+                    break
                 waiting.append((range(len(batch), len(batch) + len(records)), done))
                 batch += records
                 size_bytes += sum(map(len, records))
+            del self._parcels[: len(waiting)]
             try:
                 refusals = await self._store(batch)
             except StreamlogError as error:

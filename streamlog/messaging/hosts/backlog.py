@@ -9,10 +9,9 @@ failure can repeat it but cannot lose it.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from itertools import accumulate, islice, takewhile
+from itertools import accumulate, takewhile
 from math import inf
 from typing import Final
 
@@ -64,9 +63,14 @@ class Backlog:
         self._ready_bytes = 0
         """The size of the ready bodies. It is exact only if the queue has a limit on it."""
         self._admission = asyncio.Lock()
-        self.leaving: deque[tuple[bytes, str]] = deque()
+        self.leaving: list[tuple[bytes, str]] = []
         """The receipt of each message that is to be forwarded, and the reason."""
         self.problem = ""
+
+    def close(self) -> None:
+        """Close the store, and drop the reference to the host."""
+        self.store.close()
+        self._wake = lambda: None
 
     async def measure(self) -> None:
         """Find out how much of its limits the queue uses."""
@@ -223,7 +227,7 @@ class Backlog:
     async def _forward_some(self) -> None:
         letters: dict[bytes, tuple[Record, str]] = {}
         count, room = 0, RECEIVE_BYTES
-        for receipt, reason in list(islice(self.leaving, STEP)):
+        for receipt, reason in self.leaving[:STEP]:
             count += 1
             if taken := await self.store.taken(receipt):
                 letters[receipt] = taken.record, reason
@@ -231,8 +235,7 @@ class Backlog:
                     break
         await self._forwarder.forward(self._queue, list(letters.values()), self._report)
         self.store.settle(list(letters), DISPOSITION_ACK)
-        for _ in range(count):
-            self.leaving.popleft()
+        del self.leaving[:count]
 
     def _report(self, error: StreamlogError) -> None:
         self.problem = f"messages wait to be forwarded: {error.message}"

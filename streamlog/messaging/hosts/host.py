@@ -9,7 +9,6 @@ Invariant: every taken message is held by one attachment, or is leaving through 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import groupby
@@ -66,7 +65,7 @@ class Host:
         self.consumers = Consumers(single_active=self._options.single_active_consumer)
         self.attachments: dict[Attachment, None] = {}
         self.tasks = TaskOwner(log_failure)
-        self._inbox: deque[Callable[[], Awaitable[None]]] = deque()
+        self._inbox: list[Callable[[], Awaitable[None]]] = []
         self._is_open = self._is_running = self._is_woken = self.is_sealed = False
         self.has_ended, self._was_consumed, self._publishes = False, False, 0
         self._timer: asyncio.TimerHandle | None = None
@@ -83,6 +82,8 @@ class Host:
 
     def receive(self, attachment: Attachment, request: pb.CarryRequest) -> None:
         """Take a link's next request."""
+        if self.has_ended:
+            return
         match request.WhichOneof("action"):
             case "publish":
                 self.tasks.start(self._call(self._publish, attachment, request), "publish")
@@ -106,7 +107,7 @@ class Host:
             self.tasks.start(self._run(), "host of a queue")
 
     def end(self, error: StreamlogError) -> None:
-        """End all links with this error. The node then stops `tasks`."""
+        """End all links with this error. The node then calls `close`."""
         if self.has_ended:
             return
         self.has_ended = True
@@ -115,6 +116,15 @@ class Host:
         if self._timer is not None:
             self._timer.cancel()
         self._node.ended(self, error)
+
+    async def close(self) -> None:
+        """Stop the work of a host that has ended, and break its reference cycles."""
+        await self.tasks.stop()
+        self._inbox.clear()
+        for consumer in list(self.consumers.all):
+            self.consumers.remove(consumer)
+        if self._is_open:
+            self._backlog.close()
 
     async def _run(self) -> None:
         while self._is_woken and not self.has_ended:
@@ -141,7 +151,7 @@ class Host:
             self._is_measured = True
         for _ in range(len(self._inbox)):
             await self._inbox[0]()  # After an error, the next turn repeats it.
-            self._inbox.popleft()
+            self._inbox.pop(0)
         if not self._is_measured:
             self._wake_at(self._paused_until_ms)
         elif not self.is_sealed:

@@ -120,9 +120,7 @@ class Hosts:
         self._tasks.start(self._retire(host), "end a queue's host")
 
     async def _retire(self, host: Host) -> None:
-        await host.tasks.stop()
-        if host.backlog is not None:
-            host.backlog.store.close()
+        await host.close()
         del self.running[name := native_name(host.queue)]
         self._look_after(name, at_once=isinstance(self._stored.get(name), Leftover))
 

@@ -1,0 +1,46 @@
+"""A node with many queues seldom collects old garbage, so a queue that ends must leave no cycles."""
+
+import gc
+import weakref
+
+import pytest
+
+
+@pytest.fixture(autouse=True)
+def _without_the_collector():
+    gc.disable()
+    yield
+    gc.enable()
+
+
+def parts_of_a_used_queue(world, client, **options):
+    """Declare "q", deliver a message, and return weak references to the parts of its host."""
+    client.queue(**options)
+    client.consume()
+    client.publish(b"m")
+    assert client.take()
+    return parts_on(world, 1 if options.get("transient") else world.host_of("q"))
+
+
+def parts_on(world, node):
+    """This is apart because tracebacks keep the variables of a function that runs the world."""
+    (host,) = world.parts(node).messaging.core.hosts.running.values()
+    parts = [host, host.backlog.store]
+    parts += [each._queue for each in world.parts(node).queues.coordinators.running()]
+    return weakref.WeakSet(parts)
+
+
+@pytest.mark.parametrize("transient", [False, True])
+def test_a_deleted_queue_is_freed(world, client, transient):
+    parts = parts_of_a_used_queue(world, client, transient=transient)
+    client.delete_queue("q")
+    world.run(2)
+    assert list(parts) == []
+
+
+def test_a_queue_whose_node_stops_leading_is_freed(three):
+    parts = parts_of_a_used_queue(three, three.connect())
+    for other in sorted({1, 2, 3} - {three.host_of("q")}):
+        three.kill(other)
+    three.run(10)
+    assert list(parts) == []

@@ -312,6 +312,7 @@ class Intake:
                     await asyncio.sleep(0)
                 pause_s = RETRY_S[0]
             except StreamlogError as error:
+                error.__traceback__ = None  # Its frames refer to the error, which is a cycle.
                 self.problems[partition] = error.message
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, RETRY_S[1])

@@ -117,6 +117,7 @@ class Tails:
             try:
                 bounds = await self._topic_access.load(partition, tail.offset, tail.start)
             except StreamlogError as error:
+                error.__traceback__ = None  # It leads to the sleepers, so they would form a cycle.
                 for sleeper in list(tail.sleepers):
                     self.wake(sleeper, error)
                 return

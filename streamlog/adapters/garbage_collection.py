@@ -7,13 +7,15 @@ only newer objects.
 
 A frozen object is still freed when its last reference goes. Only cycles among frozen objects
 remain, such as those of a deleted topic. They are collected once the heap has doubled since the
-last complete visit. That bounds the garbage, and a heap that does not grow has no long pauses.
+last complete visit, not counting the growth that new replicas explain. That bounds the garbage, and
+neither a steady load nor the creation of topics causes long pauses.
 """
 
 from __future__ import annotations
 
 import gc
 import sys
+from collections.abc import Callable
 from typing import Final
 
 YOUNG_OBJECTS: Final = 5_000
@@ -23,27 +25,44 @@ message between nodes creates, so a collection would find them all still in use.
 UNFROZEN_OBJECTS_MAX: Final = 50_000
 """The number of old objects above which they are frozen. Visiting this many takes about 30 ms."""
 GROWTH_MAX: Final = 2
+REPLICA_BLOCKS: Final = 500
+"""The allocations that a new replica explains. With a queue and a consumer it needs about 400."""
 _OLDEST: Final = 2
 
 
-def shorten_pauses() -> None:
-    """Install the collection policy. Call this once per process."""
-    visited_blocks = 0
-    visits_all = False
+class _Policy:
+    """The collector calls this before and after each collection."""
 
-    def around_collection(phase: str, info: dict[str, int]) -> None:
-        nonlocal visited_blocks, visits_all
+    def __init__(self) -> None:
+        self.count_replicas: Callable[[], int] = lambda: 0
+        self._visited_blocks = self._visited_replicas = 0
+        self._visits_all = False
+
+    def __call__(self, phase: str, info: dict[str, int]) -> None:
         if info["generation"] != _OLDEST:
             return
         if phase == "start":
-            visits_all = sys.getallocatedblocks() >= GROWTH_MAX * visited_blocks
-            if visits_all:
+            new_replicas = max(0, self.count_replicas() - self._visited_replicas)
+            blocks = sys.getallocatedblocks() - REPLICA_BLOCKS * new_replicas
+            self._visits_all = blocks >= GROWTH_MAX * self._visited_blocks
+            if self._visits_all:
                 gc.unfreeze()
-        elif visits_all:
-            visited_blocks = sys.getallocatedblocks()
+        elif self._visits_all:
+            self._visited_blocks = sys.getallocatedblocks()
+            self._visited_replicas = self.count_replicas()
             gc.freeze()
         elif len(gc.get_objects(_OLDEST)) > UNFROZEN_OBJECTS_MAX:
             gc.freeze()
 
+
+def shorten_pauses() -> None:
+    """Install the collection policy. Call this once per process."""
     gc.set_threshold(YOUNG_OBJECTS, 3, 3)
-    gc.callbacks.append(around_collection)
+    gc.callbacks.append(_Policy())
+
+
+def allow_for_replicas(count: Callable[[], int]) -> None:
+    """Tell the policy, if it is installed, how to count replicas. Any thread may call `count`."""
+    for each in gc.callbacks:
+        if isinstance(each, _Policy):
+            each.count_replicas = count

@@ -19,6 +19,7 @@ from replication.ports import CallFailed, Clock, Ports
 from streamlog.adapters.clock import RealClock
 from streamlog.adapters.defects import BackgroundDefect, defects_reported_to
 from streamlog.adapters.disk.disk import RealDisk
+from streamlog.adapters.garbage_collection import allow_for_replicas
 from streamlog.adapters.grpc.options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX
 from streamlog.adapters.http.operations_server import OperationsServer
 from streamlog.adapters.identity.access import access_ports
@@ -109,6 +110,7 @@ async def _serve(
         ports = Ports(RealClock(), disk, network, random.SystemRandom(), ThreadWorker())
         async with access_ports(config) as access:
             node = build_node(config, ports, access, object_store)
+            allow_for_replicas(lambda: len(node.groups))
             node.problems.security = certificates.describe
             network.trust.is_removed = partial(_is_removed, node)
             if reread is not None:

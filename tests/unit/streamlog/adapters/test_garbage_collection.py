@@ -22,6 +22,24 @@ for _ in range(12):
     visited.append(len(gc.get_objects()))
 print(max(visited), max(blocks) / blocks[0])
 """
+GROWING = """
+import gc
+from streamlog.adapters.garbage_collection import allow_for_replicas, shorten_pauses
+
+replicas, frozen = [], []
+shorten_pauses()
+allow_for_replicas(lambda: len(replicas))
+gc.collect()
+gc.callbacks.append(lambda *_: frozen.append(gc.get_freeze_count()))
+for _ in range(500):
+    replicas.append([[] for _ in range(400)])
+gc.collect()
+print(min(frozen))
+"""
+
+
+def test_new_replicas_cause_no_visit_of_the_whole_heap() -> None:
+    assert int(subprocess.check_output([sys.executable, "-c", GROWING])) > 0
 
 
 def test_what_lives_long_is_not_visited_and_its_garbage_is_bounded() -> None:

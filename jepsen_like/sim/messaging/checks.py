@@ -38,6 +38,9 @@ def missing(evidence: Evidence, living: Collection[int]) -> Iterator[str]:
 def violations(evidence: Evidence) -> Iterator[str]:
     """Run the checks that hold at any moment."""
     yield from _misrouted(evidence)
+    for queue, message in evidence.stored_twice:
+        if queue not in evidence.may_double:
+            yield f"doubled: {queue} has stored message {message} twice"
     for message, count in Counter(evidence.logged).items():
         if count > 1:
             yield f"doubled: the topic has message {message} {count} times"

@@ -50,10 +50,17 @@ class MessagingClients:
         # A wrong clock could postpone a delayed message until long after the run.
         has_delays = rng.random() < 0.5 and not any("clock" in each for each in options.faults)
         self.load = Load(
-            options, workload.trace, rng, workload.defects, rng.choice(SPECIALS), has_delays
+            options,
+            workload.trace,
+            rng,
+            workload.defects,
+            rng.choice(SPECIALS),
+            has_delays,
+            self._provoke,
         )
         self._drop_rate = rng.choice([0.0, 0.05, 0.15])
-        self._depose_rate = rng.choice([0.0, 0.03]) if options.faults else 0.0
+        self._provoke_rate = rng.choice([0.0, 0.08, 0.2]) if options.faults else 0.0
+        self._fabric = workload.fabric
 
     def create(self) -> asyncio.Task[None]:
         """Start a task that creates the topic."""
@@ -124,13 +131,30 @@ class MessagingClients:
             victim.life.loop.call_soon(victim.drop)
         while len(living) < CONNECTIONS and (new := self._connect()):
             new.start(new.work)
+        self._scheduler.call_later(2 * LOOK_S * self._rng.random(), self._disturb)
+
+    def _provoke(self) -> None:
+        """Aim a fault at a request in flight, which the nemesis seldom hits."""
+        if not self.load.is_calm and self._rng.random() < self._provoke_rate:
+            commit_s = (self.load.options.sync_ms + self.load.options.delay_ms) / 1_000
+            strike = self._rng.choice([self._break, self._break, self._depose])
+            self._scheduler.call_later(4 * commit_s * self._rng.random(), strike)
+
+    def _break(self) -> None:
+        self.load.trace.add("messenger", "breaks connections")
+        for connection in list(self._fabric.connections.values()):
+            for at_client in (False, True):
+                if self._rng.random() < 0.4:
+                    connection.break_side(at_client, "connection reset")
+
+    def _depose(self) -> None:
+        self.load.trace.add("messenger", "moves leaders")
         for node in self._cluster.members():
             if node.is_serving and node.life and (parts := node.life.node.parts):
                 catalog, queues = parts.messaging.core.replicas, parts.queues.coordinators
                 for each in (*catalog.coordinators(), *queues.coordinators()):
-                    if each.leads and self._rng.random() < self._depose_rate:
+                    if each.leads and self._rng.random() < 0.5:
                         node.life.loop.create_task(self._hand_over(each.group))
-        self._scheduler.call_later(2 * LOOK_S * self._rng.random(), self._disturb)
 
     async def _hand_over(self, group: ReplicatedGroup) -> None:
         """Move the catalog's leader or some hosts, while their former node keeps its clients."""

@@ -42,6 +42,8 @@ class Load:
     special: dict[str, Any]
     """The arguments of the queue SPECIAL."""
     has_delays: bool
+    provoke: Callable[[], None]
+    """This may cause a fault within the next few round trips."""
     evidence: seen.Evidence = field(default_factory=seen.Evidence)
     counts: Counter[str] = field(default_factory=Counter)
     connections: list[Connection] = field(default_factory=list)
@@ -152,6 +154,7 @@ class Connection:
 
     def _risk_drop(self) -> None:
         """Sometimes drop the connection within the next call, which random times seldom hit."""
+        self._load.provoke()
         if not self._load.is_calm and self._rng.random() < 0.08:
             self._load.counts["dropped at a call"] += 1
             self.life.loop.call_later(0.03 * self._rng.random() ** 3, self.drop)
@@ -211,6 +214,7 @@ class Connection:
 
     async def _publish_some(self) -> None:
         await self.session.flow.until_may_publish()
+        self._load.provoke()
         routes = [(seen.DIRECT, seen.STEADY_KEY), (seen.DIRECT, self._load.changing[0])] * 2
         route = self._rng.choice(routes + [(seen.DELAYED, "")] * self._load.has_delays)
         for _ in range(self._rng.randint(1, 3)):

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from math import inf
 from typing import Final
 from unittest.mock import patch
@@ -35,6 +36,8 @@ TO_LOG: Final = TOPIC_PREFIX + LOG
 DIRECT: Final = "amq.direct"
 FANOUT: Final = "amq.fanout"
 DELAYED: Final = "delayed"
+LEASE_BYTES: Final = 8
+"""The end of a receipt names the delivery, and the rest names the message."""
 STEADY_KEY: Final = "steady"
 """The routing key whose bindings are never removed."""
 
@@ -91,6 +94,8 @@ class Evidence:
     """For each sent copy, the earlier copies whose links its host still had at that moment."""
     first_sent: dict[tuple[str, int], int] = field(default_factory=dict)
     """When any host first sent a message, by queue and message."""
+    stored_twice: list[tuple[str, int]] = field(default_factory=list)
+    """The queue and the message, whenever one host has sent a message under two ids."""
     logged: list[int] = field(default_factory=list)
     """The messages in LOG, in order."""
     may_double: list[str] = field(default_factory=lambda: [FORWARDED])
@@ -108,9 +113,13 @@ def stamping(evidence: Evidence) -> Iterator[None]:
     """Append to the body of each delivered copy the moment at which it leaves its host."""
     receive = Host.receive
     copies: dict[tuple[Host, bytes], dict[int, Attachment]] = {}
+    ids: dict[tuple[Host, bytes], bytes] = {}
 
     def stamp(host: Host, to: Attachment, send: Respond, response: pb.CarryResponse) -> None:
-        for record in [each for delivery in response.deliveries for each in delivery.records]:
+        pairs = [zip(each.receipts, each.records, strict=True) for each in response.deliveries]
+        for receipt, record in chain(*pairs):
+            if not receipt.startswith(ids.setdefault((host, record.value), receipt[:-LEASE_BYTES])):
+                evidence.stored_twice.append((host.queue.name, int(record.value)))
             earlier, sent = copies.setdefault((host, record.value), {}), evidence.now()
             evidence.unbroken[sent] = [at for at, by in earlier.items() if by in host.attachments]
             earlier[sent] = to

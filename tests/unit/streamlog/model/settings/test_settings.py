@@ -262,7 +262,7 @@ def test_listeners_are_parsed_and_read_back() -> None:
     [
         ("127.0.0.1:1", "entries of the form name=protocol@host:port or"),
         ("x=grpc@127.0.0.1:1/", "entries of the form name=protocol@host:port or"),
-        (",".join(f"x{n}=grpc@127.0.0.1:{n}" for n in range(1, 10)), "at most 32 comma-separated"),
+        (",".join(f"x{n}=grpc@127.0.0.1:{n}" for n in range(1, 34)), "at most 32 comma-separated"),
         (
             "Out side=grpc@127.0.0.1:1",
             "'Out side=grpc@127.0.0.1:1' is not allowed: a name of at most",

@@ -1,6 +1,6 @@
-"""Each known difference between RabbitMQ and streamlog, with the behaviour of both.
+"""The scenarios in which RabbitMQ and streamlog differ, with the behaviour of both.
 
-No other scenario may ask which broker it runs against.
+No other scenario may expect different results from the two brokers.
 """
 
 import time

@@ -197,3 +197,11 @@ def test_heartbeats_keep_a_connection_and_silence_ends_it(unopened):
         while True:
             assert unopened.frame()[0] == HEARTBEAT
     assert time.monotonic() > until + 2
+
+
+@pytest.mark.parametrize("flag", ["durable", "exclusive"])
+def test_deletion_is_answered_before_the_consumer_of_that_channel_is_cancelled(wire, flag):
+    wire.call(Queue.Declare(queue=unique(), durable=flag == "durable", exclusive=flag != "durable"))
+    wire.call(Basic.Consume())
+    wire.send(encoded(Queue.Delete()))
+    assert wire.names(2) == ["Queue.DeleteOk", "Basic.Cancel"]

@@ -9,7 +9,11 @@ from tests.amqp.client import WAIT_S
 
 METHOD, HEADER, BODY, HEARTBEAT = 1, 2, 3, 8
 FRAME_MAX = 8_192
-CAPABILITIES = {"consumer_cancel_notify": True, "authentication_failure_close": True}
+CAPABILITIES = {
+    "connection.blocked": True,
+    "consumer_cancel_notify": True,
+    "authentication_failure_close": True,
+}
 
 
 def framed(kind, payload=b"", channel=1):

@@ -85,10 +85,10 @@ class Deliveries:
                 self._drop(range(next_id, end_id), "deleted")
         if not delivered and self.dropped > dropped:
             with suppress(StreamlogError):  # A later delivery checks the rest.
-                await self._drop_removed({each.message[:2]: None for each in leases})
+                await self.drop_removed({each.message[:2]: None for each in leases})
         return delivered
 
-    async def _drop_removed(self, partitions: Container[PartitionId]) -> None:
+    async def drop_removed(self, partitions: Container[PartitionId]) -> None:
         """Drop the waiting messages of these partitions whose records no longer exist."""
         held = self._queue.open
         ready = (id_ for id_ in held.by_phase[READY] if held.messages[id_][:2] in partitions)

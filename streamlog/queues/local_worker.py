@@ -6,6 +6,7 @@ methods raise StreamlogError.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from itertools import islice
@@ -89,7 +90,14 @@ class LocalWorker(Receiver):
         return max(self._ends.get(partition, 0), self._intake.ends.get(partition, 0))
 
     async def lease(self, count: int) -> list[Delivered]:
-        """Lease up to `count` of the offered messages."""
+        """Lease up to `count` of the offered messages, and pass over those that were erased."""
+        deliveries = self._workers.deliveries
+        while True:
+            dropped = deliveries.dropped
+            if (found := await self._lease(count)) or deliveries.dropped == dropped:
+                return found
+
+    async def _lease(self, count: int) -> list[Delivered]:
         self.commits.check_running()
         queue, workers, now = self._queue, self._workers, self._workers.moment()
         if not queue.open.has_offers() or queue.next_delivery_ms > now.monotonic_ms:
@@ -104,6 +112,19 @@ class LocalWorker(Receiver):
 
     async def peek(self, count: int) -> list[Stored]:
         """Return the records of up to `count` messages that `lease` would take next."""
+        while rows := self._next_rows(count):
+            if found := [
+                each for parts in await self._topic_access.records(rows) for each in parts
+            ]:
+                return found
+            dropped = self._workers.deliveries.dropped  # The records were erased or trimmed.
+            await self._workers.deliveries.drop_removed([each[:2] for each in rows])
+            if self._workers.deliveries.dropped == dropped:
+                break
+            await asyncio.sleep(0)
+        return []
+
+    def _next_rows(self, count: int) -> list[Message]:
         rows, room = [], RECEIVE_BYTES
         for row in islice(self._queue.open.next_offers(), count):
             length = min(count, row.length, max(1, room // max(1, row.size_bytes)))
@@ -111,7 +132,7 @@ class LocalWorker(Receiver):
             count, room = count - length, room - length * row.size_bytes
             if count <= 0 or room <= 0:
                 break
-        return [each for parts in await self._topic_access.records(rows) for each in parts]
+        return rows
 
     async def leased(self, receipt: bytes) -> Delivered | None:
         """Return a message again, unless its lease has ended."""

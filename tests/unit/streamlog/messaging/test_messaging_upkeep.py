@@ -1,0 +1,88 @@
+"""Stored queues work through a full disk, an erasure and the removal of their node."""
+
+import random
+
+import pytest
+
+from jepsen_like.sim.clients.client_adapter import client_environment
+from jepsen_like.sim.ports.clock import SimClock
+from jepsen_like.sim.ports.scheduler import silence
+from streamlog.client import Admin, Security
+from streamlog.model.cluster_version import MESSAGING
+from streamlog.model.errors import StreamlogError
+from tests.support.cluster_versions import release_with
+from tests.support.simulated.messaging_world import MessagingWorld, bodies, numbered
+
+
+def administer(world, method, *arguments):
+    async def work():
+        environment = client_environment(world.network, SimClock(world.loop), random.Random(1))
+        security = Security(token=world.admin)
+        async with Admin(
+            world.cluster.addresses, security=security, environment=environment
+        ) as admin:
+            return await getattr(admin, method)(*arguments)
+
+    return world.complete(work())
+
+
+@pytest.mark.long
+def test_publishers_wait_until_consumers_have_made_room_on_a_full_disk(world, client):
+    client.queue()
+    disk, rng, sent = world.node(1).disk, random.Random(1), list[bytes]()
+    disk.faults.capacity_bytes = disk.volume.used_bytes() + (4 << 20)
+    while client.session.flow.may_publish:
+        assert set(client.outcomes.values()) <= {"OK"}
+        sent.append(rng.randbytes(50_000))
+        client.send(sent[-1])
+        world.run(0.5)
+    consumer = world.connect()
+    consumer.consume(auto_ack=True)
+    assert bodies(consumer.take(40)) == sent
+    assert list(client.outcomes.values()) == ["OK"] * len(sent)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("expires", [False, True])
+def test_erased_messages_do_not_hold_up_the_others(world, client, expires):
+    client.queue("dead")
+    client.queue(message_ttl=30_000, dead_letter_exchange="", dead_letter_routing_key="dead")
+    client.bind("amq.fanout", "queue", "q", "")
+    for key in ("ann", "bob", "ann", "eve"):
+        client.publish(key.encode(), exchange="amq.fanout", key=key)
+    receipt = administer(world, "erase_keys", "mq.default.q", ["ann"])
+    world.run(10)
+    administer(world, "check_erasure", "mq.default.q", receipt)
+    world.run(30 * expires)
+    assert client.drain("dead" if expires else "q") == [b"bob", b"eve"]
+    assert client.count("q").messages == 0
+
+
+@pytest.mark.long
+def test_a_consumer_misses_nothing_when_the_node_of_its_queue_is_removed():
+    with silence():
+        world = MessagingWorld(nodes=4)
+        world.connect().queue()
+        host = world.host_of("q")
+        others = sorted({1, 2, 3, 4} - {host})
+        client = world.connect(others[0])
+        client.consume()
+        administer(world, "set_controllers", others)
+        administer(world, "drain_node", host)
+        for body in numbered(0, 30):
+            assert client.publish(body) == ["OK"]
+            world.run(0.5)
+        world.kill(host)
+        administer(world, "remove_node", host)
+        client.publish(b"30")
+        assert bodies(client.take(15)) == numbered(0, 31)
+        assert not client.ended
+        world.dispose()
+
+
+def test_an_older_cluster_says_which_version_is_needed(monkeypatch, request):
+    release_with(monkeypatch, MESSAGING - 1)
+    world = request.getfixturevalue("world")
+    with pytest.raises(StreamlogError, match=r"need cluster version 14.*raise-version"):
+        world.connect()
+    assert world.parts(1).cluster.view.topic("__messaging") is None

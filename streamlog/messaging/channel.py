@@ -90,9 +90,7 @@ class Subscription:
         room, channel = WINDOW_MESSAGES, self._channel
         if not self.auto_ack:
             room = min(room, channel.room, (self.prefetch or UNSETTLED_MAX) - self.unsettled)
-        if self.waiting or not (
-            self.is_running and channel.is_active and channel.flow.may_receive()
-        ):
+        if self.waiting or not (self.is_running and channel.flow.may_receive()):
             room = 0
         return pb.Credit(
             consumer=self.told.id,
@@ -124,7 +122,7 @@ class Channel:
         self.publisher = Publisher(session, flow, listener.confirmed)
         self.consumers: dict[Subscription, None] = {}
         self.unsettled: dict[int, tuple[bytes, _Origin]] = {}
-        self.is_active, self.is_closed = True, False
+        self.is_closed = False
         self._prefetch, self._delivered = UNSETTLED_MAX, 0
         self._unflushed: dict[Link, None] = {}
 
@@ -133,11 +131,13 @@ class Channel:
         """The number of further messages that the channel's prefetch allows."""
         return self._prefetch - len(self.unsettled)
 
-    def limit(self, *, prefetch: int | None = None, is_active: bool | None = None) -> None:
-        """Change the prefetch of the whole channel, or pause or resume its consumers."""
-        if prefetch is not None:
-            self._prefetch = min(prefetch or UNSETTLED_MAX, UNSETTLED_MAX)
-        self.is_active = self.is_active if is_active is None else is_active
+    def limit(self, prefetch: int) -> None:
+        """Change the prefetch of the whole channel."""
+        self._prefetch = min(prefetch or UNSETTLED_MAX, UNSETTLED_MAX)
+        self.review_credit()
+
+    def review_credit(self) -> None:
+        """Work out again how many messages each consumer may get."""
         for each in list(self.consumers):
             self.hand_over(each)
 
@@ -292,7 +292,7 @@ class Channel:
                 consumer.unsettled -= len(receipts)
                 link.renew_credit(consumer)
         if was_limited:
-            self.limit()
+            self.review_credit()
 
     def _settle_at(self, link: Link, receipts: list[bytes], outcome: Outcome) -> None:
         link.settle(receipts, outcome)

@@ -78,7 +78,7 @@ class Session(Definitions):
 
     def _review_credit(self) -> None:
         for each in list(self.channels):
-            each.limit()
+            each.review_credit()
 
     # The end.
 

@@ -17,13 +17,12 @@ Invariant: the expiration is the first header, so that a queue finds it without 
 from __future__ import annotations
 
 import json
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from streamlog.model.messaging.values import Table, Value, plain, to_bytes, to_text, type_of, typed
+from streamlog.model.messaging.values import Table, plain, to_bytes, to_text, type_of, typed
 from streamlog.model.settings.queue import PRIORITY_HEADER
-from streamlog.v1.record_pb2 import Header, Record
+from streamlog.v1.record_pb2 import Record
 
 BODY_BYTES_MAX: Final = 16 << 20
 TEXT_BYTES_MAX: Final = 255
@@ -98,40 +97,32 @@ class Envelope:
     @classmethod
     def of(cls, record: Record) -> Envelope:
         """Read any record. A header that is not what it claims to be stays a header with text."""
-        envelope = cls(routing_key=to_text(record.key[:TEXT_BYTES_MAX]))
-        others: dict[str, Header] = {}
-        for header in record.headers:
-            name, data = _PROPERTY_OF.get(header.name), header.value[:TEXT_BYTES_MAX]
-            if header.name == _EXCHANGE:
-                envelope.exchange = to_text(data)
-            elif header.name == _DIED:
-                envelope.has_died = True
-            elif name and name not in NUMBER_PROPERTIES:
-                envelope.properties[name] = to_text(data)
-            elif name and data.isdigit() and int(data) < NUMBER_PROPERTIES[name]:
-                envelope.properties[name] = int(data)
-            else:
-                others[to_text(header.name.encode()[:TEXT_BYTES_MAX])] = header
-        types = {}
-        with suppress(KeyError, TypeError, ValueError, RecursionError):
-            types = {**json.loads(others[_TYPES].value)}
-            del others[_TYPES]
-        if others:
-            headers = {name: _value_of(each, types.get(name)) for name, each in others.items()}
-            if isinstance(more := headers.get(_MORE), dict):
-                del headers[_MORE]
-                headers |= more
-            envelope.headers = headers
-        return envelope
+        raw = {h.name: h.value or (b"" if h.HasField("value") else None) for h in record.headers}
+        exchange, has_died = raw.pop(_EXCHANGE, None) or b"", raw.pop(_DIED, b"") is None
+        properties: dict[str, Any] = {}
+        for header in list(filter(_PROPERTY_OF.__contains__, raw)):
+            name, data = _PROPERTY_OF[header], (raw[header] or b"")[:TEXT_BYTES_MAX]
+            end = NUMBER_PROPERTIES.get(name)
+            if end is None or (data.isdigit() and int(data) < end):
+                properties[name] = to_text(data) if end is None else int(data)
+                del raw[header]
+        key, headers = to_text(record.key[:TEXT_BYTES_MAX]), _headers_of(raw) if raw else None
+        return cls(to_text(exchange[:TEXT_BYTES_MAX]), key, properties, headers, has_died)
 
 
-def _value_of(header: Header, kind: object) -> Value:
-    if kind == "bytes":
-        return header.value
-    if kind is not None:
-        with suppress(ValueError, RecursionError):
-            return typed(json.loads(header.value), kind)
-    return to_text(header.value) if header.HasField("value") else None
+def _headers_of(raw: dict[str, bytes | None]) -> Table:
+    headers: dict[str, Any] = {n: None if v is None else to_text(v) for n, v in raw.items()}
+    if max(map(len, map(str.encode, raw))) > TEXT_BYTES_MAX:  # Only Kafka's names can be longer.
+        return {to_text(name.encode()[:TEXT_BYTES_MAX]): each for name, each in headers.items()}
+    try:
+        types = {**json.loads(headers.pop(_TYPES))} if _TYPES in headers else {}
+        for name, kind in types.items():
+            headers[name] = raw[name] if kind == "bytes" else typed(json.loads(headers[name]), kind)
+    except (KeyError, TypeError, ValueError, RecursionError):
+        pass  # Another producer has written the record, and the remaining headers stay text.
+    if isinstance(headers.get(_MORE), dict):
+        headers |= headers.pop(_MORE)
+    return headers
 
 
 def expiration_ms(record: Record) -> int | None:

@@ -53,11 +53,14 @@ def test_one_log_is_under_all_protocols(cluster, tmp_path):
         producer.produce("payments", b"paid", key="card", headers={"bank": "acme"})
         assert producer.flush(PATIENCE_S) == 0
         _, properties, body = next(deliveries)
+        assert properties is not None
+        assert properties.headers is not None
         assert (body, properties.headers["bank"]) == (b"paid", "acme")
 
     consumer = Consumer(kafka | {"group.id": "g", "enable.auto.commit": False})
     consumer.assign([TopicPartition("orders", 0, 0)])
     record = consumer.poll(PATIENCE_S)
     consumer.close()
+    assert record is not None
     assert (record.key(), record.value()) == (b"order.paid", b'{"cents": 1200}')
     assert shell.ok("query", "select sum(cents) from orders", "-o", "csv").split()[-1] == "1200"

@@ -32,7 +32,9 @@ class MessagingWorld(QueueWorld):
             result = function(*arguments, **options)
             return await result if isawaitable(result) else result
 
-        return self.scheduler.complete(self.node(node).life.loop.create_task(work()), 200)
+        life = self.node(node).life
+        assert life is not None
+        return self.scheduler.complete(life.loop.create_task(work()), 200)
 
     def connect(self, node=1, user="admin", vhost="/"):
         return Client(self, node, user, vhost)

@@ -85,8 +85,8 @@ def test_a_copy_that_follows_the_changes_equals_one_from_a_snapshot(batches):
                 draft.decide(*command)
         change = draft.take_change(0)
         stored = machine.replay(stored, change, 0)
-        for key in change.removed:
-            copy.remove(key)
+        for removed in change.removed:
+            copy.remove(removed)
         for each in change.put:
             copy.put(decode_entry(each))
         fresh = Topology(machine.restore(machine.snapshot(stored)).entries())

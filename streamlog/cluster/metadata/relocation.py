@@ -34,6 +34,7 @@ from streamlog.cluster.metadata.state import (
     Topic,
     changed_loads,
 )
+from streamlog.model.internal_topics import MESSAGING, QUEUES
 
 PAIRS_TRIED = 4
 """How many of the fullest and emptiest nodes are tried. It bounds the work if racks prevent
@@ -358,12 +359,25 @@ class Relocation:
                 for node_id in partition.node_ids[1:]
                 if node_id in self._serving
                 and self._loads[leader].leaders - self._loads[node_id].leaders >= 2
+                and not self._crowds_queues(partition, node_id)
             ]
             if able:
                 least = min(able, key=lambda node_id: (self._loads[node_id].leaders, node_id))
                 rest = [node_id for node_id in partition.node_ids if node_id != least]
                 return self._note(Move(partition, (least, *rest)))
         return None
+
+    def _crowds_queues(self, partition: Partition, to: NodeId) -> bool:
+        """Return whether a new leader would move a coordinator of queues without spreading them.
+
+        Messaging places each queue's topic beside its coordinator. Moving coordinators to make up
+        for those topics would send all of them, and so all queues, from one node to the next.
+        """
+        state = self._state
+        if state.topics[partition.topic_id].name != QUEUES or MESSAGING not in state.topics_by_name:
+            return False
+        loads = self._topic_loads(partition.topic_id)
+        return loads[partition.preferred_leader].leaders - loads[to].leaders < 2
 
     # -- bookkeeping -----------------------------------------------------------------------------
 

@@ -588,6 +588,19 @@ def test_balancing_fills_new_nodes_and_then_stops(before: int, after: int, racks
     assert not Relocation(bench.state).balance(1_000)
 
 
+def test_the_coordinators_of_queues_stay_spread_when_other_leaders_are_evened() -> None:
+    bench = Bench(3)
+    bench.do(CreateTopic("__queues", 16, 3))
+    bench.do(CreateTopic("__messaging", 1, 3))
+    bench.do(CreateTopic("a", 12, 3))
+    for number in range(12):
+        bench.do(move("a", number, 1, 2, 3))
+        bench.settle("a", number)
+    plan = Relocation(bench.state).even_leaders(100)
+    moved = {bench.state.topics[each.partition.topic_id].name for each in plan}
+    assert moved - {"__messaging"} == {"a"}
+
+
 def test_preferred_leaders_are_evened_without_a_copy() -> None:
     """A node that is preferred by all gives leaderships away, a few at a time, to nodes that hold
     the partitions already; a new node gets nothing; in the end nothing is left to do."""

@@ -25,6 +25,7 @@ IN_CI = [
     ONE_OF_EACH["compacted-topic-expires"],
     ONE_OF_EACH["journal-not-fsynced"],
     ONE_OF_EACH["kafka-retry-stored-twice"],
+    ONE_OF_EACH["messaging-retry-stored-twice"],
     ONE_OF_EACH["queue-settled-before-commit"],
     *{type(bug.way): bug for bug in BUGS}.values(),
 ]

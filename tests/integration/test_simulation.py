@@ -11,6 +11,7 @@ import pytest
 
 from jepsen_like.sim.options import (
     COMPACTION_FROM,
+    MESSAGING_FROM,
     QUEUES_FROM,
     SPARSE_FROM,
     TIERED_FROM,
@@ -165,9 +166,24 @@ def test_no_seed_breaks_a_promise_of_tiered_storage(seed: int) -> None:
 @pytest.mark.parametrize(
     "seed",
     [
+        pytest.param(MESSAGING_FROM + n, marks=() if n < 7 else pytest.mark.exhaustive)
+        for n in range(100)
+    ],
+)
+def test_no_seed_breaks_a_promise_of_messaging(seed: int) -> None:
+    """See `jepsen_like.sim.messaging`."""
+    outcome = simulate(seed)
+    assert not outcome.violations, failure(outcome, SHRINK_S)
+    assert outcome.counts["confirmed"]
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
         1,
         75,
         89,
+        MESSAGING_FROM + 1,
         pytest.param(SPARSE_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(QUEUES_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(COMPACTION_FROM + 2, marks=pytest.mark.exhaustive),

@@ -23,6 +23,7 @@ from tests.compatibility.make_archive import (
     send_again,
 )
 from tests.compatibility.stored_history import COMPACTED, check_compacted
+from tests.compatibility.stored_messaging import check_messaging
 from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
 from tests.compatibility.stored_transactions import TRANSACTIONAL, check_transactions
 from tests.support.patience import PATIENT
@@ -33,7 +34,7 @@ from tests.support.processes.raw_client import RawNode
 from tests.support.tiers import tiered
 
 ARCHIVES = sorted((Path(__file__).parent / "stored").glob("*.tar.xz"))
-NOT_IN_CI = ("format-4.", "version-7.", "version-11.")
+NOT_IN_CI = ("format-4.", "version-7.", "version-11.", "version-13.")
 """CI opens another archive of the same data format instead of each of these."""
 HEALTHY = {"ok", "normal after a crash"}
 
@@ -55,14 +56,17 @@ async def test_stored_data_opens_whole(
         monkeypatch.setenv(name, value)
     with tarfile.open(archive) as packed:
         packed.extractall(tmp_path, filter="data")
-    stored = json.loads((tmp_path / "contents.json").read_text())[ended]
+    listed = json.loads((tmp_path / "contents.json").read_text())
+    stored = listed[ended]
     retried, keys = stored.pop("retried"), stored.pop("keys", {})
     waiting = stored.pop("scheduled", None)
     stored.setdefault("access", [])
     directory = tmp_path / ended
     verify(directory)
 
-    cluster = LocalCluster(directory, nodes=3, kafka="kafka" in stored["topics"])
+    cluster = LocalCluster(
+        directory, nodes=3, kafka="kafka" in stored["topics"], amqp="has_messaging" in listed
+    )
     try:
         await cluster.start()
         assert await contents(cluster.bootstrap) == stored
@@ -70,6 +74,8 @@ async def test_stored_data_opens_whole(
         until(lambda: is_known(cluster, retried["entry"], retried["offset"]), "it is a duplicate")
         if "kafka" in stored["topics"]:
             await check_as_kafka(cluster, stored)
+        if cluster.amqp:
+            check_messaging(cluster)
         if DEAD_LETTERS in stored["topics"]:
             await check_queue(cluster.bootstrap)
         if stored["topics"].pop(COMPACTED, None):
@@ -108,7 +114,8 @@ def test_each_data_format_has_its_archive() -> None:
 
     That of cluster version 7 was made at the last commit without dense offsets, and that of format 4
     at the first commit whose archives have a compacted topic. That of cluster version 11 is the first
-    with transactions and schemas, and that of version 13 is the first with a backup.
+    with transactions and schemas, and that of version 13 is the first with a backup. That of version 14
+    is the first with a messaging catalog.
     """
     told = {
         "format-1.tar.xz": "3487d84",
@@ -118,6 +125,7 @@ def test_each_data_format_has_its_archive() -> None:
         "release-1133edc.tar.xz": "1133edc",
         "version-11.tar.xz": "3cabfcb8",
         "version-13.tar.xz": "3fee46b9",
+        "version-14.tar.xz": "71b9d781",
         "version-7.tar.xz": "6ca5eca3",
     }
     page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()

@@ -29,7 +29,7 @@ class QueueHold:
 @asynccontextmanager
 async def queue_hold(calls: Calls) -> AsyncIterator[QueueHold]:
     """Renew a hold during the block, and then release it. After a failure, it expires by itself."""
-    hold = QueueHold(calls.environment.random.getrandbits(63) + 1)
+    hold = QueueHold(int.from_bytes(calls.environment.random_bytes(8)) or 1)
 
     async def send(*, release: bool) -> None:
         if hold.has_begun:

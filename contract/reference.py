@@ -36,6 +36,7 @@ FILES: Final = (
     "schedule_service",
     "schema_service",
     "transaction_admin_service",
+    "messaging_service",
     "access_service",
     "record",
     "batch",

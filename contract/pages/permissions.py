@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
-from streamlog.model.access.rules import DELEGATIONS, KAFKA_RULES, RULES, Right, Usage
+from streamlog.model.access.rules import (
+    DELEGATIONS,
+    KAFKA_RULES,
+    MESSAGING_RIGHTS,
+    RULES,
+    Right,
+    Usage,
+)
 
 _HEAD = """# Permissions
 <!-- This page is generated from streamlog/model/access/rules.py. -->
@@ -13,7 +20,7 @@ This page lists the permissions that each gRPC method and each Kafka API needs i
 
 A permission is an operation on a type of resource, such as READ on a topic. The resource type *group* covers both consumer groups
 and queues, so a queue named `jobs` uses the ACLs of the group `jobs`.
-A permission on *subject* without a field is needed on all subjects (`*`). Whoever may ALTER the cluster has every permission on subjects and transactional ids that no ACL denies.
+A permission on *subject* without a field is needed on all subjects (`*`). Whoever may ALTER the cluster has every permission on subjects, transactional ids and exchanges that no ACL denies.
 
 | column | meaning |
 |---|---|
@@ -27,6 +34,17 @@ A Produce request that has a transactional id also needs WRITE on that id.
 A Kafka API that does the work of a native method also needs that method's permissions, even if its own row is empty.
 For example, Kafka's CreateTopics needs the permissions of CreateTopic.
 """
+_MESSAGING = """## Exchanges and their queues
+
+These permissions apply to AMQP clients, and to MessagingService in addition to its own rows. Every change counts toward
+`changes_per_second`, and is written to the audit log.
+
+A queue in a virtual host has the ACLs of the topic `mq.VHOST.QUEUE`, and an exchange is named `VHOST/EXCHANGE`.
+Consuming and purging *take from* a queue. Publishing *sends to* an exchange, except that the default exchange sends to the queue itself.
+A binding, a dead-letter exchange and an alternate exchange each take from their source and send to their destination.
+
+| to do this | a user needs |
+|---|---|"""
 _DELEGATIONS = """## Work on a user's behalf
 
 This work continues after the call that asked for it has ended. The cluster checks the owner's permissions each time it does the work.
@@ -50,7 +68,8 @@ def render() -> str:
             quota = "" if rule.usage is Usage.CALL else f"`{rule.usage.value}`"
             lines.append(f"| {method} | {rule.callers.value} | {needs} | {each} | {quota} |")
         lines.append("")
-    lines.append(_DELEGATIONS)
+    uses = [f"| {use} | {_text(right)} |" for use, right in MESSAGING_RIGHTS.items()]
+    lines += [_MESSAGING, *uses, "", _DELEGATIONS]
     for work, each_one in DELEGATIONS.items():
         lines.append(f"| {work} | {each_one.owner} | {', '.join(map(_text, each_one.needs))} |")
     return "\n".join([*lines, ""])

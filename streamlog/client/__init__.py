@@ -96,6 +96,16 @@ if TYPE_CHECKING:
         HeldRecords,
         MemberPhase,
     )
+    from streamlog.client.operate.messaging_views import (
+        ClusterListing,
+        Exchange,
+        MessagingBinding,
+        MessagingConnection,
+        MessagingConsumer,
+        MessagingQueue,
+        MessagingUsage,
+        VirtualHost,
+    )
     from streamlog.client.operate.metric_history import Series, TopicRates
     from streamlog.client.operate.operations import (
         NodeCondition,
@@ -161,6 +171,7 @@ __all__ = [
     "ClientClosed",
     "ClientError",
     "ClusterDescription",
+    "ClusterListing",
     "CommitRefused",
     "CommittedOffset",
     "ConditionFailed",
@@ -175,6 +186,7 @@ __all__ = [
     "DeadLetterFilter",
     "DeliveryTimedOut",
     "ErasureReport",
+    "Exchange",
     "FinalError",
     "GroupDescription",
     "GroupFinding",
@@ -192,6 +204,11 @@ __all__ = [
     "MembershipRefused",
     "MembershipView",
     "Message",
+    "MessagingBinding",
+    "MessagingConnection",
+    "MessagingConsumer",
+    "MessagingQueue",
+    "MessagingUsage",
     "NewApiKey",
     "NodeCondition",
     "NodeDamage",
@@ -278,6 +295,7 @@ __all__ = [
     "TransactionOutcomeUnknown",
     "User",
     "VersionNotSupported",
+    "VirtualHost",
     "Worker",
     "WrongUse",
 ]
@@ -300,6 +318,7 @@ _LOADED_LATE: Final = (
     ".operate.admin",
     ".operate.erasure_report",
     ".operate.group_views",
+    ".operate.messaging_views",
     ".operate.metric_history",
     ".operate.operations",
     ".operate.schemas",

@@ -26,6 +26,8 @@ class Flow:
     def __init__(self, core: Core, guard: Guard, review_credit: Callable[[], None]) -> None:
         self._core, self._guard, self._review_credit = core, guard, review_credit
         self.unstored_bytes, self._progress_ms = 0, 0.0
+        self.blocked_since_ms: float | None = None
+        """When the publish that is waiting now began to wait, on the monotonic clock."""
         self._is_writable = True
         self._throttled: asyncio.Task[None] | None = None
 
@@ -45,9 +47,13 @@ class Flow:
     async def until_may_publish(self) -> None:
         """Wait, without a time limit, until the messages that have arrived may be published."""
         mirror = self._core.mirror
-        await self._guard.wait(Usage.PRODUCE)
-        await self._core.destinations.changes.until(self._has_room)
-        await mirror.changes.until(lambda: mirror.is_current)
+        self.blocked_since_ms = self._core.clock.monotonic_ms()
+        try:
+            await self._guard.wait(Usage.PRODUCE)
+            await self._core.destinations.changes.until(self._has_room)
+            await mirror.changes.until(lambda: mirror.is_current)
+        finally:
+            self.blocked_since_ms = None
 
     def count_unstored(self, added_bytes: int) -> None:
         """Count messages that were sent to their destinations, or with a minus those that are stored."""

@@ -77,6 +77,7 @@ PUBLIC_SERVICES: Final = (
     "streamlog.v1.ScheduleService",
     "streamlog.v1.SchemaService",
     "streamlog.v1.TransactionAdminService",
+    "streamlog.v1.MessagingService",
 )
 BLANK: Final = 0
 """The cluster id of a data directory that belongs to no cluster yet."""

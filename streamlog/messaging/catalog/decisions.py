@@ -134,7 +134,7 @@ class Draft:
 
     def _check_room(self, entry: Entry) -> None:
         for shares, amount, what in (
-            (self._shares, _weight(entry), "exchanges, queues and bindings"),
+            (self._shares, weight(entry), "exchanges, queues and bindings"),
             (self._stored, _is_stored(entry), "stored queues"),
         ):
             if not (isinstance(entry, Member) or shares.fits(entry.owner, amount)):
@@ -142,7 +142,7 @@ class Draft:
                 raise StreamlogError(Reason.CATALOG_FULL, why + shares.explain(entry.owner))
 
     def _count(self, entry: Entry, sign: int) -> None:
-        self._shares.take(entry.owner, sign * _weight(entry))
+        self._shares.take(entry.owner, sign * weight(entry))
         self._stored.take(entry.owner, sign * _is_stored(entry))
 
     def _add(self, entry: Entry) -> None:
@@ -182,7 +182,8 @@ def _is_stored(entry: Entry) -> bool:
     return isinstance(entry, Queue) and not entry.node
 
 
-def _weight(entry: Entry) -> int:
+def weight(entry: Entry) -> int:
+    """Return how much an entry counts against ENTRIES_MAX."""
     words = entry.key.count(".") if isinstance(entry, Binding) else 0
     return 1 + len(encode_entry(entry)) // ENTRY_BYTES + words // ENTRY_WORDS
 

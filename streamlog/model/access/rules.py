@@ -185,6 +185,26 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         # Whoever may write with an id can abort its transaction anyway, by taking the id over.
         "AbortTransaction": _change(_transactions(Operation.WRITE, "transactional_id")),
     },
+    # The core applies MESSAGING_RIGHTS to the changes of its catalog, and counts and audits them.
+    "streamlog.v1.MessagingService": {
+        "DescribeMessaging": _DESCRIBE_CLUSTER,
+        "ListVirtualHosts": _DESCRIBE_CLUSTER,
+        "CreateVirtualHost": Rule(_ALTER_CLUSTER.needs),
+        "DeleteVirtualHost": Rule(_ALTER_CLUSTER.needs),
+        "ListExchanges": Rule(each=_exchange(_DESCRIBE)),
+        "DeclareExchange": Rule(each=_exchange(Operation.CREATE)),
+        "DeleteExchange": Rule(each=_exchange(_DELETE)),
+        "ListMessagingQueues": Rule(each=_topic(_DESCRIBE)),
+        "DeclareMessagingQueue": Rule(each=_topic(Operation.CREATE)),
+        "PurgeMessagingQueue": Rule(each=_topic(_READ)),
+        "DeleteMessagingQueue": Rule(each=_topic(_DELETE)),
+        "ListBindings": Rule(each=_exchange(_DESCRIBE)),
+        "DeclareBinding": Rule(each=_exchange(_READ)),
+        "DeleteBinding": Rule(each=_exchange(_READ)),
+        "ListConnections": _DESCRIBE_CLUSTER,
+        "CloseConnection": _ALTER_CLUSTER,
+        "ListConsumers": Rule(each=_topic(_DESCRIBE)),
+    },
     "streamlog.v1.AdminService": {
         "CreateTopic": _change(_topic(Operation.CREATE, "name")),
         "AlterTopic": _change(_topic(Operation.ALTER_CONFIGS, "name")),
@@ -233,6 +253,7 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
     "streamlog.queues.v1.LeaderService": {"Call": _NODES},
     "streamlog.messaging.v1.LinkService": {"Carry": _NODES},
+    "streamlog.messaging.v1.InspectionService": {"Inspect": _NODES},
     "streamlog.cluster.v1.ClusterService": {
         "DescribeNode": _NODES,
         "Execute": _NODES,

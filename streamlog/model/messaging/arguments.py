@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.names import check_name
-from streamlog.model.messaging.values import Table, plain
+from streamlog.model.messaging.values import DEPTH_MAX, Table, plain
 
 ARGUMENTS_BYTES_MAX: Final = 16 << 10
 TTL_MS_MAX: Final = 315_360_000_000
@@ -70,6 +71,25 @@ def arguments_text(arguments: Table | None) -> str:
         why = f"the arguments have {len(text):,} bytes, and the limit is {ARGUMENTS_BYTES_MAX:,}"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
     return text
+
+
+def parse_arguments(text: str) -> Table:
+    """Return the arguments that an operator has given as a JSON object, or as empty text."""
+    with suppress(ValueError, RecursionError):
+        given = json.loads(text or "{}") if len(text) <= 2 * ARGUMENTS_BYTES_MAX else None
+        if isinstance(given, dict) and _depth(given) <= DEPTH_MAX:
+            return given
+    raise StreamlogError(
+        Reason.INVALID_REQUEST,
+        f"the arguments {text[:60]!r} must be a JSON object of at most {ARGUMENTS_BYTES_MAX:,} bytes"
+        f" and {DEPTH_MAX} levels",
+    )
+
+
+def _depth(value: object) -> int:
+    if not isinstance(value, dict | list):
+        return 0
+    return 1 + max(map(_depth, value.values() if isinstance(value, dict) else value), default=0)
 
 
 @lru_cache(maxsize=256)

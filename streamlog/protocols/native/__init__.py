@@ -4,6 +4,7 @@
 - `records` publishes and subscribes to single records (RecordService).
 - `admin` administers topics and nodes (AdminService).
 - `access` administers users and permissions (AccessService).
+- `messaging` administers exchanges, their queues and connections (MessagingService).
 - `metadata` describes the cluster for LogService and AdminService.
 - `api` composes all services, including those that `groups` and `queues` define.
 """

@@ -33,6 +33,7 @@ from streamlog.protocols.native.log.erasure import ErasureService
 from streamlog.protocols.native.log.fetch import FetchService
 from streamlog.protocols.native.log.produce import ProduceService
 from streamlog.protocols.native.log.service import log_service
+from streamlog.protocols.native.messaging.service import MessagingService
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.protocols.native.records.service import RecordService
 from streamlog.protocols.native.transactions import TransactionService
@@ -134,6 +135,7 @@ class NativeApi:
         restorer = StateRestorer(
             cluster, data.leader_calls, consumer_groups, queues, registry, erasures, messaging.core
         )
+        self._messaging = MessagingService(messaging, raft, data.leader_calls, ports.network)
         self.services = [
             log,
             admin,
@@ -149,6 +151,7 @@ class NativeApi:
                 handlers
             ),
             BackupService(view, data.partitions, ports.worker, cuts, restorer).service(handlers),
+            *self._messaging.services(handlers),
             *data.services(handlers),
         ]
 
@@ -163,6 +166,7 @@ class NativeApi:
         """Refuse new calls. Streams that are open end with the listener."""
         self._handlers.close()
         await self.records.stop()
+        await self._messaging.stop()
         await self._tasks.stop()
 
     async def _survey(self) -> None:

@@ -1,0 +1,8 @@
+"""Serves MessagingService, with which operators manage the messaging core.
+
+- `service` composes the methods.
+- `changes` declares and deletes things, in the same way as a client's session does.
+- `listings` reads the catalog, and `problems` finds the definitions that cannot work.
+- `local` reports the connections and the queues of this node, and `nodes` asks any node for those.
+- `pages` cuts lists into pages.
+"""

@@ -1,0 +1,124 @@
+"""Declares and deletes things for MessagingService.
+
+`Definitions` checks the permissions, counts the quotas and writes the audit log, as it does for the
+clients of any protocol. This module only translates the requests.
+"""
+
+from __future__ import annotations
+
+from replication.ports import Call
+from streamlog.messaging.core import Core
+from streamlog.messaging.definitions import Definitions
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging import names
+from streamlog.model.messaging.arguments import parse_arguments
+from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC
+from streamlog.model.messaging.values import Table
+from streamlog.v1 import messaging_service_pb2 as pb
+
+
+def check_kind(field: str, kind: str, *allowed: str) -> None:
+    """Raise INVALID_REQUEST unless a binding's end is of one of these kinds."""
+    if kind not in allowed:
+        why = f"{field} is {kind[:100]!r}, but must be one of {', '.join(allowed)}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+
+class Changes:
+    """The methods of MessagingService that change the catalog or a queue."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+
+    async def create_vhost(
+        self, call: Call, request: pb.CreateVirtualHostRequest
+    ) -> pb.CreateVirtualHostResponse:
+        """Implement CreateVirtualHost."""
+        created = await Definitions(self._core, call, request.vhost).create_vhost()
+        return pb.CreateVirtualHostResponse(created=created)
+
+    async def delete_vhost(
+        self, call: Call, request: pb.DeleteVirtualHostRequest
+    ) -> pb.DeleteVirtualHostResponse:
+        """Implement DeleteVirtualHost."""
+        deleted = await Definitions(self._core, call, request.vhost).delete_vhost()
+        return pb.DeleteVirtualHostResponse(deleted=deleted)
+
+    async def declare_exchange(
+        self, call: Call, request: pb.DeclareExchangeRequest
+    ) -> pb.DeclareExchangeResponse:
+        """Implement DeclareExchange."""
+        created = await Definitions(self._core, call, request.vhost).declare_exchange(
+            request.name,
+            request.type,
+            durable=request.durable,
+            auto_delete=request.auto_delete,
+            internal=request.internal,
+            arguments=parse_arguments(request.arguments_json),
+        )
+        return pb.DeclareExchangeResponse(created=created)
+
+    async def delete_exchange(
+        self, call: Call, request: pb.DeleteExchangeRequest
+    ) -> pb.DeleteExchangeResponse:
+        """Implement DeleteExchange."""
+        definitions = Definitions(self._core, call, request.vhost)
+        deleted = await definitions.delete_exchange(request.name, if_unused=request.if_unused)
+        return pb.DeleteExchangeResponse(deleted=deleted)
+
+    async def declare_queue(
+        self, call: Call, request: pb.DeclareMessagingQueueRequest
+    ) -> pb.DeclareMessagingQueueResponse:
+        """Implement DeclareMessagingQueue."""
+        name, definitions = request.name, Definitions(self._core, call, request.vhost)
+        if not name or name.startswith(names.RESERVED_PREFIXES):
+            raise StreamlogError(
+                Reason.RESOURCE_RESERVED,
+                f"the queue's name is {name[:300]!r}, but it cannot be empty or begin with"
+                f" {', '.join(map(repr, names.RESERVED_PREFIXES))}",
+            )
+        arguments = parse_arguments(request.arguments_json)
+        definitions.guard.check("declare", QUEUE, name)  # The next line may create the catalog.
+        existed = (request.vhost, name) in (await self._core.current()).queues
+        await definitions.declare_queue(
+            name, durable=request.durable, auto_delete=request.auto_delete, arguments=arguments
+        )
+        return pb.DeclareMessagingQueueResponse(created=not existed)
+
+    async def purge_queue(
+        self, call: Call, request: pb.PurgeMessagingQueueRequest
+    ) -> pb.PurgeMessagingQueueResponse:
+        """Implement PurgeMessagingQueue."""
+        messages = await Definitions(self._core, call, request.vhost).purge(request.name)
+        return pb.PurgeMessagingQueueResponse(messages=messages)
+
+    async def delete_queue(
+        self, call: Call, request: pb.DeleteMessagingQueueRequest
+    ) -> pb.DeleteMessagingQueueResponse:
+        """Implement DeleteMessagingQueue."""
+        messages = await Definitions(self._core, call, request.vhost).delete_queue(
+            request.name, if_unused=request.if_unused, if_empty=request.if_empty
+        )
+        return pb.DeleteMessagingQueueResponse(messages=messages)
+
+    async def bind(
+        self, call: Call, request: pb.DeclareBindingRequest
+    ) -> pb.DeclareBindingResponse:
+        """Implement DeclareBinding."""
+        definitions = Definitions(self._core, call, request.binding.vhost)
+        return pb.DeclareBindingResponse(created=await definitions.bind(*_parts(request.binding)))
+
+    async def unbind(
+        self, call: Call, request: pb.DeleteBindingRequest
+    ) -> pb.DeleteBindingResponse:
+        """Implement DeleteBinding."""
+        definitions = Definitions(self._core, call, request.binding.vhost)
+        return pb.DeleteBindingResponse(deleted=await definitions.unbind(*_parts(request.binding)))
+
+
+def _parts(binding: pb.BindingDefinition) -> tuple[str, str, str, str, Table]:
+    check_kind("source_kind", binding.source_kind, EXCHANGE, TOPIC)
+    check_kind("destination_kind", kind := binding.destination_kind, QUEUE, EXCHANGE, TOPIC)
+    source = names.TOPIC_PREFIX * (binding.source_kind == TOPIC) + binding.source
+    destination = names.TOPIC_PREFIX * (kind == TOPIC) + binding.destination
+    return source, kind, destination, binding.key, parse_arguments(binding.arguments_json)

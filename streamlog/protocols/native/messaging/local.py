@@ -1,0 +1,174 @@
+"""Reports the connections, the consumers and the hosted queues of one node, from its memory.
+
+Nothing here goes through a queue's host, so looking at a queue does not count as using it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import cache
+from typing import Final
+
+from streamlog.access.owners import lacking
+from streamlog.cluster.view import ClusterView
+from streamlog.messaging.guard import NATIVE_QUEUE, needed
+from streamlog.messaging.messaging import Messaging
+from streamlog.messaging.session import Session, Subscription
+from streamlog.messaging.v1.inspection_pb2 import InspectRequest, InspectResponse
+from streamlog.model.access.entries import Operation
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging import names
+from streamlog.model.messaging.entries import QUEUE
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.protocols.native.messaging.pages import Key, paced, page_of
+from streamlog.queues.v1.owner_pb2 import Owner
+from streamlog.v1 import messaging_service_pb2 as pb
+
+TEXT_CHARACTERS_MAX: Final = 500
+
+
+def connection_id(node_id: int, session_id: int) -> str:
+    """Return the id by which operators know a connection."""
+    return f"{node_id}-{session_id:016x}"
+
+
+def parse_connection_id(text: str) -> tuple[int, int]:
+    """Undo `connection_id`. Raises INVALID_REQUEST."""
+    if found := re.fullmatch("([0-9]{1,10})-([0-9a-f]{16})", text):
+        return int(found[1]), int(found[2], 16)
+    why = f"{text[:100]!r} is not the id of a connection, which looks like 2-5f0c19a7d3e8b641"
+    raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+
+def node_key(node_id: int) -> str:
+    """Return the first part of the sort keys of a node's connections and consumers."""
+    return f"{node_id:010}"
+
+
+def sight_of(view: ClusterView, caller: Owner | None) -> Callable[[str, str, str], bool]:
+    """Return a function that says whether the caller may describe a thing. Use it for one call."""
+
+    @cache
+    def sees(vhost: str, kind: str, name: str) -> bool:
+        right, resource = needed(vhost, "take from", kind, name)
+        return not lacking(view, caller, Operation.DESCRIBE, right.resource_type, resource)
+
+    return sees
+
+
+class LocalInspector:
+    """Answers InspectionService for this node."""
+
+    def __init__(self, messaging: Messaging) -> None:
+        self._core, self._sessions = messaging.core, messaging.sessions
+        self.node_id = messaging.core.mirror.caller.node
+
+    async def inspect(self, request: InspectRequest) -> InspectResponse:
+        """Answer the one question of a request."""
+        if request.HasField("connections"):
+            return InspectResponse(connections=await self._connections(request.connections))
+        if request.HasField("consumers"):
+            consumers = await self._consumers(request.consumers, request.caller)
+            return InspectResponse(consumers=consumers)
+        if request.HasField("close"):
+            return InspectResponse(close=self._close(request.close))
+        return InspectResponse(queues=[self._queue(each) async for each in paced(request.queues)])
+
+    def _queue(self, stored_name: str) -> pb.MessagingQueueSummary:
+        hosts = self._core.hosts
+        host = hosts.running.get(stored_name)
+        if host is None or host.has_ended or (backlog := host.backlog) is None:
+            why = hosts.failures.get(stored_name, "it has not started yet")
+            problem = _text(f"node {self.node_id} does not run the queue: {why}")
+            return pb.MessagingQueueSummary(problems={"no_host": problem})
+        return pb.MessagingQueueSummary(
+            ready=backlog.store.ready,
+            unacknowledged=sum(len(each.held) for each in host.attachments),
+            consumers=len(host.consumers.all),
+            problems={"not_forwarded": _text(backlog.problem)} if backlog.problem else None,
+        )
+
+    def _sessions_in(self, vhost: str) -> list[Session]:
+        return [each for each in self._sessions.values() if vhost in ("", each.vhost)]
+
+    def _key(self, number: int) -> Key:
+        return node_key(self.node_id), f"{number:016x}"
+
+    async def _connections(self, request: pb.ListConnectionsRequest) -> pb.ListConnectionsResponse:
+        rows = [(self._key(e.id), e) async for e in paced(self._sessions_in(request.vhost))]
+        page, token = await page_of(request, rows, self._connection)
+        return pb.ListConnectionsResponse(connections=page, next_page_token=token)
+
+    def _connection(self, session: Session) -> pb.ConnectionSummary:
+        summary = pb.ConnectionSummary(
+            connection_id=connection_id(self.node_id, session.id),
+            node_id=self.node_id,
+            vhost=session.vhost,
+            user=session.guard.user,
+            address=re.sub("^ipv[46]:", "", session.guard.call.peer),
+            protocol=session.details.get("protocol"),
+            name=_text(session.details.get("name", "")),
+            client=_text(session.details.get("client", "")),
+            opened_at_ms=session.opened_at_ms,
+            channels=len(session.channels),
+            consumers=sum(len(each.consumers) for each in session.channels),
+            unacknowledged=sum(len(each.unsettled) for each in session.channels),
+        )
+        if (since_ms := session.flow.blocked_since_ms) is not None:
+            summary.blocked_ms = int(self._core.clock.monotonic_ms() - since_ms)
+            summary.blocked_reason = session.flow.why_blocked()
+        return summary
+
+    async def _consumers(
+        self, request: pb.ListConsumersRequest, caller: Owner
+    ) -> pb.ListConsumersResponse:
+        sees = sight_of(self._core.view, caller)
+
+        def describe(row: tuple[Session, Subscription]) -> pb.ConsumerSummary | None:
+            session, consumer = row
+            queue = _queue_name(consumer)
+            kind = NATIVE_QUEUE if queue.startswith(names.NATIVE_PREFIX) else QUEUE
+            if not sees(session.vhost, kind, queue.removeprefix(names.NATIVE_PREFIX)):
+                return None
+            return pb.ConsumerSummary(
+                vhost=session.vhost,
+                queue=queue,
+                tag=_text(consumer.tag),
+                connection_id=connection_id(self.node_id, session.id),
+                user=session.guard.user,
+                prefetch=consumer.prefetch,
+                unacknowledged=consumer.unsettled,
+                auto_ack=consumer.auto_ack,
+                exclusive=consumer.told.exclusive,
+                priority=consumer.told.priority,
+            )
+
+        sessions = self._sessions_in(request.vhost)
+        found = (
+            (s, each) for s in sessions for channel in s.channels for each in channel.consumers
+        )
+        rows = [
+            (self._key(consumer.told.id), (session, consumer))
+            async for session, consumer in paced(found)
+            if request.queue in ("", _queue_name(consumer))
+        ]
+        page, token = await page_of(request, rows, describe)
+        return pb.ListConsumersResponse(consumers=page, next_page_token=token)
+
+    def _close(self, request: pb.CloseConnectionRequest) -> pb.CloseConnectionResponse:
+        if session := self._sessions.get(parse_connection_id(request.connection_id)[1]):
+            reason = f": {request.reason}" if request.reason else ""
+            session.end(unavailable(f"closed by an operator{reason}"))
+        return pb.CloseConnectionResponse(closed=session is not None)
+
+
+def _queue_name(consumer: Subscription) -> str:
+    """Hide the address for direct replies, because whoever knows it can send replies."""
+    name = consumer.link.queue.name
+    return names.REPLY_TO if name.startswith(names.REPLY_TO) else name
+
+
+def _text(text: str) -> str:
+    """Make a client's text fit a Protobuf string, which must be valid UTF-8."""
+    return text[:TEXT_CHARACTERS_MAX].encode(errors="replace").decode()

@@ -1,0 +1,78 @@
+"""Cuts long lists into pages, and lets the event loop run meanwhile.
+
+A row is a tuple whose first element is its unique sort key. A page token holds the key of the last
+row that the caller has seen, so it reveals no hidden name, and survives changes of the list.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import json
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import suppress
+from typing import Final, Protocol, TypeVar
+
+from google.protobuf.message import Message
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.serving.page_tokens import decode_token, encode_token, page_size
+
+PAGE_SIZE_MAX: Final = 1_000
+PAGE_BYTES: Final = 1 << 20
+STEP: Final = 200
+"""The event loop gets a turn after this many rows."""
+
+Key = tuple[str, ...]
+T = TypeVar("T")
+MessageT = TypeVar("MessageT", bound=Message)
+
+
+class Paged(Protocol):
+    """A request for one page."""
+
+    page_size: int
+    page_token: str
+
+
+async def paced(items: Iterable[T]) -> AsyncIterator[T]:
+    """Iterate over a copy of the items, because they may change during a pause."""
+    for number, each in enumerate(list(items), 1):
+        if not number % STEP:
+            await asyncio.sleep(0)
+        yield each
+
+
+def token_of(key: Key) -> str:
+    """Return the token of the page that begins after this key."""
+    return encode_token(json.dumps(key))
+
+
+def key_in(token: str) -> Key:
+    """Undo `token_of`. The first page has the empty key. Raises INVALID_REQUEST."""
+    with suppress(ValueError, RecursionError):
+        key = json.loads(decode_token(token, "this method") or "[]")
+        if isinstance(key, list) and all(isinstance(each, str) for each in key):
+            return tuple(key)
+    why = f"page_token {token[:100]!r} was not returned by this method"
+    raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+
+async def page_of(
+    request: Paged, rows: list[tuple[Key, T]], describe: Callable[[T], MessageT | None]
+) -> tuple[list[MessageT], str]:
+    """Return a page and the next token. `describe` returns None for a row that must stay hidden."""
+    size, after = page_size(request.page_size, PAGE_SIZE_MAX), key_in(request.page_token)
+    rest: list[tuple[Key, T]] = []
+    async for row in paced(rows):
+        if row[0] > after:
+            heapq.heappush(rest, row)
+    page, room = list[MessageT](), PAGE_BYTES
+    while rest and len(page) < size and room > 0:
+        after, item = heapq.heappop(rest)
+        if (described := describe(item)) is not None:
+            page.append(described)
+            room -= described.ByteSize()
+        if not len(rest) % STEP:
+            await asyncio.sleep(0)
+    return page, token_of(after) if rest else ""

@@ -43,6 +43,7 @@ COMMANDS: Final = {
     "query": "analytics.commands:QUERY",
     "group": "groups.commands:GROUP",
     "queue": "queues.commands:QUEUE",
+    "messaging": "messaging.commands:MESSAGING",
     "schedule": "queues.schedule:SCHEDULE",
     "transaction": "transactions.commands:TRANSACTION",
     "schema": "schemas.commands:SCHEMA",

@@ -59,6 +59,14 @@ TransactionalIds = Annotated[
         help="The transactional id of a producer, or '*'; may be repeated.",
     ),
 ]
+Exchanges = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--exchange",
+        metavar="VHOST/NAME",
+        help="An exchange, or '*'; may be repeated. Write the virtual host '/' as 'default'.",
+    ),
+]
 Cluster = Annotated[
     bool, typer.Option("--cluster", help="The cluster itself: its nodes, users and ACLs.")
 ]
@@ -82,6 +90,7 @@ def resources_of(
     groups: list[str] | None,
     subjects: list[str] | None,
     transactional_ids: list[str] | None,
+    exchanges: list[str] | None,
     cluster: bool,
     *,
     needed: bool = True,
@@ -92,11 +101,13 @@ def resources_of(
         *((ResourceType.GROUP, name) for name in groups or ()),
         *((ResourceType.SUBJECT, name) for name in subjects or ()),
         *((ResourceType.TRANSACTIONAL_ID, name) for name in transactional_ids or ()),
+        *((ResourceType.EXCHANGE, name) for name in exchanges or ()),
         *[(ResourceType.CLUSTER, ANY)] * cluster,
     ]
     if needed and not resources:
         raise CommandFailed(
-            "name a resource: --topic, --group, --subject, --transactional-id or --cluster",
+            "name a resource: --topic, --group, --subject, --transactional-id, --exchange or"
+            " --cluster",
             EXIT_USAGE,
         )
     for _, name in resources:
@@ -139,7 +150,7 @@ def acls_of(
             if kind not in kinds or operation not in used:
                 allowed = ", ".join(word for word in _BY_WORD if _BY_WORD[word] in OPERATIONS[kind])
                 raise CommandFailed(
-                    f"a {kind.noun} has no operation {operation.name.lower()}; "
+                    f"{kind.with_article} has no operation {operation.name.lower()}; "
                     f"its operations are {allowed}",
                     EXIT_USAGE,
                 )

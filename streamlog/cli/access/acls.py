@@ -11,6 +11,7 @@ from streamlog.cli.access.acl_options import (
     AsConsumer,
     AsProducer,
     Cluster,
+    Exchanges,
     Groups,
     Operations,
     Prefix,
@@ -44,6 +45,7 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         groups: Groups = None,
         subjects: Subjects = None,
         transactional_ids: TransactionalIds = None,
+        exchanges: Exchanges = None,
         cluster: Cluster = False,
         prefix: Prefix = False,
         words: Operations = None,
@@ -53,7 +55,7 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         dry_run: DryRun = False,
         output: OutputOption = Output.TABLE,
     ) -> None:
-        on = resources_of(topics, groups, subjects, transactional_ids, cluster)
+        on = resources_of(topics, groups, subjects, transactional_ids, exchanges, cluster)
         acls = acls_of(
             principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
         )
@@ -91,6 +93,7 @@ def delete(
     groups: Groups = None,
     subjects: Subjects = None,
     transactional_ids: TransactionalIds = None,
+    exchanges: Exchanges = None,
     cluster: Cluster = False,
     prefix: Prefix = False,
     words: Operations = None,
@@ -108,7 +111,7 @@ def delete(
     Give the same options that added them. If one of them does not exist, none is deleted. Another
     ACL may still allow the same operation, which 'streamlog access check' shows.
     """
-    on = resources_of(topics, groups, subjects, transactional_ids, cluster)
+    on = resources_of(topics, groups, subjects, transactional_ids, exchanges, cluster)
     acls = acls_of(
         principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
     )
@@ -125,11 +128,14 @@ async def list_acls(
     groups: Groups = None,
     subjects: Subjects = None,
     transactional_ids: TransactionalIds = None,
+    exchanges: Exchanges = None,
     cluster: Cluster = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """List all ACLs, or those that apply to given resources."""
-    resources = resources_of(topics, groups, subjects, transactional_ids, cluster, needed=False)
+    resources = resources_of(
+        topics, groups, subjects, transactional_ids, exchanges, cluster, needed=False
+    )
     rows = [
         row_of(acl)
         for acl in only(Acl, await admin.describe_access())

@@ -9,6 +9,7 @@ import typer
 
 from streamlog.cli.access.acl_options import (
     Cluster,
+    Exchanges,
     Groups,
     Subjects,
     Topics,
@@ -45,6 +46,7 @@ async def check(
     groups: Groups = None,
     subjects: Subjects = None,
     transactional_ids: TransactionalIds = None,
+    exchanges: Exchanges = None,
     cluster: Cluster = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -54,7 +56,7 @@ async def check(
     """
     from streamlog.client import ClientError
 
-    resources = resources_of(topics, groups, subjects, transactional_ids, cluster)
+    resources = resources_of(topics, groups, subjects, transactional_ids, exchanges, cluster)
     try:
         decisions = [
             (kind, name, each)

@@ -34,6 +34,11 @@ _NAME = r"[a-zA-Z0-9._@-]{1,128}"
 _NAME_FORM = "1 to 128 characters of [a-zA-Z0-9._@-]"
 _USER = rf"{_NAME}|{OIDC}\S{{1,250}}"
 _USER_FORM = f"{_NAME_FORM}, or {OIDC}NAME"
+_VHOST = "[a-zA-Z0-9_-]{1,62}"
+_EXCHANGE_FORM = (
+    f"VHOST/EXCHANGE, such as default/events in the virtual host '/', or {ANY} alone; 'streamlog"
+    " messaging vhost list' shows how ACLs name each virtual host"
+)
 ROLE_CHARACTERS_MAX: Final = 512
 _ROLE_FORM = (
     f"1 to {ROLE_CHARACTERS_MAX} characters, without control characters and without a space at"
@@ -100,12 +105,16 @@ def _check_acl(acl: Acl) -> None:
         _match("principal", acl.principal, form, f"{USER}NAME, {ROLE}NAME or {USER}{ANY}")
     operations = (*OPERATIONS[acl.resource_type], Operation.ALL)
     names = ", ".join(each.name for each in operations)
-    allowed = f"one that a {acl.resource_type.name.lower()} has: {names}"
+    allowed = f"one that {acl.resource_type.with_article} has: {names}"
     _require(acl.operation in operations, "operation", acl.operation.name, allowed)
     if acl.name == ANY and not acl.prefixed:
         return
     named = acl.resource_type is not ResourceType.CLUSTER
     _require(named, "name", acl.name, f"{ANY} for the cluster, and no prefix")
+    if acl.resource_type is ResourceType.EXCHANGE:
+        form = _VHOST + ("(/[^*]{0,255})?" if acl.prefixed else "/[^*]{1,255}")
+        _match("name", acl.name, form, _EXCHANGE_FORM)
+        return
     characters = "[a-zA-Z0-9._-]" if acl.resource_type is ResourceType.TOPIC else "[^*]"
     most = SUBJECT_CHARACTERS_MAX if acl.resource_type is ResourceType.SUBJECT else 249
     allowed = f"1 to {most} characters of {characters}, or {ANY} alone; a prefix has no {ANY}"

@@ -41,6 +41,11 @@ class ResourceType(IntEnum):
         """The type's name in a sentence."""
         return self.name.lower().replace("_", " ")
 
+    @property
+    def with_article(self) -> str:
+        """The type's name after "a" or "an"."""
+        return f"{'an' if self is ResourceType.EXCHANGE else 'a'} {self.noun}"
+
 
 class Operation(IntEnum):
     """An operation that an ACL allows or denies."""

@@ -1,0 +1,1 @@
+"""The `streamlog messaging` commands, which manage what AMQP clients use."""

@@ -1,0 +1,17 @@
+"""The table of the `streamlog messaging` commands."""
+
+from __future__ import annotations
+
+from streamlog.cli.command import Group
+from streamlog.cli.messaging import bindings, connections, exchanges, queues, vhosts
+
+MESSAGING = Group(
+    "messaging",
+    "Manage AMQP exchanges, queues and connections.",
+    vhosts.COMMANDS,
+    exchanges.COMMANDS,
+    queues.COMMANDS,
+    bindings.COMMANDS,
+    connections.CONNECTION,
+    connections.CONSUMER,
+)

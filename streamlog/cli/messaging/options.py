@@ -1,0 +1,107 @@
+"""The options, lookups and table rows that the messaging commands share."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
+
+import typer
+
+from streamlog.cli.names import hint
+from streamlog.cli.output import Cell, Output, note, say, show
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.text import first_of
+
+if TYPE_CHECKING:
+    from streamlog.client import ClusterListing, Exchange, MessagingQueue
+
+NamedT = TypeVar("NamedT", "Exchange", "MessagingQueue")
+
+Vhost = Annotated[str, typer.Option("--vhost", metavar="NAME", help="The virtual host.")]
+AnyVhost = Annotated[
+    str | None,
+    typer.Option("--vhost", metavar="NAME", help="Only this virtual host. Default: all of them."),
+]
+Durable = Annotated[
+    bool,
+    typer.Option(
+        "--durable/--no-durable", help="Use the value with which your applications declare it."
+    ),
+]
+Arguments = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--argument",
+        "-a",
+        metavar="NAME=VALUE",
+        help="An AMQP argument; may be repeated. A value is read as JSON if it is valid JSON, such as"
+        " 5000 or true, and otherwise as text.",
+    ),
+]
+_FLAGS: Final = ("durable", "auto_delete", "internal", "exclusive", "exclusive_to", "auto_ack")
+
+
+def arguments_of(pairs: list[str] | None, known: Sequence[str] = ()) -> dict[str, Any]:
+    """Parse the values of `--argument`. If any names are `known`, refuse all others."""
+    arguments: dict[str, Any] = {}
+    for pair in pairs or ():
+        name, equals, text = pair.partition("=")
+        if not (name and equals) or name in arguments:
+            why = f"--argument is {pair!r}; give NAME=VALUE, and each name only once"
+            raise CommandFailed(why, EXIT_USAGE)
+        if known and name not in known:
+            why = f"the argument {name!r} would have no effect; use {', '.join(known)}"
+            raise CommandFailed(why, EXIT_USAGE)
+        try:
+            arguments[name] = json.loads(text, parse_constant=str)
+        except (ValueError, RecursionError):
+            arguments[name] = text
+    return arguments
+
+
+async def find(
+    kind: str, listing: Callable[..., Awaitable[list[NamedT]]], vhost: str, name: str
+) -> NamedT:
+    """Return an exchange or a queue. Raises CommandFailed with a suggestion."""
+    for each in await listing(vhost=vhost, name=name):
+        return each
+    others = await listing()
+    advice = hint(f"messaging {kind}", name, [each.name for each in others if each.vhost == vhost])
+    if elsewhere := [repr(each.vhost) for each in others if each.name == name]:
+        advice = f"it exists in {first_of(elsewhere)}, so give --vhost"
+    raise CommandFailed(
+        f"the virtual host {vhost!r} has no {kind} {name!r} that you may see; {advice}"
+    )
+
+
+def row_of(described: Any) -> dict[str, Any]:
+    """Return the fields of a dataclass, with the column `flags` and short texts for tables."""
+    row = asdict(described)
+    if row.keys() & _FLAGS:
+        flags = [name.removesuffix("_to").replace("_", "-") for name in _FLAGS if row.get(name)]
+        row["flags"] = Cell(flags, flags or None)
+    if "arguments" in row:
+        pairs = [f"{n}={json.dumps(v, ensure_ascii=False)}" for n, v in row["arguments"].items()]
+        row["arguments"] = Cell(row["arguments"], " ".join(pairs) or None)
+        row["problems"] = Cell(row["problems"], "; ".join(row["problems"].values()) or None)
+    return {name: Cell("", None) if value == "" else value for name, value in row.items()}
+
+
+def show_all(found: Sequence[Any], output: Output, noun: str, columns: Sequence[str]) -> None:
+    """Print a list. The table has a column of problems only if there are any."""
+    problems = ["problems"] * any(getattr(each, "problems", None) for each in found)
+    rows = list(map(row_of, found))
+    show(rows, output, none=f"there are no {noun}", columns=[*columns, *problems])
+
+
+def say_created(what: str, output: Output, *, created: bool) -> None:
+    """Report the result of a declaration."""
+    say(f"created {what}" if created else f"{what} already exists", {"created": created}, output)
+
+
+def note_unreachable(listing: ClusterListing[Any], noun: str) -> None:
+    """Say which nodes are missing from a list."""
+    for node_id in listing.unreachable_node_ids:
+        note(f"node {node_id} does not answer, so its {noun} are not listed")

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from replication.ports import Call
 from streamlog.messaging.catalog.decisions import locked
-from streamlog.messaging.catalog.topology import BUILT_IN, Topology, unknown_queue
+from streamlog.messaging.catalog.topology import Topology, unknown_queue
 from streamlog.messaging.core import Core
 from streamlog.messaging.guard import NATIVE_QUEUE, Guard, check_owner, check_topic
 from streamlog.messaging.v1 import catalog_pb2 as catalog
@@ -93,7 +93,7 @@ class Definitions:
         if (alternate := exchange_options(type_, text)[1]) is not None:
             uses += [("take from", EXCHANGE, name), ("send to", EXCHANGE, alternate)]
         await self._begin(*uses)
-        if not name or name not in BUILT_IN:
+        if not name or name not in names.BUILT_IN:
             _check_not_reserved(EXCHANGE, name)
         flags = durable, auto_delete, internal
         exchange = Exchange(self.vhost, name, type_, *flags, text, self.guard.user)

@@ -12,6 +12,7 @@ import typer
 from streamlog.cli.command import Command, Group
 from streamlog.cli.completion import complete_settings
 from streamlog.cli.escaping import printable_lines
+from streamlog.cli.imports.rabbitmq import RABBITMQ
 from streamlog.cli.options import DryRun, replicas_option
 from streamlog.cli.output import Output, OutputOption
 from streamlog.cli.remote import run
@@ -152,7 +153,7 @@ def kafka(
 
 IMPORT = Group(
     "import",
-    "Copy topics from another system.",
+    "Copy Kafka's topics or RabbitMQ's definitions.",
     Command(
         "kafka",
         kafka,
@@ -160,4 +161,5 @@ IMPORT = Group(
         "streamlog import kafka --from kafka1:9093 --from-config client.properties orders",
         "streamlog import kafka --from kafka1:9092 orders payments --finish",
     ),
+    RABBITMQ,
 )

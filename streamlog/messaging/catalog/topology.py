@@ -18,17 +18,8 @@ from streamlog.model.messaging.entries import (
     VirtualHost,
     key_of,
 )
-from streamlog.model.messaging.names import DEFAULT_VHOST
+from streamlog.model.messaging.names import BUILT_IN, DEFAULT_VHOST
 
-BUILT_IN: Final = {
-    "": "direct",
-    "amq.direct": "direct",
-    "amq.fanout": "fanout",
-    "amq.headers": "headers",
-    "amq.match": "headers",
-    "amq.topic": "topic",
-}
-"""The types of the exchanges that every virtual host has. They have no entries."""
 _ORDER: Final = list(KINDS)
 _Parent = tuple[str | int, ...]
 

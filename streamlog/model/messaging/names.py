@@ -24,6 +24,15 @@ FORWARDER_PREFIX: Final = "streamlog.forward."
 GENERATED_PREFIX: Final = "amq.gen-"
 REPLY_TO: Final = "amq.rabbitmq.reply-to"
 RESERVED_PREFIXES: Final = ("amq.", TOPIC_PREFIX, NATIVE_PREFIX, FORWARDER_PREFIX)
+BUILT_IN: Final = {
+    "": "direct",
+    "amq.direct": "direct",
+    "amq.fanout": "fanout",
+    "amq.headers": "headers",
+    "amq.match": "headers",
+    "amq.topic": "topic",
+}
+"""The types of the exchanges that every virtual host has. They have no entries."""
 
 _REPLY_QUEUE: Final = re.compile(re.escape(REPLY_TO) + r"\.([0-9]{1,9})\.[0-9a-f]{32}")
 _HASHED: Final = re.compile(r"--[0-9a-f]{20}\Z")

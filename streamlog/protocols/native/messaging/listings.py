@@ -13,7 +13,7 @@ from typing import Final
 from replication.ports import Call
 from streamlog.access.owners import owner_of
 from streamlog.messaging.catalog.decisions import ENTRIES_MAX, STORED_QUEUES_MAX, weight
-from streamlog.messaging.catalog.topology import BUILT_IN, Topology
+from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.core import Core
 from streamlog.model.messaging import names
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Exchange, Queue
@@ -103,7 +103,9 @@ class Listings:
                 forwarding.append((delays, summary))
             return summary
 
-        built_in = [(v, name) async for v in paced(topology.vhosts) for name in BUILT_IN if name]
+        built_in = [
+            (v, name) async for v in paced(topology.vhosts) for name in names.BUILT_IN if name
+        ]
         rows = await _matching([*built_in, *topology.exchanges], request.vhost, request.name)
         page, token = await page_of(request, rows, describe)
         await self._add_problems_of_hosts(forwarding)

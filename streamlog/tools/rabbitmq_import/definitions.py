@@ -1,0 +1,106 @@
+"""Reads a file of RabbitMQ's definitions, and fills in the fields that it may leave out.
+
+Errors never quote the file's values, because it has password hashes and the URLs of shovels.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from streamlog.client.arguments import is_text
+from streamlog.files.small_files import UnusableFile, decode_text
+
+FILE_BYTES_MAX: Final = 64 << 20
+Item = dict[str, Any]
+Definitions = dict[str, list[Item]]
+
+_NAMED: Final[Item] = {"vhost": str, "name": str}
+_DECLARED: Final[Item] = {**_NAMED, "durable": True, "auto_delete": False, "arguments": {}}
+_GRANTED: Final[Item] = {"vhost": str, "user": str, "write": str, "read": str}
+SECTIONS: Final[dict[str, Item]] = {
+    "vhosts": {"name": str, "metadata": {}},
+    "exchanges": {**_DECLARED, "type": str, "internal": False},
+    "queues": _DECLARED,
+    "bindings": {
+        "vhost": str,
+        "source": str,
+        "destination": str,
+        "destination_type": "queue",
+        "routing_key": "",
+        "arguments": {},
+    },
+    "policies": {**_NAMED, "pattern": str, "definition": {}, "apply-to": "all", "priority": 0},
+    "parameters": {**_NAMED, "component": str},
+    "global_parameters": {"name": str},
+    "users": {"name": str},
+    "permissions": {**_GRANTED, "configure": str},
+    "topic_permissions": {**_GRANTED, "exchange": str},
+}
+"""The default of each field, or its type if it is required."""
+_TYPES: Final = {str: "text", bool: "true or false", int: "a whole number", dict: "an object"}
+_EXPORT: Final = "make it with 'rabbitmqctl export_definitions definitions.json'"
+
+
+def read_definitions(content: bytes, vhost: str | None) -> Definitions:
+    """Return the sections of a file, and the section "operator_policies". Raises UnusableFile.
+
+    With `vhost`, other virtual hosts are left out, and items that name none belong to this one.
+    """
+    document = _document(decode_text(content))
+    found = {name: e for name, e in document.items() if e and isinstance(e, list)}
+    for name, fields in SECTIONS.items():
+        if not isinstance(items := document.get(name) or [], list):
+            raise UnusableFile(f"has {name!r}, which must be a list")
+        found[name] = [_item(f"{name}[{n}]", each, fields, vhost) for n, each in enumerate(items)]
+    if vhost is not None:
+        _keep_only(found, vhost)
+    found["operator_policies"] = [
+        _item("an operator policy", _object(e.get("value")) | e, SECTIONS["policies"], vhost)
+        for e in found["parameters"]
+        if e["component"] == "operator_policy"
+    ]
+    return found
+
+
+def _document(text: str) -> Item:
+    try:
+        document = json.loads(text)
+    except json.JSONDecodeError as error:
+        where = f"line {error.lineno}, column {error.colno}"
+        raise UnusableFile(f"is not valid JSON at {where}; {_EXPORT}") from None
+    except (ValueError, RecursionError):
+        raise UnusableFile(f"has a value that is too long or too deep; {_EXPORT}") from None
+    if not (isinstance(document, dict) and document.keys() & SECTIONS.keys()):
+        raise UnusableFile(f"has none of RabbitMQ's definitions, such as 'queues'; {_EXPORT}")
+    return document
+
+
+def _object(value: object) -> Item:
+    return value if isinstance(value, dict) else {}
+
+
+def _item(where: str, given: object, fields: Item, vhost: str | None) -> Item:
+    if not isinstance(given, dict):
+        raise UnusableFile(f"has {where}, which must be an object")
+    # Erlang writes an empty object as an empty list.
+    item = {**fields, "vhost": vhost, **{k: v for k, v in given.items() if v not in (None, [])}}
+    if "vhost" in fields and item["vhost"] is None:
+        why = "as in the export of a single virtual host; name that one with --vhost"
+        raise UnusableFile(f"has {where} without a 'vhost', {why}")
+    for name, default in fields.items():
+        kind = default if isinstance(default, type) else type(default)
+        if type(item[name]) is not kind or (kind is str and not is_text(item[name])):
+            raise UnusableFile(f"has {where}, whose {name!r} must be {_TYPES[kind]}")
+    return item
+
+
+def _keep_only(found: Definitions, vhost: str) -> None:
+    known = [each["name"] for each in found["vhosts"]]
+    if known and vhost not in known:
+        raise UnusableFile(f"has no virtual host {vhost!r}, but {', '.join(map(repr, known))}")
+    for name in SECTIONS:
+        field = "name" if name == "vhosts" else "vhost"
+        found[name] = [each for each in found[name] if each[field] == vhost]
+    users = {each["user"] for each in found["permissions"]}
+    found["users"] = [each for each in found["users"] if each["name"] in users]

@@ -1,0 +1,113 @@
+"""Compares a plan with the cluster, and creates what is missing.
+
+An import never changes or deletes anything, so one that was interrupted can simply be repeated.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict
+from typing import Any, Final
+
+from streamlog.client import Admin, AuthenticationFailed, ClientError, PermissionDenied
+from streamlog.model.errors import Reason
+from streamlog.model.messaging.arguments import arguments_text, queue_options
+from streamlog.tools.concurrency import for_each
+from streamlog.tools.rabbitmq_import.plan import Plan, Step
+
+AT_ONCE: Final = 8
+ENTRIES_AT_ONCE: Final = 1_000
+_SAME_USER: Final = "These users already exist. They keep their passwords, and get the new ACLs."
+_IDENTITY: Final = {
+    "virtual host": ("name",),
+    "exchange": ("vhost", "name"),
+    "queue": ("vhost", "name"),
+    "binding": ("vhost", "source", "destination_kind", "destination", "key", "arguments"),
+}
+
+
+async def compare(admin: Admin, plan: Plan) -> None:
+    """Mark the steps that are done already, and those that conflict with an existing definition."""
+    exchanges = await admin.list_exchanges()
+    vhosts = {each.vhost for each in exchanges}
+    with suppress(PermissionDenied):  # A user may import into a virtual host of its own.
+        vhosts = {each.name for each in await admin.list_virtual_hosts()}
+    listed = {
+        "virtual host": [{"name": name} for name in vhosts],
+        "exchange": [asdict(each) | {"exchange_type": each.type} for each in exchanges],
+        "queue": [asdict(each) for each in await admin.list_messaging_queues()],
+        "binding": [asdict(e) for e in await admin.list_bindings() if e.source_kind == "exchange"],
+    }
+    existing = {_identity(kind, each): each for kind, found in listed.items() for each in found}
+    for step in plan.steps:
+        if not step.entry and (known := existing.get(_identity(step.kind, step.options))):
+            step.error = _conflict(step, known)
+            step.state = "failed" if step.error else "existing"
+    if any(step.entry for step in plan.steps):
+        keys = {each.key for each in await admin.describe_access()}
+        for step in plan.steps:
+            if step.entry and step.entry.key in keys:
+                step.state = "existing"
+                if step.kind == "user":
+                    plan.remark(_SAME_USER, step.label)
+
+
+def _identity(kind: str, fields: Mapping[str, Any]) -> str:
+    return json.dumps([kind, *(fields[name] for name in _IDENTITY[kind])], sort_keys=True)
+
+
+def _conflict(step: Step, known: Mapping[str, Any]) -> str:
+    def terms(fields: Mapping[str, Any]) -> dict[str, object]:
+        flags = {name: fields[name] for name in step.options}
+        arguments = flags.pop("arguments", {})
+        if step.kind == "queue":
+            return flags | queue_options(arguments_text(arguments)).by_argument()
+        return flags | {n: arguments.get(n) for n in ("alternate-exchange", "x-delayed-type")}
+
+    wanted = terms(step.options)
+    differences = [
+        f"{name}={json.dumps(value)} instead of {json.dumps(wanted[name])}"
+        for name, value in terms(known).items()
+        if value != wanted[name]
+    ]
+    return f"it exists with {', '.join(differences)}" if differences else ""
+
+
+async def carry_out(admin: Admin, plan: Plan) -> None:
+    """Create the new things, and note each refusal. Raises ClientError if the cluster fails."""
+    methods: dict[str, Callable[..., Awaitable[bool]]] = {
+        "virtual host": admin.create_virtual_host,
+        "exchange": admin.declare_exchange,
+        "queue": admin.declare_messaging_queue,
+        "binding": admin.declare_binding,
+    }
+    new = [step for step in plan.steps if step.state == "new"]
+    for kind in methods:
+        steps = [step for step in new if step.kind == kind]
+        await for_each(steps, lambda e: _attempt([e], methods[e.kind](**e.options)), AT_ONCE)
+    access = [step for step in new if step.entry]
+    for first in range(0, len(access), ENTRIES_AT_ONCE):
+        batch = access[first : first + ENTRIES_AT_ONCE]
+        await _attempt(batch, admin.alter_access(put=[e.entry for e in batch if e.entry]))
+        if batch[0].error:  # The remaining grants may depend on a denial in this batch.
+            _finish(access[first:], batch[0].error)
+            return
+
+
+async def _attempt(steps: Sequence[Step], call: Awaitable[object]) -> None:
+    try:
+        await call
+    except ClientError as error:
+        is_old = error.reason == Reason.UNSUPPORTED_VERSION.name
+        if error.retriable or error.indefinite or is_old or isinstance(error, AuthenticationFailed):
+            raise
+        _finish(steps, error.message)
+    else:
+        _finish(steps, "")
+
+
+def _finish(steps: Sequence[Step], error: str) -> None:
+    for step in steps:
+        step.state, step.error = "failed" if error else "created", error

@@ -1,0 +1,159 @@
+"""Translates RabbitMQ's users, and its permissions, which are regular expressions, into ACLs.
+
+An ACL matches a name or a prefix. Where a pattern needs more than that, the user gets less than it
+had, and the report says so.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from streamlog.model.access.checks import check_entry
+from streamlog.model.access.entries import USER, AccessEntry, Acl, Operation, ResourceType, User
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.names import exchange_resource, stored_name
+from streamlog.tools.rabbitmq_import.definitions import Definitions, Item
+from streamlog.tools.rabbitmq_import.plan import Plan, Step
+
+ALTERNATIVES_MAX: Final = 200
+_OPERATIONS: Final = {
+    "configure": (Operation.CREATE, Operation.DELETE),
+    "write": (Operation.WRITE,),
+    "read": (Operation.READ,),
+}
+_DEFAULT_EXCHANGE: Final = "amq.default"
+_GROUP: Final = re.compile(r"\((?:\?:)?(?![?*])([^()]*)\)(?![*+?{])")
+_SIMPLE: Final = re.compile(r"(\^*)((?:[^\\^$*+?{}()]|\\[^a-zA-Z0-9])*?)(\.\*)?(\$*)")
+_PASSWORDS: Final = (
+    "RabbitMQ's password hashes cannot be converted, so new users cannot log in yet. Give each its"
+    " password with 'streamlog user set-password USER --prompt'."
+)
+_GUEST: Final = "RabbitMQ's default user is left out. An unsecured cluster accepts it anyway."
+_TAGS: Final = (
+    "Tags are left out. Grant ALTER on the cluster to administrators, and DESCRIBE for monitoring."
+)
+_INVALID: Final = "These users or permissions are left out, because a name is not allowed."
+_NARROWER: Final = (
+    "ACLs match only names and prefixes, so these permissions are imported in part or not at all."
+    " Grant what is missing with 'streamlog acl allow'."
+)
+_ANY_QUEUE: Final = (
+    "These users may publish to the default exchange. They get WRITE on all queues of the virtual"
+    " host, which also lets them bind those queues."
+)
+_ROUTING_KEYS: Final = (
+    "ACLs cannot restrict routing keys, so these topic permissions become denials for the whole"
+    " exchange. To allow all keys instead, remove the denial with 'streamlog acl remove'."
+)
+
+
+class Match(NamedTuple):
+    """A name, or all names that begin with it."""
+
+    name: str
+    prefixed: bool
+
+    def covers(self, name: str) -> bool:
+        """Return whether this matches a name."""
+        return name.startswith(self.name) if self.prefixed else name == self.name
+
+
+_EVERYTHING: Final = Match("", True)
+
+
+def matches_of(pattern: str) -> tuple[list[Match], bool]:
+    """Return names and prefixes that the pattern matches, and whether it matches nothing else.
+
+    RabbitMQ searches for a pattern anywhere in a name, and takes the empty pattern for `^$`.
+    """
+    alternatives = _alternatives(pattern or "^$")
+    matches, is_complete = list[Match](), bool(alternatives)
+    for each in alternatives:
+        if each.lstrip("^").rstrip("$") == ".+":
+            return [_EVERYTHING], True
+        if (found := _SIMPLE.fullmatch(each)) is None:
+            is_complete = False
+            continue
+        start, text, rest, end = found.groups()
+        match = Match(re.sub(r"\\(.)", r"\1", text), bool(rest or not end))
+        if match == _EVERYTHING:
+            return [match], True
+        is_complete &= bool(start) and "." not in text.replace(r"\.", "")
+        matches += [match] * bool(text)
+    return list(dict.fromkeys(matches)), is_complete
+
+
+def _alternatives(pattern: str) -> list[str]:
+    """Multiply out the groups of a pattern. Return nothing if it is too complex for that."""
+    if re.search(r"\[|\\[()|\\Q]|\\$", pattern):
+        return []
+    texts, done = [f"({pattern})"], list[str]()
+    for text in texts:
+        if len(texts) > ALTERNATIVES_MAX:
+            return []
+        if group := _GROUP.search(text):
+            texts += [text[: group.start()] + e + text[group.end() :] for e in group[1].split("|")]
+        else:
+            done.append(text)
+    return done
+
+
+def add_access(definitions: Definitions, plan: Plan) -> None:
+    """Add the users and their ACLs to the plan."""
+    users = {each["user"]: Item() for each in definitions["permissions"]}
+    users |= {each["name"]: each for each in definitions["users"]}
+    if users.pop("guest", None) is not None:
+        plan.remark(_GUEST, "user 'guest'")
+    users = {name: each for name, each in users.items() if _add(plan, "user", User(name))}
+    for name, each in users.items():
+        plan.remark(_PASSWORDS, f"user {name!r}")
+        if tags := each.get("tags"):
+            text = ", ".join(map(str, tags)) if isinstance(tags, list) else tags
+            plan.remark(_TAGS, f"user {name!r}: {text}")
+    # Denials come first, so that an interrupted import has not granted too much.
+    for section, translate in (("topic_permissions", _denials), ("permissions", _grants)):
+        acls = [a for e in definitions[section] if e["user"] in users for a in translate(e, plan)]
+        for acl in dict.fromkeys(acls):
+            _add(plan, "ACL", acl)
+
+
+def _add(plan: Plan, kind: str, entry: AccessEntry) -> bool:
+    try:
+        check_entry(entry)
+    except StreamlogError as error:
+        plan.remark(_INVALID, f"{entry}: {error.message}")
+        return False
+    plan.steps.append(Step(kind, str(entry), entry=entry))
+    return True
+
+
+def _grants(permission: Item, plan: Plan) -> Iterator[Acl]:
+    user, vhost = permission["user"], permission["vhost"]
+    label, all_queues = f"user {user!r} in {vhost!r}", stored_name(vhost, "")
+    for field, operations in _OPERATIONS.items():
+        matches, is_complete = matches_of(permission[field])
+        resources = []
+        for name, prefixed in matches:
+            if name != _DEFAULT_EXCHANGE:
+                resources.append((ResourceType.EXCHANGE, exchange_resource(vhost, name), prefixed))
+                if prefixed and stored_name(vhost, name) != all_queues + name:
+                    is_complete = False  # The topics of such queues do not have this prefix.
+                else:
+                    resources.append((ResourceType.TOPIC, stored_name(vhost, name), prefixed))
+        if field == "write" and any(e.name and e.covers(_DEFAULT_EXCHANGE) for e in matches):
+            resources.append((ResourceType.TOPIC, all_queues, True))
+            plan.remark(_ANY_QUEUE, label)
+        if not is_complete:
+            kept = ", ".join(name + "*" * prefixed for _, name, prefixed in resources) or "nothing"
+            plan.remark(_NARROWER, f"{label}: {field} {permission[field]} grants {kept}")
+        yield from (Acl(USER + user, each, *on) for on in resources for each in operations)
+
+
+def _denials(permission: Item, plan: Plan) -> Iterator[Acl]:
+    user, name = permission["user"], exchange_resource(permission["vhost"], permission["exchange"])
+    for field in ("write", "read"):
+        if matches_of(permission[field])[0] != [_EVERYTHING]:
+            plan.remark(_ROUTING_KEYS, f"user {user!r} on {name!r}: {field} {permission[field]}")
+            yield Acl(USER + user, _OPERATIONS[field][0], ResourceType.EXCHANGE, name, deny=True)

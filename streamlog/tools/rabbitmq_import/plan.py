@@ -1,0 +1,43 @@
+"""Describes what an import will create, and what it cannot take over."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any, Final, Literal
+
+from streamlog.model.access.entries import AccessEntry
+
+KINDS: Final = ("virtual host", "exchange", "queue", "binding", "user", "ACL")
+"""Things are created in this order."""
+
+
+@dataclass(slots=True, eq=False)
+class Step:
+    """One thing to create. It has either the keyword `options` of an admin's method, or an `entry`."""
+
+    kind: str
+    label: str
+    options: dict[str, Any] = field(default_factory=dict)
+    entry: AccessEntry | None = None
+    state: Literal["new", "existing", "created", "failed"] = "new"
+    error: str = ""
+
+
+@dataclass(slots=True)
+class Plan:
+    """The steps of an import, and its report."""
+
+    steps: list[Step] = field(default_factory=list)
+    remarks: dict[str, dict[str, None]] = field(default_factory=dict)
+    """The things that need the operator's attention, by the explanation that they share."""
+    has_policies: bool = False
+    """Whether a policy sets something that an argument could set instead."""
+
+    def remark(self, explanation: str, subject: str) -> None:
+        """Report something that is left out, or that will behave differently."""
+        self.remarks.setdefault(explanation, {})[subject] = None
+
+
+def label_of(kind: str, item: dict[str, Any]) -> str:
+    """Name an item of a virtual host for the report."""
+    return f"{kind} {item['name']!r} in {item['vhost']!r}"

@@ -1,0 +1,137 @@
+"""Turns RabbitMQ's definitions into a plan, without asking the cluster."""
+
+from __future__ import annotations
+
+import json
+from typing import Final
+
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging import names
+from streamlog.model.messaging.arguments import (
+    arguments_text,
+    exchange_options,
+    parse_arguments,
+    queue_options,
+)
+from streamlog.model.messaging.entries import EXCHANGE, QUEUE
+from streamlog.model.settings.queue import PRIORITIES
+from streamlog.tools.rabbitmq_import.definitions import SECTIONS, Definitions, Item
+from streamlog.tools.rabbitmq_import.permissions import add_access
+from streamlog.tools.rabbitmq_import.plan import Plan, Step, label_of
+from streamlog.tools.rabbitmq_import.policies import Policies
+
+_STREAMS: Final = "Streams are left out. Create a topic for each, and bind it with --to-topic."
+_TEMPORARY: Final = "Temporary queues are left out, because their clients declare them again."
+_RESERVED: Final = "These are left out, because their names are reserved."
+_INVALID: Final = "These are left out, because their definitions are not supported."
+_UNBOUND: Final = "These bindings are left out together with their source or destination."
+_NO_EFFECT: Final = "These arguments are kept, but have no effect."
+_PRIORITIES: Final = f"These queues treat all priorities from {PRIORITIES - 1} upward as equal."
+_DEFAULT_TYPE: Final = (
+    "These are quorum queues, which was their virtual host's default type. There is no such default"
+    " here, so an application must declare them with x-queue-type=quorum, or it gets the error 406"
+    " (PRECONDITION_FAILED). If it gives no type, remove that argument from the file."
+)
+_PARAMETERS: Final = "Shovels, federation, limits and other parameters are left out."
+_OWN_PARAMETERS: Final = ("cluster_name", "cluster_tags", "internal_cluster_id")
+"""RabbitMQ sets these by itself."""
+
+
+def plan_of(definitions: Definitions, *, applies_policies: bool, with_users: bool) -> Plan:
+    """Return the steps that take the definitions over, and remarks about all the rest."""
+    plan, left_out = Plan(), set[tuple[str, str, str]]()
+    policies = Policies(definitions, plan, applies=applies_policies)
+    used = (e["vhost"] for n in ("exchanges", "queues", "bindings") for e in definitions[n])
+    vhosts = {name: Item() for name in used}
+    vhosts |= {each["name"]: each | each["metadata"] for each in definitions["vhosts"]}
+    plan.steps += [Step("virtual host", f"virtual host {n!r}", {"name": n}) for n in vhosts]
+    for kind in (EXCHANGE, QUEUE):
+        for item in definitions[f"{kind}s"]:
+            if kind == EXCHANGE and item["name"] in names.BUILT_IN:
+                continue
+            if not _add_declaration(plan, policies, kind, item):
+                left_out.add((item["vhost"], kind, item["name"]))
+            elif (
+                vhosts[item["vhost"]].get("default_queue_type") == "quorum"
+                and item["arguments"].get("x-queue-type") == "quorum"
+            ):
+                plan.remark(_DEFAULT_TYPE, label_of(kind, item))
+    for item in definitions["bindings"]:
+        if item["source"]:  # The default exchange has its bindings anyway.
+            _add_binding(plan, item, left_out)
+    if with_users:
+        add_access(definitions, plan)
+    _report_parameters(definitions, plan)
+    return plan
+
+
+def _add_declaration(plan: Plan, policies: Policies, kind: str, item: Item) -> bool:
+    label = label_of(kind, item)
+    if why := _why_left_out(kind, item):
+        plan.remark(why, label)
+        return False
+    options = {name: item[name] for name in ("name", "vhost", "durable", "auto_delete")}
+    options["arguments"] = arguments = policies.arguments_of(kind, item)
+    try:
+        names.check_name(kind, item["name"])
+        text = arguments_text(parse_arguments(json.dumps(arguments)))
+        if kind == EXCHANGE:
+            exchange_options(item["type"], text)
+            options |= {"exchange_type": item["type"], "internal": item["internal"]}
+            known = ["alternate-exchange", "x-delayed-type"]
+        else:
+            known = list((meaning := queue_options(text)).by_argument())
+            if meaning.max_priority >= PRIORITIES:
+                plan.remark(_PRIORITIES, label)
+    except StreamlogError as error:
+        plan.remark(_INVALID, f"{label}: {error.message}")
+        return False
+    if others := [name for name in arguments if name not in known]:
+        plan.remark(_NO_EFFECT, f"{label}: {', '.join(others)}")
+    plan.steps.append(Step(kind, label, options))
+    return True
+
+
+def _why_left_out(kind: str, item: Item) -> str:
+    if kind == QUEUE:
+        if "stream" in (item["arguments"].get("x-queue-type"), item.get("type")):
+            return _STREAMS
+        is_generated = item["name"].startswith(names.GENERATED_PREFIX)
+        if is_generated or (item["auto_delete"] and not item["durable"]):
+            return _TEMPORARY
+    return _RESERVED if _is_reserved(kind, item["name"]) else ""
+
+
+def _is_reserved(kind: str, name: str) -> bool:
+    is_built_in = kind == EXCHANGE and name in names.BUILT_IN
+    return not name or (name.startswith(names.RESERVED_PREFIXES) and not is_built_in)
+
+
+def _add_binding(plan: Plan, item: Item, left_out: set[tuple[str, str, str]]) -> None:
+    vhost, source, key = item["vhost"], item["source"], item["routing_key"]
+    kind, destination = item["destination_type"], item["destination"]
+    label = f"binding from {source!r} to {kind} {destination!r} with the key {key!r} in {vhost!r}"
+    ends = (EXCHANGE, source), (kind, destination)
+    if kind not in (EXCHANGE, QUEUE):
+        plan.remark(_INVALID, f"{label}: destination_type must be queue or exchange")
+    elif any((vhost, *end) in left_out or _is_reserved(*end) for end in ends):
+        plan.remark(_UNBOUND, label)
+    else:
+        options = {name: item[name] for name in ("vhost", "source", "destination", "arguments")}
+        plan.steps.append(Step("binding", label, options | {"key": key, "destination_kind": kind}))
+
+
+def _report_parameters(definitions: Definitions, plan: Plan) -> None:
+    for each in definitions["parameters"]:
+        if each["component"] != "operator_policy":
+            plan.remark(_PARAMETERS, label_of(each["component"], each))
+    for each in definitions["global_parameters"]:
+        if each["name"] not in _OWN_PARAMETERS:
+            plan.remark(_PARAMETERS, f"global parameter {each['name']!r}")
+    for section, noun in (("vhosts", "virtual host"), ("users", "user")):
+        for each in definitions[section]:
+            if each.get("limits"):
+                plan.remark(_PARAMETERS, f"the limits of {noun} {each['name']!r}")
+    for name in definitions:
+        if name not in SECTIONS and name != "operator_policies":
+            plan.remark("These sections of the file are not known, and are left out.", repr(name))

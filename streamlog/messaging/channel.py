@@ -76,6 +76,8 @@ class Subscription:
         self.told, self.auto_ack = told, auto_ack
         self.prefetch = self.unsettled = self._received = self._received_bytes = 0
         self.timeout_ms, self.is_running = link.options.consumer_timeout_ms, False
+        self._untold = 0.0
+        """The part of the window that was used since the credit was renewed."""
         self.waiting: list[pb.Delivery] = []
         """The messages for which the channel's own prefetch has no room yet."""
 
@@ -87,7 +89,7 @@ class Subscription:
     def credit(self, *, is_new_link: bool = False) -> pb.Credit:
         if is_new_link:
             self._received = self._received_bytes = 0
-        room, channel = WINDOW_MESSAGES, self._channel
+        room, channel, self._untold = WINDOW_MESSAGES, self._channel, 0
         if not self.auto_ack:
             room = min(room, channel.room, (self.prefetch or UNSETTLED_MAX) - self.unsettled)
         if self.waiting or not (self.is_running and channel.flow.may_receive()):
@@ -105,6 +107,11 @@ class Subscription:
         self._channel.session.guard.charge(Usage.FETCH, delivery.size_bytes)
         self.waiting.append(delivery)
         self._channel.hand_over(self)
+        self._untold += max(
+            len(delivery.receipts) / WINDOW_MESSAGES, delivery.size_bytes / WINDOW_BYTES
+        )
+        if self._untold >= 1 / 2 or self.waiting or not self._channel.flow.may_receive():
+            self.link.renew_credit(self)
 
     def lost(self) -> None:
         self._channel.forget(self)
@@ -140,6 +147,7 @@ class Channel:
         """Work out again how many messages each consumer may get."""
         for each in list(self.consumers):
             self.hand_over(each)
+            each.link.renew_credit(each)
 
     # Consumers.
 
@@ -227,7 +235,6 @@ class Channel:
                 del delivery.receipts[:count], delivery.records[:count]
             first = self._number(link, consumer, receipts, auto_ack=consumer.auto_ack)
             self.listener.deliver(consumer, first, records, redelivered=delivery.redelivered)
-        link.renew_credit(consumer)
 
     async def get(self, name: str, *, auto_ack: bool = False) -> Got | None:
         """Take one message from a queue, or return None if it has none."""

@@ -37,9 +37,13 @@ from jepsen_like.sim.options import draw_options
 from jepsen_like.sim.ports.disk import DiskLatency
 from jepsen_like.sim.ports.scheduler import silence
 from jepsen_like.sim.simulation import Simulation
+from replication.ports import ClientStream
 from streamlog.client import Admin, Consumer, Producer, Queue, compiled
 from streamlog.extensions import compiled_frames
+from streamlog.model.settings.address import AMQP, ListenerConfig, host_of
 from streamlog.node.node import build_node
+from streamlog.protocols.amqp.content import content_frames
+from streamlog.protocols.amqp.methods import FRAME_BYTES_MAX, PROTOCOL_HEADER, method_frame
 from streamlog.protocols.kafka.messages.init_producer_id import InitProducerIdRequest
 from streamlog.protocols.kafka.messages.produce import (
     PartitionProduceData,
@@ -201,6 +205,42 @@ async def _commits(simulation: Simulation, client: Client) -> AsyncIterator[int]
         yield times * MEMBERS
 
 
+async def _amqp(simulation: Simulation, client: Client, *, at_once: int) -> AsyncIterator[int]:
+    """A connection to each node in turn publishes with confirms, and acknowledges each delivery."""
+    stream_of = {}
+    content = content_frames(1, bytes(2), VALUE, FRAME_BYTES_MAX)
+
+    async def expect_all(stream: ClientStream, marker: bytes, times: int) -> None:
+        while times > 0:
+            times -= (await stream.receive() or b"").count(marker)
+
+    for node_id, node in simulation.cluster.nodes.items():
+        address = node.config.listeners[-1].advertised
+        stream = stream_of[node_id] = client.network.connect(address).stream("/AMQP/Connection")
+        await stream.send(
+            PROTOCOL_HEADER
+            + method_frame(0, "connection.start-ok", {}, "PLAIN", b"\0guest\0guest", "")
+            + method_frame(0, "connection.tune-ok", 0, 0, 0)
+            + method_frame(0, "connection.open", "/")
+            + method_frame(1, "channel.open")
+            + method_frame(1, "confirm.select", 0)
+            + method_frame(1, "queue.declare", f"q{node_id}", *[0] * 5, {})
+            + method_frame(1, "basic.consume", "", "worker", *[0] * 4, {})
+        )
+        await expect_all(stream, b"worker", 1)
+    await asyncio.sleep(1)
+    for rounds in range(4), range(4, 16):
+        for node_id, stream in stream_of.items():
+            start = method_frame(1, "basic.publish", "", f"q{node_id}", 0, 0)
+            for number in rounds:
+                await stream.send((start + content) * at_once)
+                await expect_all(stream, b"worker", at_once)
+                tags = range(number * at_once, (number + 1) * at_once)
+                await stream.send(b"".join(method_frame(1, "basic.ack", n + 1, 0) for n in tags))
+                await asyncio.sleep(PAUSE_S)
+        yield len(rounds) * len(stream_of) * at_once
+
+
 CASES: Final[dict[str, Case]] = {
     "native": _native,
     "kafka": partial(_kafka, producers=1),
@@ -210,6 +250,8 @@ CASES: Final[dict[str, Case]] = {
     "queue": partial(_queue, paced=True),
     "queue-backlog": partial(_queue, paced=False),
     "commits": _commits,
+    "amqp": partial(_amqp, at_once=1),
+    "amqp-busy": partial(_amqp, at_once=50),
 }
 
 
@@ -222,18 +264,23 @@ def count_calls(case: str) -> dict[str, float]:
     ):
         simulation = Simulation(OPTIONS, build_node)
         try:
-            return _count(simulation, CASES[case])
+            return _count(simulation, CASES[case], has_amqp=case.startswith("amqp"))
         finally:
             simulation.dispose()
             del simulation
 
 
-def _count(simulation: Simulation, case: Case) -> dict[str, float]:
+def _count(simulation: Simulation, case: Case, *, has_amqp: bool) -> dict[str, float]:
     scheduler, client = simulation.scheduler, simulation.workload.client("client")
     scheduler.after_turn = None  # The checks of invariants call the nodes' code.
     simulation.fabric.conditions.delay_ms = HOP_MS, HOP_MS
     for node in simulation.cluster.nodes.values():
         node.disk.latency = DiskLatency(sync_ms=(FSYNC_MS, FSYNC_MS))
+        if has_amqp:
+            address = f"{host_of(node.address)}:5672"
+            node.config = replace(
+                node.config, listeners=(ListenerConfig(AMQP, AMQP, address, address),)
+            )
         simulation.cluster.start(node)
     scheduler.complete(simulation.workload.create_topic(), WITHIN_S)
     scheduler.run(scheduler.now + OPTIONS.election_timeout_ms / 1_000)

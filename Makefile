@@ -116,6 +116,7 @@ test: install  ## Run the quick tests, in under five minutes. Needs only Python 
 check: lint test  ## Run `lint` and `test`. Do this before each commit.
 
 test-long: test-faults test-simulated test-sqs test-console  ## Run the tests that CI adds: real processes, faults and simulated clusters.
+	$(MAKE) test-amqp QUICK=1
 
 test-faults: install
 	$(LONG) $(addprefix --ignore=,$(SIMULATED))

@@ -48,8 +48,8 @@ def running(name, directory, rabbitmq_nodes=1):
         finally:
             rabbitmq.stop()
     else:
-        # On a busy machine, a short timeout would cause elections in the middle of a scenario.
-        patient = {"STREAMLOG_ELECTION_TIMEOUT_MS": "2000"}
+        # A queue pauses for seconds when its leader changes, which short TTLs would notice.
+        patient = {"STREAMLOG_ELECTION_TIMEOUT_MS": "2000", "STREAMLOG_LEADER_RETURN_MS": "0"}
         cluster = LocalCluster(directory, 3, amqp=True, defaults=patient)
         try:
             asyncio.run(cluster.start())

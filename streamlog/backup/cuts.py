@@ -109,9 +109,7 @@ class Cuts:
 
         metadata = await self._cluster.operations.current_metadata()
         included = await _included(metadata, request.excluded)
-        others = await self._remaining_bounds(
-            metadata, [each for each in included if each not in bounds]
-        )
+        others = await self._bounds(metadata, [each for each in included if each not in bounds])
         is_first_use = any(
             name in metadata.topics_by_name and name not in before.topics_by_name
             for name in (CONSUMER_OFFSETS, TRANSACTIONS)
@@ -170,18 +168,19 @@ class Cuts:
 
         # While a leader is missing, the cut fails here, and delays no commit.
         groups = _partitions(metadata.topics_by_name.get(CONSUMER_OFFSETS))
-        probed = await self._remaining_bounds(metadata, [*included, *groups], is_probe=True)
+        probed = await self._bounds(metadata, [*included, *groups], is_probe=True)
         await tell(_DRAIN)
         try:
             await tell(_PAUSE)
             await pin_groups()
             return await self._bounds(
-                [each for each in included if each in probed and probed[each].has_transactions]
+                metadata,
+                [each for each in included if each in probed and probed[each].has_transactions],
             )
         finally:
             await tell(_RESUME)
 
-    async def _remaining_bounds(
+    async def _bounds(
         self, metadata: MetadataState, partitions: Sequence[PartitionId], *, is_probe: bool = False
     ) -> _Bounds:
         """Return the bounds, except those of stored queues that are deleted meanwhile.
@@ -206,12 +205,6 @@ class Cuts:
             topics = (await self._cluster.operations.current_metadata()).topics
             partitions = [each for each in failed if each[0] in topics]
         return found
-
-    async def _bounds(self, partitions: Sequence[PartitionId]) -> _Bounds:
-        request = BoundsRequest()
-        return await _ask_all(
-            partitions, lambda to: self._calls.call(to, _BOUNDS, request, state_pb2.Bounds)
-        )
 
     async def _pin(
         self,

@@ -96,8 +96,8 @@ def test_offsets_scheduled_messages_and_users_come_back_through_many_pages(
 def test_neither_a_queue_nor_a_group_is_saved_ahead_of_the_records(make_world, world, monkeypatch):
     bounds, delays_s = Cuts._bounds, [2]
 
-    async def slowly(self, partitions, *, is_probe=False):
-        found = await bounds(self, partitions, is_probe=is_probe)
+    async def slowly(self, metadata, partitions, *, is_probe=False):
+        found = await bounds(self, metadata, partitions, is_probe=is_probe)
         await asyncio.sleep(delays_s.pop() if delays_s and found and not is_probe else 0)
         return found
 

@@ -62,10 +62,10 @@ def test_a_cut_waits_for_the_markers_of_a_decided_commit(world, monkeypatch):
 def test_a_commit_during_a_cut_waits_for_it_or_makes_it_fail(world, monkeypatch, delay_s):
     producer, bounds, delays_s = running(world), Cuts._bounds, [delay_s]
 
-    async def slowly(self, partitions, *, is_probe=False):
+    async def slowly(self, metadata, partitions, *, is_probe=False):
         if delays_s and not is_probe:  # The groups are pinned by now.
             await asyncio.sleep(delays_s.pop())
-        return await bounds(self, partitions, is_probe=is_probe)
+        return await bounds(self, metadata, partitions, is_probe=is_probe)
 
     monkeypatch.setattr(Cuts, "_bounds", slowly)
     saving = world.loop.create_task(world.saver().save())

@@ -84,10 +84,10 @@ class Flow:
         self._review_credit()
 
     def check_room_for_consumer(self) -> None:
-        """Raise OVERLOADED if the node has too many consumers."""
+        """Raise INVALID_REQUEST if the node has too many consumers."""
         if not (consumers := self._core.consumers).fits(self._guard.user):
             why = f"the node has reached its limit of {consumers.limit:,} consumers"
-            raise StreamlogError(Reason.OVERLOADED, why + consumers.explain(self._guard.user))
+            raise StreamlogError(Reason.INVALID_REQUEST, why + consumers.explain(self._guard.user))
 
     def close(self) -> None:
         """Stop waiting for quotas."""

@@ -31,22 +31,16 @@ def test_one_log_is_under_all_protocols(cluster, tmp_path):
         Shell(cluster.bootstrap, tmp_path),
         {"bootstrap.servers": cluster.kafka_bootstrap},
     )
-    for topic in ("orders", "payments"):
-        shell.create(topic, "-p", "1")
-    shell.ok("queue", "create", "billing", "--topic", "orders")
+    for command in re.findall("^streamlog (.*)", PAGE.read_text(), re.MULTILINE):
+        shell.ok(*command.split())
     url = f"{cluster.amqp_urls[1]}?heartbeat=0&stack_timeout={PATIENCE_S}"
     with pika.BlockingConnection(pika.URLParameters(url)) as connection:
         channel = connection.channel()
         channel.confirm_delivery()
-        channel.queue_declare("seen", exclusive=True)
-        channel.exchange_declare(
-            "later", "x-delayed-message", arguments={"x-delayed-type": "direct"}
-        )
-        channel.queue_bind("seen", "later", "reminders")
-        channel.queue_bind("seen", "amq.direct", "card")
         for block in re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL):
             exec(block, {"pika": pika, "channel": channel})
-        deliveries = channel.consume("seen", auto_ack=True, inactivity_timeout=PATIENCE_S)
+        channel.queue_bind("reminders", "amq.direct", "card")
+        deliveries = channel.consume("reminders", auto_ack=True, inactivity_timeout=PATIENCE_S)
         assert next(deliveries)[2] == b"Call back"
 
         producer = Producer(kafka)

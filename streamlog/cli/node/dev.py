@@ -221,7 +221,7 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
             f"  echo 'a record' | streamlog produce hello {target}",
             f"  streamlog consume hello --from start --exit {target}",
             *(
-                [f"  kill -9 $(cat {cluster.pid_file_of(2)})  # the others go on"]
+                [f"  kill -9 $(cat {cluster.pid_file_of(2)})  # the others continue"]
                 if len(nodes) > 2
                 else []
             ),

@@ -53,6 +53,10 @@ READ_SUBJECT, SEE_SUBJECT = "READ subject orders-value", "DESCRIBE subject order
 READ_BASE, REGISTER = "READ subject base", "WRITE subject orders-value"
 PAYER, TRANSACT = {"transactional_id": "payer"}, "WRITE transactional_id payer"
 UNKNOWN = {**PAYER, "epoch": {"producer_id": 10**9}}
+MAILS, EVENTS = {"vhost": "/", "name": "mails"}, {"vhost": "/", "name": "events"}
+ON_MAILS, ON_EVENTS = "topic mq.default.mails", "exchange default/events"
+ENDS = {"source": "events", "destination": "events", "destination_kind": "exchange"}
+BINDING = {"binding": {"vhost": "/", "source_kind": "exchange", **ENDS}}
 ALTER, DESCRIBE = "ALTER cluster", "DESCRIBE cluster"
 ANYBODY, USERS, NODES = "anybody", "", "nodes"
 CASES: dict[str, tuple[str, dict[str, Any]]] = {
@@ -118,6 +122,17 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "ListTransactions": ("DESCRIBE transactional_id idle", {}),
     "DescribeTransaction": ("DESCRIBE transactional_id idle", {"transactional_id": "idle"}),
     "AbortTransaction": ("WRITE transactional_id idle", {"transactional_id": "idle"}),
+    **dict.fromkeys(("DescribeMessaging", "ListVirtualHosts", "ListConnections"), (DESCRIBE, {})),
+    **dict.fromkeys(("CreateVirtualHost", "DeleteVirtualHost"), (ALTER, {"vhost": "shop"})),
+    **dict.fromkeys(("ListExchanges", "ListBindings"), (f"DESCRIBE {ON_EVENTS}", {})),
+    **dict.fromkeys(("ListMessagingQueues", "ListConsumers"), (f"DESCRIBE {ON_MAILS}", {})),
+    **dict.fromkeys(("DeclareBinding", "DeleteBinding"), (f"READ {ON_EVENTS}", BINDING)),
+    "DeclareExchange": (f"CREATE {ON_EVENTS}", {**EVENTS, "type": "topic"}),
+    "DeleteExchange": (f"DELETE {ON_EVENTS}", EVENTS),
+    "DeclareMessagingQueue": (f"CREATE {ON_MAILS}", MAILS),
+    "PurgeMessagingQueue": (f"READ {ON_MAILS}", MAILS),
+    "DeleteMessagingQueue": (f"DELETE {ON_MAILS}", MAILS),
+    "CloseConnection": (ALTER, {"connection_id": f"1-{0:016}"}),
     "CreateTopic": ("CREATE topic new", {"name": "new", "validate_only": True}),
     "AlterTopic": ("ALTER_CONFIGS topic orders", {**NAME, "set": {"retention.ms": "-1"}}),
     "AddPartitions": ("ALTER topic orders", {**NAME, "partition_count": 2, "validate_only": True}),
@@ -149,6 +164,8 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     **{name: (NODES, {}) for name in ("Control", "Append", "Bulk", "DescribeNode", "Execute")},
     **{name: (NODES, {}) for name in ("ReadLog", "ListMembers", "AwaitMetadata", "Watermarks")},
     "Call": (NODES, {}),
+    "Carry": (NODES, {}),
+    "Inspect": (NODES, {}),
 }
 """Who may, and a request."""
 OF_THE_HANDLER = {
@@ -167,6 +184,8 @@ OF_THE_HANDLER = {
 }
 """What is answered to who got through, where that is not OK."""
 LISTED = {
+    **dict.fromkeys(("ListExchanges", "ListBindings"), '"events"'),
+    "ListMessagingQueues": '"mails"',
     "ListQueues": '"billing"',
     "ListTopics": '"orders"',
     "ListSubjects": '"orders-value"',
@@ -200,7 +219,11 @@ class ClosedNode:
     def __init__(self, cluster, admin, channel):
         self._cluster, self._admin, self._channel, self._numbers = cluster, admin, channel, count()
         self._almighty = self.user(
-            "ALL topic *", "ALL group *", "ALL subject *", "ALL transactional_id *"
+            "ALL topic *",
+            "ALL group *",
+            "ALL subject *",
+            "ALL transactional_id *",
+            "ALL exchange *",
         )
         admin.create_topic("orders", partitions=1)
         assert self.call(Method("Publish"), RECORD, self._almighty) == "OK"
@@ -209,8 +232,12 @@ class ClosedNode:
         init = Method("InitTransactions"), CASES["InitTransactions"][1], self._almighty
         until(lambda: self.call(*init) == "OK", "a transactional id")
 
-    def restore(self):
+    def restore(self, service):
         """What methods delete."""
+        if service.endswith("MessagingService"):
+            for name in ("DeclareExchange", "DeclareMessagingQueue", "DeclareBinding"):
+                assert self.call(Method(name), CASES[name][1], self._almighty) == "OK"
+            return
         self.call(Method("CreateTopic"), {"name": "spare"}, self._almighty)
         until(
             lambda: self.call(Method("CommitOffsets"), OFFSETS, self._almighty) == "OK", "a group"
@@ -293,7 +320,9 @@ def test_a_method_is_for_those_of_its_rule_alone(node, service, name):
     method, (who, fields) = Method(name, service), CASES[name]
     through, everything = OF_THE_HANDLER.get(name, "OK"), ("ALL topic", "ALL group", "ALL cluster")
     grants = [] if who in {ANYBODY, USERS, NODES} else who.split(", ")
-    node.restore()
+    if fields is BINDING:  # The rule names only the permission on the source.
+        grants.append(f"WRITE {ON_EVENTS}")
+    node.restore(service)
     strangers = [node.call(method, fields, token) for token in ("", node.user() + "0")]
     if who == ANYBODY:
         assert strangers == [through] * 2
@@ -309,11 +338,11 @@ def test_a_method_is_for_those_of_its_rule_alone(node, service, name):
             ]
         if who == NODES:
             lacking.append(node.user(*everything))
-        if name == "ListTransactions":  # None is open. test_client_rights.py has one left out.
+        if name in {"ListTransactions", "ListConsumers"}:  # There are none. Unit tests hide some.
             lacking = []
         assert [node.call(method, fields, token) for token in lacking] == [DENIED] * len(lacking)
         if who != NODES:
             assert node.call(method, fields, node.user(*grants)) == through
-    node.restore()
+    node.restore(service)
     as_node = asyncio.run(node.call_as_node(method, fields))
     assert as_node == ("UNIMPLEMENTED" if name == "PeerEndpoint" else through)

@@ -87,6 +87,7 @@ def _merge(arguments: Item, definition: Item, names: dict[str, str]) -> None:
         if key == "delivery-limit" and arguments.get("x-queue-type") != "quorum":
             continue  # RabbitMQ's classic queues have no such limit.
         if key in definition:
-            both = arguments.setdefault(name, definition[key]), definition[key]
+            both = arguments.get(name, definition[key]), definition[key]
+            arguments[name] = both[0]
             if key in _LIMITS and all(type(each) is int for each in both):
                 arguments[name] = min((each for each in both if each >= 0), default=-1)

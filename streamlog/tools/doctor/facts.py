@@ -13,7 +13,12 @@ from streamlog.tools.doctor.replicas import Replicas, by_partition
 if TYPE_CHECKING:
     from streamlog.client import (
         ClusterDescription,
+        Exchange,
         GroupDescription,
+        MessagingBinding,
+        MessagingConnection,
+        MessagingQueue,
+        MessagingUsage,
         NodeDamage,
         NodeDescription,
         NodeReplicas,
@@ -28,6 +33,7 @@ if TYPE_CHECKING:
 
 CLUSTER: Final = "the cluster"
 TOPICS: Final = "topics"
+EXCHANGES: Final = "exchanges"
 DEAD_LETTERS: Final = "the dead letters of"
 """Subjects of requests, as `Gap.subject` names them."""
 DEAD_LETTERS_MAX: Final = 100
@@ -49,6 +55,17 @@ class Gap:
     subject: str
     cause: Cause
     detail: str
+
+
+@dataclass(frozen=True, slots=True)
+class MessagingFacts:
+    """What AMQP clients use. Only bindings from or to topics can have problems."""
+
+    usage: MessagingUsage | None = None
+    exchanges: Sequence[Exchange] = ()
+    queues: Sequence[MessagingQueue] = ()
+    topic_bindings: Sequence[MessagingBinding] = ()
+    connections: Sequence[MessagingConnection] = ()
 
 
 @dataclass(frozen=True)
@@ -86,6 +103,7 @@ class Facts:
     """The transactions that have not ended everywhere, and that the user may describe."""
     missing_subjects: Sequence[tuple[str, str]] = ()
     """The topic and the part, "key" or "value", of each validation whose subject has no versions."""
+    messaging: MessagingFacts = field(default_factory=MessagingFacts)
 
     @property
     def nodes(self) -> Sequence[NodeDescription]:

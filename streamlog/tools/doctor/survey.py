@@ -30,15 +30,17 @@ from streamlog.client import (
 )
 from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue, sqs_dead_letter_queue
 from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
-from streamlog.model.internal_topics import TRANSACTIONS, is_internal
+from streamlog.model.internal_topics import MESSAGING, TRANSACTIONS, is_internal
 from streamlog.tools.doctor.facts import (
     CLUSTER,
     DEAD_LETTERS,
     DEAD_LETTERS_MAX,
+    EXCHANGES,
     TOPICS,
     Cause,
     Facts,
     Gap,
+    MessagingFacts,
 )
 from streamlog.tools.doctor.subscriptions import SNS_PREFIX, held_subscriptions
 
@@ -147,6 +149,7 @@ class Survey:
             partial(held_subscriptions, self.admin, self._now_ms),
         )
         missing_subjects = await self._missing_subjects(facts)
+        messaging = await self._messaging(facts)
         return replace(
             facts,
             described=described,
@@ -158,6 +161,7 @@ class Survey:
             principal=principal,
             transactions=transactions,
             missing_subjects=missing_subjects,
+            messaging=messaging,
             gaps=tuple(self.gaps),
         )
 
@@ -169,6 +173,21 @@ class Survey:
         if all(each.topic != TRANSACTIONS for each in facts.replicas):
             return ()  # The cluster has never had any, and its nodes may not know the call.
         return await self.ask("transactions", self.admin.list_transactions) or ()
+
+    async def _messaging(self, facts: Facts) -> MessagingFacts:
+        if all(each.topic != MESSAGING for each in facts.replicas):
+            return MessagingFacts()  # It was never used, and the nodes may not know the calls.
+        usage, exchanges, queues, bindings, connections = await asyncio.gather(
+            self.ask("the messaging catalog", self.admin.describe_messaging),
+            self.ask(EXCHANGES, self.admin.list_exchanges),
+            self.ask("the queues of virtual hosts", self.admin.list_messaging_queues),
+            self.ask("bindings", partial(self.admin.list_bindings, kind="topic")),
+            self.ask("connections", self.admin.list_connections),
+        )
+        if exchanges == []:  # The built-in exchanges always exist.
+            self.gaps.append(Gap(EXCHANGES, Cause.RIGHTS, "the user may not describe any exchange"))
+        connected = connections.items if connections else ()
+        return MessagingFacts(usage, exchanges or (), queues or (), bindings or (), connected)
 
     async def _missing_subjects(self, facts: Facts) -> list[tuple[str, str]]:
         validated = {f"{name}-{part}": (name, part) for name, part in await self._validated(facts)}

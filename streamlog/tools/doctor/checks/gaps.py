@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from streamlog.model.access.entries import USER
-from streamlog.tools.doctor.facts import CLUSTER, DEAD_LETTERS, Cause, Facts, Gap
+from streamlog.tools.doctor.facts import CLUSTER, DEAD_LETTERS, EXCHANGES, Cause, Facts, Gap
 from streamlog.tools.doctor.finding import Symptom, command, first_of
 
 
@@ -36,11 +36,12 @@ def not_permitted(facts: Facts) -> Iterator[Symptom]:
     denied = [gap for gap in facts.gaps if gap.cause is Cause.RIGHTS]
     if undescribed := [gap for gap in denied if not gap.subject.startswith(DEAD_LETTERS)]:
         user = facts.principal.removeprefix(USER)
+        more = {"exchange": "*"} if any(gap.subject == EXCHANGES for gap in denied) else {}
         yield Symptom(
             _unchecked(undescribed),
             "An administrator can let this user describe the cluster, all topics and all groups."
             " An ACL that denies this must be removed, because it overrides one that allows it.",
-            command("acl allow --cluster", user, operation="describe", topic="*", group="*")
+            command("acl allow --cluster", user, operation="describe", topic="*", group="*", **more)
             if user
             else "",
         )

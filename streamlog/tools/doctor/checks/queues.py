@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.access.entries import USER
+from streamlog.model.messaging.names import STORED_PREFIX
 from streamlog.model.text import counted, duration_text
 from streamlog.tools.doctor.checks.transactions import first_step
 from streamlog.tools.doctor.facts import DEAD_LETTERS_MAX, Facts
@@ -54,7 +55,7 @@ def queue_near_retention(facts: Facts) -> Iterator[Symptom]:
 
 def queue_without_owner(facts: Facts) -> Iterator[Symptom]:
     """Find the queues that work without anybody's permissions in a cluster that has logins."""
-    for queue in facts.queues if facts.principal.startswith(USER) else ():
+    for queue in _of_users(facts) if facts.principal.startswith(USER) else ():
         if not queue.owner:
             yield Symptom(
                 f"queue {queue.name} has no owner",
@@ -76,7 +77,7 @@ def queue_paused(facts: Facts) -> Iterator[Symptom]:
 
 def queue_without_workers(facts: Facts) -> Iterator[Symptom]:
     """Find the queues whose messages are ready while no worker holds or requests any."""
-    for queue in sorted(facts.queues, key=lambda each: -each.oldest_age_ms):
+    for queue in sorted(_of_users(facts), key=lambda each: -each.oldest_age_ms):
         attended = queue.leased or queue.delayed or queue.waiting_receivers
         if queue.ready and not (attended or queue.paused) and queue.oldest_age_ms >= UNATTENDED_MS:
             bound = "up to " if queue.ready_is_upper_bound else ""
@@ -86,6 +87,17 @@ def queue_without_workers(facts: Facts) -> Iterator[Symptom]:
                 f"Start its workers. {_risk(queue)} If nobody needs the queue any more, delete it.",
                 command("queue delete", queue.name),
             )
+
+
+def _of_users(facts: Facts) -> list[QueueDescription]:
+    """Leave out the native queues of the messaging core, which have neither owners nor workers."""
+    return [
+        each
+        for each in facts.queues
+        if not each.name.startswith(STORED_PREFIX)
+        or each.owner
+        or each.settings.get("dead.letter.topic")
+    ]
 
 
 def _risk(queue: QueueDescription) -> str:

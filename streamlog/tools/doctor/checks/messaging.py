@@ -1,0 +1,173 @@
+"""Checks of the exchanges, queues, bindings and connections of AMQP clients."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from streamlog.model.text import counted, duration_text, size_text
+from streamlog.tools.doctor.checks.queues import UNATTENDED_MS
+from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.finding import Symptom, command, first_of
+
+if TYPE_CHECKING:
+    from streamlog.client import Exchange, MessagingBinding, MessagingQueue
+
+HELD_BYTES_MIN: Final = 64 << 20
+"""Finished messages that take less disk space than this are not worth a warning."""
+BLOCKED_MS: Final = 5_000
+CATALOG_PERCENT_MAX: Final = 80
+
+
+def queue_without_host(facts: Facts) -> Iterator[Symptom]:
+    """Find the queues that no node runs, also behind topic sources and delayed exchanges."""
+    by_cause: dict[str, list[str]] = {}
+    for label, why, _ in _having(facts, "no_host"):
+        by_cause.setdefault(why, []).append(label)
+    for why, labels in by_cause.items():
+        yield Symptom(
+            f"{first_of(labels)}: {why}",
+            "A queue moves within seconds after a node has failed. If this lasts, remove the cause,"
+            " and check that the partitions of __queues and __messaging have leaders.",
+        )
+
+
+def messages_without_consumers(facts: Facts) -> Iterator[Symptom]:
+    """Find old messages that nobody consumes, except in queues that are meant to let them expire."""
+    for queue, age_ms in _with_old_messages(facts):
+        expires = queue.arguments.keys() & {"x-message-ttl", "x-expires"}
+        if queue.ready and not (queue.consumers or queue.unacknowledged or expires):
+            yield Symptom(
+                f"{_label('queue', queue)} has no consumers, and {counted(queue.ready, 'message')}"
+                f" ready, the oldest from {duration_text(age_ms)} ago",
+                "Start its consumers. If nobody needs the queue any more, delete it.",
+                command("messaging queue delete", queue.name, vhost=queue.vhost),
+            )
+
+
+def old_message_holds_disk(facts: Facts) -> Iterator[Symptom]:
+    """Find the queues whose topics mostly keep finished messages, behind an old unfinished one."""
+    leaders = {each.topic: each for each in facts.replicas if each.role == "leader"}
+    for queue, age_ms in _with_old_messages(facts):
+        if queue.ready is None or (log := leaders.get(queue.topic)) is None:
+            continue
+        stored = max(1, log.committed_end_offset - log.start_offset)
+        finished = stored - queue.ready - (queue.unacknowledged or 0)
+        held_bytes = log.size_bytes * finished // stored
+        if 2 * finished > stored and held_bytes >= HELD_BYTES_MIN:
+            yield Symptom(
+                f"{_label('queue', queue)} has a message from {duration_text(age_ms)} ago, which keeps"
+                f" {counted(finished, 'finished message')} (about {size_text(held_bytes)}) on disk",
+                "Find the consumer that does not acknowledge it, and run streamlog messaging"
+                " connection close ID. A message that is requeued forever, or whose priority is too"
+                " low to get a turn, has the same effect.",
+                command("messaging queue describe", queue.name, vhost=queue.vhost),
+            )
+
+
+def exchange_missing(facts: Facts) -> Iterator[Symptom]:
+    """Find the dead-letter exchanges and alternate exchanges that do not exist."""
+    for label, why, each in _having(facts, "missing_exchange"):
+        name = each.arguments.get(
+            "x-dead-letter-exchange", each.arguments.get("alternate-exchange")
+        )
+        yield Symptom(
+            f"{label}: {why}",
+            "Create the exchange, with the --type that your applications declare, and bind a queue"
+            " to it.",
+            command("messaging exchange create", name, vhost=each.vhost),
+        )
+
+
+def bound_topic_missing(facts: Facts) -> Iterator[Symptom]:
+    """Find the bindings whose topic was deleted."""
+    for each in facts.messaging.topic_bindings:
+        if why := each.problems.get("missing_topic"):
+            topic = each.source if each.source_kind == "topic" else each.destination
+            yield Symptom(
+                f"{_binding_label(each)}: {why}",
+                "Create the topic again, or delete the binding.",
+                command("topic create", topic),
+            )
+
+
+def owner_lacks_permission(facts: Facts) -> Iterator[Symptom]:
+    """Find the bindings and dead-letter exchanges that their owners may no longer use."""
+    for label, why, _ in _having(facts, "owner_denied"):
+        yield Symptom(
+            f"{label}: {why}",
+            "Grant the permission again, or repeat the declaration as a user who has it. That user"
+            " becomes the owner.",
+        )
+
+
+def messages_not_forwarded(facts: Facts) -> Iterator[Symptom]:
+    """Find dead letters, delayed messages and records that their destinations do not take."""
+    for label, why, each in _having(facts, "not_forwarded"):
+        if "owner_denied" not in each.problems:
+            yield Symptom(
+                f"{label}: {why}",
+                "Remove the cause, for example by consuming from a full queue. Forwarding then"
+                " continues by itself.",
+            )
+
+
+def connections_blocked(facts: Facts) -> Iterator[Symptom]:
+    """Find the connections whose current publish has waited for several seconds."""
+    by_cause: dict[str, list[str]] = {}
+    for each in facts.messaging.connections:
+        if each.blocked_reason and each.blocked_ms >= BLOCKED_MS:
+            by_cause.setdefault(each.blocked_reason, []).append(each.name or each.address)
+    for why, names in by_cause.items():
+        yield Symptom(
+            f"{counted(len(names), 'connection')} ({first_of(names)}) cannot publish: {why}",
+            "Raise the user's quota, or fix the problems of disks and nodes in this report.",
+            command("messaging connection list"),
+        )
+
+
+def messaging_near_limit(facts: Facts) -> Iterator[Symptom]:
+    """Report that the catalog of definitions is nearly full."""
+    if (usage := facts.messaging.usage) is None:
+        return
+    for used, limit, what in (
+        (usage.entries, usage.entries_max, "entries for exchanges, queues and bindings"),
+        (usage.stored_queues, usage.stored_queues_max, "stored queues"),
+    ):
+        if 100 * used >= CATALOG_PERCENT_MAX * limit:
+            yield Symptom(
+                f"the cluster uses {used:,} of its {limit:,} {what}",
+                "Find the virtual host that has the most, and delete what is unused. Applications"
+                " should make their temporary queues exclusive, or give them x-expires.",
+                command("messaging vhost list"),
+            )
+
+
+def _with_old_messages(facts: Facts) -> list[tuple[MessagingQueue, int]]:
+    """Return stored queues with the age of their oldest message, which their native queues know."""
+    ages = {e.name: e.oldest_age_ms for e in facts.queues if e.oldest_age_ms >= UNATTENDED_MS}
+    found = [(each, ages[each.topic]) for each in facts.messaging.queues if each.topic in ages]
+    return sorted(found, key=lambda each: -each[1])
+
+
+def _having(
+    facts: Facts, kind: str
+) -> list[tuple[str, str, Exchange | MessagingQueue | MessagingBinding]]:
+    """Return the label and the explanation of everything that has this kind of problem."""
+    labelled: list[tuple[str, Exchange | MessagingQueue | MessagingBinding]] = [
+        *((_label("queue", each), each) for each in facts.messaging.queues if each.problems),
+        *((_label("exchange", each), each) for each in facts.messaging.exchanges if each.problems),
+        *((_binding_label(each), each) for each in facts.messaging.topic_bindings),
+    ]
+    return [(label, e.problems[kind], e) for label, e in labelled if kind in e.problems]
+
+
+def _label(kind: str, named: Exchange | MessagingQueue) -> str:
+    return f"{kind} {named.name!r} in the virtual host {named.vhost!r}"
+
+
+def _binding_label(binding: MessagingBinding) -> str:
+    return (
+        f"the binding from {binding.source_kind} {binding.source!r} to {binding.destination_kind}"
+        f" {binding.destination!r} in the virtual host {binding.vhost!r}"
+    )

@@ -66,6 +66,8 @@ async def open_shop(bootstrap: str) -> None:
         await _fail_emails(client)
         await _ship_orders(client)
         await _add_users(client.admin())
+        await client.admin().declare_messaging_queue("send-email")
+        await client.admin().declare_binding("amq.topic", "send-email", key="order.*")
 
 
 async def _take_orders(client: Client) -> None:

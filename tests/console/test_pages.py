@@ -15,7 +15,7 @@ from tests.support.console_markup import SHOWN, plant
 from tests.support.processes.console_process import Visitor
 
 FIELDS = {"topic": "orders", "group": "billing", "queue": "send-email", "to": "start"}
-FIELDS |= {"subject": "shipments-value", "id": "1"}
+FIELDS |= {"subject": "shipments-value", "id": "1", "exchange": "amq.topic"}
 EVERY_PAGE = [url(path, **FIELDS) for path in PAGES if path not in ("/topic/tail", "/record/value")]
 UNREACHABLE_OR_UNNAMED = """() => [...document.querySelectorAll("a, button, input, select, textarea")]
   .filter((e) => e.checkVisibility())

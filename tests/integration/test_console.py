@@ -66,10 +66,12 @@ def every_page_of(client, topic):
     admin = client.admin()
     admin.reset_group_offsets(topic, {(topic, 0): 0}, create=True)
     admin.create_queue(topic, topic=topic)
+    admin.declare_messaging_queue(topic)
     schema_id = admin.register_schema(topic, SchemaDefinition('"int"')).schema_id
     return dict.fromkeys(("topic", "group", "queue", "subject"), topic) | {
         "to": "end",
         "id": schema_id,
+        "exchange": "amq.topic",
     }
 
 
@@ -481,3 +483,23 @@ def test_a_group_that_waits_for_a_transaction_is_shown_as_held_up(kafka_node):
         assert producer.flush(PATIENCE_S) == 0
         assert f"{name}/0 wait for an open transaction" in visitor.read("/group", group=name)
         producer.abort_transaction(PATIENCE_S)
+
+
+def test_exchanges_queues_and_bindings_are_created_and_removed(visitor, client):
+    admin, queue = client.admin(), "/messaging/queue?vhost=web&queue=q"
+    exchange = "/messaging/exchange?vhost=web&exchange=x"
+    visitor.submit("/messaging/vhosts", action="create", name="web")
+    visitor.submit("/messaging/exchanges", action="create", name="x", vhost="web", type="headers")
+    assert visitor.submit("/messaging", action="create", name="q", arguments="a").status_code == 400
+    visitor.submit("/messaging", action="create", name="q", vhost="web")
+    page = visitor.submit(exchange, action="bind", kind="queue", name="q", arguments='{"a": "<"}')
+    assert [each.arguments for each in admin.list_bindings(vhost="web")] == [{"a": "<"}]
+    (form,) = re.findall('class="remove".*?</form>', page.text, re.DOTALL)
+    fields = re.findall(r'name="(\w+)" value="(.*?)"', form)
+    visitor.submit(exchange, **{name: html.unescape(value) for name, value in fields})
+    assert admin.list_bindings(vhost="web") == []
+    assert visitor.submit(queue, action="delete", confirm="x").status_code == 400
+    assert "Dropped 0 messages" in visitor.submit(queue, action="purge", confirm="q").text
+    visitor.submit(queue, action="delete", confirm="q")
+    visitor.submit(exchange, action="delete", confirm="x")
+    assert [visitor.get(each).status_code for each in (queue, exchange)] == [404, 404]

@@ -96,17 +96,17 @@ def test_a_user_sees_and_does_only_what_the_node_allows(visit, node, admin, read
         assert "hidden" in boss.read("/")
         visitor.submit("/login", user=reader, password=PASSWORD)
         assert "value of public" in visitor.read("/topic", topic="public")
-        for path in ("/", "/topics", "/groups", "/queues", "/schemas"):
+        admin.declare_messaging_queue("hidden")
+        admin.declare_exchange("hidden")
+        lists = ["/", "/topics", "/groups", "/queues", "/schemas"]
+        lists += ["/messaging", "/messaging/exchanges"]
+        for path in lists:
             page = visitor.open(path)
             assert (page.status_code, "hidden" in text_of(page)) == (200, False), path
-        for path in PAGES.keys() - {
-            "/",
-            "/topics",
-            "/topics/new",
-            "/groups",
-            "/queues",
-            "/schemas",
-        }:
+        unlisted = ["/messaging/queue", "/messaging/exchange"]
+        for path in unlisted:
+            assert visitor.open(path, queue="hidden", exchange="hidden").status_code == 404, path
+        for path in PAGES.keys() - {*lists, *unlisted, "/topics/new"}:
             assert visitor.open(path, **HIDDEN).status_code == 403, path
         for path, form in (
             ("/topic/produce?topic=public", {"action": "produce"}),

@@ -29,6 +29,11 @@ SHOWN = [
     ("/queues", {"q": MARKUP}),
     ("/queue", {"queue": "planted"}),
     ("/queue/messages", {"queue": "unworked"}),
+    ("/messaging", {}),
+    ("/messaging/queue", {"vhost": MARKUP, "queue": MARKUP}),
+    ("/messaging/exchanges", {}),
+    ("/messaging/exchange", {"vhost": MARKUP, "exchange": MARKUP}),
+    ("/messaging/vhosts", {}),
     ("/schemas", {}),
     ("/subject", SUBJECT),
     ("/subject/changes", SUBJECT),
@@ -58,6 +63,10 @@ def plant(client: Client) -> None:
     admin.create_user("planted", None)
     admin.create_api_key("planted", description=MARKUP)
     _plant_schemas(client)
+    admin.create_virtual_host(MARKUP)
+    admin.declare_exchange(MARKUP, vhost=MARKUP, arguments={"alternate-exchange": f"{MARKUP}2"})
+    admin.declare_messaging_queue(MARKUP, vhost=MARKUP, arguments={MARKUP: MARKUP})
+    admin.declare_binding(MARKUP, MARKUP, vhost=MARKUP, key=MARKUP, arguments={MARKUP: MARKUP})
 
 
 def _plant_schemas(client: Client) -> None:

@@ -26,7 +26,16 @@ from streamlog.client import (
 from streamlog.model.access.entries import USER
 from streamlog.tools.console.fairness import Caller, Limit, TooBusy, Turns
 from streamlog.tools.console.guard import HEADERS, Guard
-from streamlog.tools.console.pages import access, groups, overview, queues, records, schemas, topics
+from streamlog.tools.console.pages import (
+    access,
+    groups,
+    messaging,
+    overview,
+    queues,
+    records,
+    schemas,
+    topics,
+)
 from streamlog.tools.console.proxy import Proxy, without_prefix
 from streamlog.tools.console.rendering import TEMPLATES
 from streamlog.tools.console.sessions import Sessions, new_cookie
@@ -34,7 +43,7 @@ from streamlog.tools.console.visit import Fields, Page, Visit
 
 PAGES: Final = {
     path: page
-    for module in (overview, topics, records, groups, queues, schemas, access)
+    for module in (overview, topics, records, groups, queues, messaging, schemas, access)
     for path, page in module.PAGES.items()
 }
 FORM_BYTES_MAX: Final = 4 << 20

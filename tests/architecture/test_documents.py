@@ -176,7 +176,7 @@ def test_commands_in_sentences_exist() -> None:
     for page, word in command_words():
         parts = word.split()[1:]
         named = [part for part in parts if not part.startswith("-")]
-        command = known.get(" ".join(named[:2])) or known.get(" ".join(named[:1]))
+        command = next(filter(None, (known.get(" ".join(named[:n])) for n in (3, 2, 1))), None)
         options = {part.partition("=")[0] for part in parts if re.match(r"--?[a-z]", part)}
         if command is None:
             assert " ".join(named[:1]) in groups, f"{page}: {word}"

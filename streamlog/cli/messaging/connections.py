@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli.command import Command, Group
-from streamlog.cli.confirm import confirm
 from streamlog.cli.messaging.options import (
     AnyVhost,
+    Preview,
     note_unreachable,
+    proceeds,
     show_all,
 )
 from streamlog.cli.names import hint
@@ -46,6 +47,7 @@ async def close(
     reason: Annotated[
         str, typer.Option(metavar="TEXT", help="An explanation for the client.", show_default=False)
     ] = "",
+    dry_run: Preview = False,
     yes: Yes = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -54,7 +56,10 @@ async def close(
     Its unacknowledged messages return to their queues, and its exclusive queues are deleted. Most
     clients connect again by themselves.
     """
-    await confirm(f"close the connection {connection_id} at {target.bootstrap}?", yes=yes)
+    known = {each.connection_id: each.address for each in (await admin.list_connections()).items}
+    action = f"close the connection {connection_id} ({known.get(connection_id, 'not listed')})"
+    if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+        return
     if not await admin.close_connection(connection_id, reason=reason):
         advice = hint("messaging connection", connection_id, ())
         raise CommandFailed(f"there is no connection {connection_id}; {advice}")

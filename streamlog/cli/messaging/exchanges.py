@@ -7,14 +7,15 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from streamlog.cli.command import Command, Group
-from streamlog.cli.confirm import confirm
 from streamlog.cli.messaging.options import (
     AnyVhost,
     Arguments,
     Durable,
+    Preview,
     Vhost,
     arguments_of,
     find,
+    proceeds,
     say_created,
     show_all,
 )
@@ -87,6 +88,7 @@ async def delete(
     if_unused: Annotated[
         bool, typer.Option("--if-unused", help="Refuse if the exchange has bindings.")
     ] = False,
+    dry_run: Preview = False,
     yes: Yes = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -96,7 +98,9 @@ async def delete(
     """
     found = await find(EXCHANGE, admin.list_exchanges, vhost, name)
     what = f"the exchange {name!r} in {vhost!r} with {counted(found.bindings, 'binding')}"
-    await confirm(f"delete {what} at {target.bootstrap}?", yes=yes)
+    action = f"delete {what}"
+    if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+        return
     deleted = await admin.delete_exchange(name, vhost=vhost, if_unused=if_unused)
     say(f"deleted {what}", {"deleted": deleted}, output)
 

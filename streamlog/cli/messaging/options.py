@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
 
 import typer
 
+from streamlog.cli.confirm import confirm
 from streamlog.cli.names import hint
 from streamlog.cli.output import Cell, Output, note, say, show
+from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.text import first_of
 
@@ -23,6 +25,9 @@ Vhost = Annotated[str, typer.Option("--vhost", metavar="NAME", help="The virtual
 AnyVhost = Annotated[
     str | None,
     typer.Option("--vhost", metavar="NAME", help="Only this virtual host. Default: all of them."),
+]
+Preview = Annotated[
+    bool, typer.Option("--dry-run", help="Show what would be affected, and change nothing.")
 ]
 Durable = Annotated[
     bool,
@@ -94,6 +99,17 @@ def show_all(found: Sequence[Any], output: Output, noun: str, columns: Sequence[
     problems = ["problems"] * any(getattr(each, "problems", None) for each in found)
     rows = list(map(row_of, found))
     show(rows, output, none=f"there are no {noun}", columns=[*columns, *problems])
+
+
+async def proceeds(
+    action: str, target: Target, output: Output, *, dry_run: bool, yes: bool
+) -> bool:
+    """Have a destructive action confirmed. In a dry run, only describe it and return False."""
+    if dry_run:
+        say(f"would {action}", {"action": action, "dry_run": True}, output)
+    else:
+        await confirm(f"{action} at {target.bootstrap}?", yes=yes)
+    return not dry_run
 
 
 def say_created(what: str, output: Output, *, created: bool) -> None:

@@ -7,16 +7,17 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli.command import Command, Group
-from streamlog.cli.confirm import confirm
 from streamlog.cli.messaging.connections import CONSUMER_COLUMNS
 from streamlog.cli.messaging.options import (
     AnyVhost,
     Arguments,
     Durable,
+    Preview,
     Vhost,
     arguments_of,
     find,
     note_unreachable,
+    proceeds,
     row_of,
     say_created,
     show_all,
@@ -94,6 +95,7 @@ async def purge(
     target: Target,
     name: Name,
     vhost: Vhost = "/",
+    dry_run: Preview = False,
     yes: Yes = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -101,7 +103,9 @@ async def purge(
 
     Messages that consumers have not acknowledged yet stay in the queue.
     """
-    await confirm(f"purge {await _in_words(admin, vhost, name)} at {target.bootstrap}?", yes=yes)
+    action = f"purge {await _in_words(admin, vhost, name)}"
+    if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+        return
     messages = await admin.purge_messaging_queue(name, vhost=vhost)
     say(f"dropped {counted(messages, 'message')} from {name!r}", {"messages": messages}, output)
 
@@ -117,11 +121,14 @@ async def delete(
     if_empty: Annotated[
         bool, typer.Option("--if-empty", help="Refuse if the queue has ready messages.")
     ] = False,
+    dry_run: Preview = False,
     yes: Yes = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """Delete a queue with its messages and bindings."""
-    await confirm(f"delete {await _in_words(admin, vhost, name)} at {target.bootstrap}?", yes=yes)
+    action = f"delete {await _in_words(admin, vhost, name)}"
+    if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+        return
     messages = await admin.delete_messaging_queue(
         name, vhost=vhost, if_unused=if_unused, if_empty=if_empty
     )

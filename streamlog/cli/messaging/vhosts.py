@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from streamlog.cli.command import Command, Group
-from streamlog.cli.confirm import confirm
 from streamlog.cli.messaging.options import (
+    Preview,
+    proceeds,
     row_of,
     say_created,
 )
@@ -51,7 +52,12 @@ async def create(admin: Admin, name: Name, output: OutputOption = Output.TABLE) 
 
 
 async def delete(
-    admin: Admin, target: Target, name: Name, yes: Yes = False, output: OutputOption = Output.TABLE
+    admin: Admin,
+    target: Target,
+    name: Name,
+    dry_run: Preview = False,
+    yes: Yes = False,
+    output: OutputOption = Output.TABLE,
 ) -> None:
     """Delete a virtual host with everything in it.
 
@@ -63,7 +69,9 @@ async def delete(
         raise CommandFailed(f"there is no virtual host {name!r}; {advice}")
     contents = f"{counted(found.exchanges, 'exchange')} and {counted(found.queues, 'queue')}"
     what = f"the virtual host {name!r} with {contents}"
-    await confirm(f"delete {what} at {target.bootstrap}?", yes=yes)
+    action = f"delete {what}"
+    if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+        return
     say(f"deleted {what}", {"deleted": await admin.delete_virtual_host(name)}, output)
 
 

@@ -28,7 +28,7 @@ _GROUP: Final = re.compile(r"\((?:\?:)?(?![?*])([^()]*)\)(?![*+?{])")
 _SIMPLE: Final = re.compile(r"(\^*)((?:[^\\^$*+?{}()]|\\[^a-zA-Z0-9])*?)(\.\*)?(\$*)")
 _PASSWORDS: Final = (
     "RabbitMQ's password hashes cannot be converted, so new users cannot log in yet. Give each its"
-    " password with 'streamlog user set-password USER --prompt'."
+    " password with 'streamlog user password USER --prompt'."
 )
 _GUEST: Final = "RabbitMQ's default user is left out. An unsecured cluster accepts it anyway."
 _TAGS: Final = (

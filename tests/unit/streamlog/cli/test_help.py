@@ -40,6 +40,10 @@ RUN_UNTIL_STOPPED = {
     ("queue", "work"),
 }
 DESTROY = {
+    ("import", "rabbitmq"),
+    *(("messaging", each, "delete") for each in ("vhost", "exchange", "queue")),
+    ("messaging", "queue", "purge"),
+    ("messaging", "connection", "close"),
     ("apply",),
     ("topic", "delete"),
     ("topic", "trim"),

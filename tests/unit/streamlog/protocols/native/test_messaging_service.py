@@ -47,6 +47,8 @@ def test_what_the_commands_declare_routes_messages_and_is_audited_once(world):
     assert len(world.dead_letters()) == 3
     (client := world.connect(vhost="shop")).consume(prefetch=1)
     assert bodies(client.take()) == [b"1"]
+    for line in ("queue purge q --vhost", "queue delete q --vhost", "vhost delete"):
+        assert world.json(f"messaging {line} shop --dry-run --yes")["dry_run"]
     assert "2 ready messages, 1 consumer" in world.refusal("messaging queue purge q --vhost shop")
     assert "give --vhost" in world.refusal("messaging queue purge q -y")
     assert world.json("messaging queue purge q --vhost shop -y") == {"messages": 2}

@@ -46,6 +46,7 @@ PAGES: Final = {
     for module in (overview, topics, records, groups, queues, messaging, schemas, access)
     for path, page in module.PAGES.items()
 }
+_UNKNOWN_NAMES: Final = ("UNKNOWN_EXCHANGE", "UNKNOWN_VIRTUAL_HOST")
 FORM_BYTES_MAX: Final = 4 << 20
 LOGIN, LOGOUT, STATIC = "/login", "/logout", "/static"
 _STATIC_FILE: Final = re.compile(rf"{STATIC}/([a-z]+\.[a-z]+)")
@@ -257,6 +258,8 @@ async def _form_of(request: Request) -> Fields:
 
 
 def _status_of(error: Exception) -> int:
+    if isinstance(error, ClientError) and error.reason in _UNKNOWN_NAMES:
+        return 404
     match error:
         case Refused():
             return error.status

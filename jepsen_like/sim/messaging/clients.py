@@ -100,7 +100,7 @@ class MessagingClients:
         await session.bind(seen.FANOUT, QUEUE, seen.FORWARDED, "")
         await session.bind(seen.TO_LOG, EXCHANGE, seen.FANOUT, "")
         if self.load.has_delays:
-            arguments = {"x-delayed-type": "fanout"}
+            arguments: dict[str, Any] = {"x-delayed-type": "fanout"}
             await session.declare_exchange(seen.DELAYED, DELAYED_TYPE, arguments=arguments)
             await session.bind(seen.DELAYED, QUEUE, seen.FORWARDED, "")
         await connection.change(seen.STEADY_KEY, seen.TO_LOG, binds=True)
@@ -152,9 +152,10 @@ class MessagingClients:
         for node in self._cluster.members():
             if node.is_serving and node.life and (parts := node.life.node.parts):
                 catalog, queues = parts.messaging.core.replicas, parts.queues.coordinators
-                for each in (*catalog.coordinators(), *queues.coordinators()):
-                    if each.leads and self._rng.random() < 0.5:
-                        node.life.loop.create_task(self._hand_over(each.group))
+                led = [each.group for each in catalog.coordinators() if each.leads]
+                for group in led + [each.group for each in queues.coordinators() if each.leads]:
+                    if self._rng.random() < 0.5:
+                        node.life.loop.create_task(self._hand_over(group))
 
     async def _hand_over(self, group: ReplicatedGroup) -> None:
         """Move the catalog's leader or some hosts, while their former node keeps its clients."""

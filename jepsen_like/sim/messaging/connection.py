@@ -222,6 +222,7 @@ class Connection:
 
     def _publish(self, exchange: str, key: str) -> None:
         priority = self._rng.randint(0, self._load.special.get("x-max-priority", 0))
+        headers: dict[str, Any] | None
         headers = {"x-delay": self._rng.randint(1, 2_000)} if exchange == seen.DELAYED else None
         self._published.append(message := self._note(f"publishes to {exchange}/{key}"))
         self._evidence.publishes[message] = seen.Publish(self.name, exchange, key, priority)

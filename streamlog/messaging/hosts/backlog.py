@@ -60,8 +60,8 @@ class Backlog:
         self._bytes_max = inf if options.max_length_bytes is None else options.max_length_bytes
         self._ttl_ms = inf if options.message_ttl_ms is None else options.message_ttl_ms
         self.is_limited = min(self._length_max, self._bytes_max) < inf
-        self._ready_bytes = 0
-        """The size of the ready bodies. It is exact only if the queue has a limit on it."""
+        self._ready_bytes = self._counted = 0
+        """The size and number of the ready bodies. They are kept only if their size is limited."""
         self._admission = asyncio.Lock()
         self.leaving: list[tuple[bytes, str]] = []
         """The receipt of each message that is to be forwarded, and the reason."""
@@ -76,8 +76,14 @@ class Backlog:
         """Find out how much of its limits the queue uses."""
         if self.is_limited:
             await self.store.catch_up()
-        if self._bytes_max < inf:
-            self._ready_bytes = await self.store.ready_bytes()
+        await self._recount()
+
+    async def _recount(self) -> None:
+        """Correct the size after a repeated batch, a late acknowledgement or a native worker."""
+        if self._bytes_max < inf and self._counted != self.store.ready:
+            async with self._admission:
+                if self._counted != (ready := self.store.ready):
+                    self._ready_bytes, self._counted = await self.store.ready_bytes(), ready
 
     async def publish(self, batch: pb.Publish) -> pb.CarryResponse:
         """Store as many of the first records as the limits allow."""
@@ -92,6 +98,7 @@ class Backlog:
             if count:
                 await self.store.append(records[:count], batch.producer_id, batch.epoch)
                 self._ready_bytes += sum([len(each.value) for each in records[:count]])
+                self._counted += count
         if count == len(records):
             return pb.CarryResponse(messages=count)
         if is_passed_on := self._options.overflow == "reject-publish-dlx":
@@ -130,6 +137,7 @@ class Backlog:
         taken = await self.store.take(count) if self.store.has_offers else []
         if self._bytes_max < inf:
             self._ready_bytes -= sum([len(each.record.value) for each in taken])
+            self._counted -= len(taken)
         return taken
 
     def _expiry_ms(self, record: Record, stored_at_ms: int) -> float:
@@ -158,6 +166,7 @@ class Backlog:
                     self._send_away([receipt], DELIVERY_LIMIT)
                 elif taken:
                     self._ready_bytes += len(taken.record.value)
+                    self._counted += 1
                     self.store.settle([receipt], how)
                 if not number % STEP:
                     await asyncio.sleep(0)
@@ -169,6 +178,7 @@ class Backlog:
             if len(self.leaving) < STEP:
                 self._send_away([each.receipt for each in await self._take(STEP)], FORWARDED)
             return inf
+        await self._recount()
         while store.has_offers:
             now_ms, reason = self._clock.wall_ms(), TOO_LONG
             if not (count := drops_head and await self._excess()):
@@ -186,11 +196,10 @@ class Backlog:
                 else:
                     self._send_away([each.receipt], reason)
             await asyncio.sleep(0)
-        if self.is_limited and not (store.ready or self._admission.locked()):
-            self._ready_bytes = 0  # A repeated batch, or a native worker, makes the sum drift.
         return inf
 
     async def _excess(self) -> int:
+        await self._recount()
         count = int(max(0, min(self.store.ready - self._length_max, STEP)))
         if (excess_bytes := self._ready_bytes - self._bytes_max) > 0:
             sizes = accumulate(len(record.value) for record, _ in await self.store.peek(STEP))
@@ -199,7 +208,7 @@ class Backlog:
 
     def purge(self) -> int:
         """Drop the ready messages, and return their number."""
-        count, self._ready_bytes = self.store.ready, 0
+        count, self._ready_bytes, self._counted = self.store.ready, 0, 0
         self.store.purge()
         return count
 

@@ -56,3 +56,14 @@ def test_a_connection_ends_if_a_snapshot_shows_that_its_exclusive_queue_is_gone(
     three.cluster.resume(three.node(3))
     three.run(10)
     assert client.ended == ["LEADER_NOT_AVAILABLE"]
+
+
+def test_a_late_acknowledgement_frees_its_part_of_the_size_limit(three):
+    (near := three.connect(1)).queue(max_length_bytes=8)
+    near.publish(b"aaaa", b"bbbb")
+    message = (far := three.connect(three.host_of("q") % 3 + 1)).get()
+    break_connections(three)
+    far.settle([message])
+    far.flush()
+    near.publish(b"cccc")
+    assert near.drain() == [b"bbbb", b"cccc"]

@@ -146,7 +146,10 @@ class Host:
             self._backlog, self._is_open = Backlog(self.queue, store, *parts), True
             self._paused_until_ms = self._clock.monotonic_ms() + 1_000 * store.grace_s
         self._check_store()
-        if not self._is_measured and self._clock.monotonic_ms() >= self._paused_until_ms:
+        if not self._is_measured and self._backlog.store.withholds:
+            soon_ms = self._clock.monotonic_ms() + RETRY_MS
+            self._paused_until_ms = max(self._paused_until_ms, soon_ms)
+        elif not self._is_measured and self._clock.monotonic_ms() >= self._paused_until_ms:
             await self._backlog.measure()
             self._is_measured = True
         for _ in range(len(self._inbox)):

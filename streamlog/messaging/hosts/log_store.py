@@ -55,6 +55,10 @@ class LogStore(Store):
         return self._worker.has_offers
 
     @property
+    def withholds(self) -> bool:
+        return self._own is not None and self._queue.workers.inheritance.is_open
+
+    @property
     def has_ended(self) -> bool:
         is_deleted = self._own is not None and not self._topic_access.view.topic_by_id(self._own[0])
         return self._worker.commits.has_ended or is_deleted or self._queue.topics != self.topics

@@ -43,6 +43,11 @@ class Store(ABC):
         return self.ready > 0
 
     @property
+    def withholds(self) -> bool:
+        """Whether messages that the former host had reserved are still kept back."""
+        return False
+
+    @property
     def has_ended(self) -> bool:
         """Whether the queue has moved to another node."""
         return False

@@ -1,8 +1,11 @@
 """Each test is the smallest case of a defect that shows only under faults."""
 
+import asyncio
+
 import pytest
 
-from tests.support.simulated.messaging_world import bodies
+from streamlog.queues.inheritance import Inheritance
+from tests.support.simulated.messaging_world import bodies, numbered
 
 
 def test_a_message_whose_lease_was_never_committed_returns_as_redelivered(world, client):
@@ -67,3 +70,24 @@ def test_a_late_acknowledgement_frees_its_part_of_the_size_limit(three):
     far.flush()
     near.publish(b"cccc")
     assert near.drain() == [b"bbbb", b"cccc"]
+
+
+def test_later_messages_wait_for_those_that_the_former_host_had_reserved(
+    world, client, monkeypatch
+):
+    async def slow_run(self, run=Inheritance.run):
+        await asyncio.sleep(4.5)  # The queue's topic cannot be read for longer than the grace.
+        await run(self)
+
+    client.queue()
+    client.consume(auto_ack=True)
+    client.publish(b"makes the queue busy")
+    client.take()
+    client.flush()
+    world.kill(1)
+    monkeypatch.setattr(Inheritance, "run", slow_run)
+    world.cluster.start(world.node(1))
+    world.run(2)
+    (client := world.connect()).publish(*numbered(0, 50))
+    client.consume()
+    assert bodies(client.take(10)) == numbered(0, 50)

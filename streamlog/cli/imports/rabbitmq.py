@@ -129,7 +129,8 @@ def _text(plan: Plan, state: str) -> str:
             lines.append(f"  and {len(subjects) - SHOWN_MAX:,} more, which -o json lists")
         if lines:
             parts.append("\n".join([textwrap.fill(heading, 100, break_on_hyphens=False), *lines]))
-    counts, states = Counter((e.kind, e.state) for e in plan.steps), (state, "existing", "failed")
+    counts = Counter[tuple[str, str]]((each.kind, each.state) for each in plan.steps)
+    states = state, "existing", "failed"
     rows = [{"kind": kind, **{each: counts[kind, each] for each in states}} for kind in KINDS]
     return "\n\n".join([*parts, table(rows)])
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Final
+from typing import Any, Final
 
 from streamlog.tools.rabbitmq_import.definitions import Definitions, Item
 from streamlog.tools.rabbitmq_import.plan import Plan, label_of
@@ -87,7 +87,7 @@ def _merge(arguments: Item, definition: Item, names: dict[str, str]) -> None:
         if key == "delivery-limit" and arguments.get("x-queue-type") != "quorum":
             continue  # RabbitMQ's classic queues have no such limit.
         if key in definition:
-            both = arguments.get(name, definition[key]), definition[key]
+            both: tuple[Any, Any] = arguments.get(name, definition[key]), definition[key]
             arguments[name] = both[0]
             if key in _LIMITS and all(type(each) is int for each in both):
                 arguments[name] = min((each for each in both if each >= 0), default=-1)

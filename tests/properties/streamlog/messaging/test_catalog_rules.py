@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from replication.types import Position
 from streamlog.messaging.catalog import decisions
 from streamlog.messaging.catalog.decisions import Draft
 from streamlog.messaging.catalog.matchers import Topic
@@ -84,7 +85,7 @@ def test_a_copy_that_follows_the_changes_equals_one_from_a_snapshot(batches):
             with suppress(StreamlogError):
                 draft.decide(*command)
         change = draft.take_change(0)
-        stored = machine.replay(stored, change, 0)
+        stored = machine.replay(stored, change, Position(0))
         for removed in change.removed:
             copy.remove(removed)
         for each in change.put:

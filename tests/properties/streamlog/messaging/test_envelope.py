@@ -43,7 +43,7 @@ def test_a_message_returns_as_it_was_sent(sent, body):
     record = Record.FromString(sent.record(body))
     read = Envelope.of(record)
     assert (read, record.value) == (sent, body)
-    assert all(repr(read.headers[name]) == repr(sent.headers[name]) for name in sent.headers or ())
+    assert all(repr(v) == repr(sent.headers[name]) for name, v in (read.headers or {}).items())
     assert len(record.headers) <= 255
     assert all(0 < len(each.name.encode()) <= 255 for each in record.headers)
 

@@ -21,7 +21,7 @@ from tests.support.simulated.messaging_world import Client, MessagingWorld
 TOPIC = "mq.default.q"
 
 
-class World(BackupWorld, MessagingWorld):
+class World(BackupWorld, MessagingWorld):  # type: ignore[misc]  # `session` replaces `connect`.
     def session(self, vhost="/"):
         return Client(self, 1, "admin", vhost)
 
@@ -230,7 +230,7 @@ def test_invalid_entries_are_refused(world):
         Queue("/", "q", 1, arguments="[]"),
         Binding("/", "", "?", "q"),
     )
-    for data in (b"", b"\xff", *map(encode_entry, entries)):
+    for data in (b"", b"\xff", *(encode_entry(each) for each in entries)):
         request = RestoreStateRequest(state=State(messaging=[data]).SerializeToString())
         with pytest.raises(ClientError, match=r"cannot be read|is not a valid"):
             world.complete(world.calls.at_any(request, RestoreStateResponse))

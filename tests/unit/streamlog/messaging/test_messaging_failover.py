@@ -72,3 +72,15 @@ def test_even_a_slow_publisher_is_blocked_while_the_disk_is_full(world, client, 
         world.run(13)
         assert "disk" in client.do(client.session.flow.why_blocked)
     assert (client.publish(b"n"), client.drain()) == (["OK"], [b"m", b"n"])
+
+
+def test_a_dead_letter_that_is_not_stored_yet_outlives_its_host(three):
+    three.connect().queue("dead", max_length=1, overflow="reject-publish")
+    dead_letters = {"dead_letter_exchange": "", "dead_letter_routing_key": "dead"}
+    host, client = beside_the_host(three, message_ttl=0, **dead_letters)
+    client.publish(b"in the way", key="dead")
+    client.publish(b"m")
+    three.run(2)
+    three.kill(host)
+    client.consume("dead")
+    assert bodies(client.take(20)) == [b"in the way", b"m"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import repeat
@@ -22,7 +23,27 @@ from streamlog.v1.record_pb2 import Record
 
 TRIM_S: Final = 5.0
 """Settled messages are deleted from the topic after this time."""
+SMALL_TRIM_BYTES: Final = 1 << 20
+SMALL_TRIMS_MAX: Final = 50
+"""A node makes at most this many small trims in TRIM_S, because each replaces a file on every replica."""
 SCAN_RECORDS: Final = 32
+
+
+class TrimPace:
+    """Limits the rate of one node's small trims."""
+
+    def __init__(self) -> None:
+        self._times_s: deque[float] = deque(maxlen=SMALL_TRIMS_MAX)
+
+    def allows(self, size_bytes: int) -> bool:
+        """Return whether a trim that frees about this much may be made now, and count it if so."""
+        if size_bytes >= SMALL_TRIM_BYTES:
+            return True
+        now_s = asyncio.get_running_loop().time()
+        if len(self._times_s) == SMALL_TRIMS_MAX and now_s < self._times_s[0] + TRIM_S:
+            return False
+        self._times_s.append(now_s)
+        return True
 
 
 class LogStore(Store):
@@ -32,11 +53,13 @@ class LogStore(Store):
         self,
         queue: Queue,
         topic_access: TopicAccess,
+        pace: TrimPace,
         own: PartitionId | None,
         wake: Callable[[], None],
     ) -> None:
         self._queue, self._topic_access, self._own = queue, topic_access, own
         self._worker, self.topics = queue.local_worker(wake), queue.topics
+        self._pace, self._taken_bytes = pace, 0
         self._trimmed_to, self._is_trim_due = 0, False
         self._grace: asyncio.TimerHandle | None = None
         if self._worker.may_have_inherited:
@@ -69,7 +92,9 @@ class LogStore(Store):
         self._worker.appended(self._own, await self._topic_access.append(to, records))
 
     async def take(self, count: int) -> list[Taken]:
-        return [each for run in await self._worker.lease(count) for each in _one_by_one(run)]
+        runs = await self._worker.lease(count)
+        self._taken_bytes += sum([len(run.records) * run.records[0].ByteSize() for run in runs])
+        return [each for run in runs for each in _one_by_one(run)]
 
     async def peek(self, count: int) -> list[tuple[Record, int]]:
         return [each for _, each in numbered(await self._worker.peek(count))]
@@ -84,6 +109,7 @@ class LogStore(Store):
 
     def purge(self) -> None:
         self._worker.purge()
+        self._taken_bytes += SMALL_TRIM_BYTES
         self._trim_soon()
 
     async def ready_bytes(self) -> int:
@@ -124,6 +150,10 @@ class LogStore(Store):
         """Delete the records below the oldest message that is not settled."""
         await asyncio.sleep(TRIM_S)
         while (before := self._worker.first_unfinished(partition)) > self._trimmed_to:
+            if not self._pace.allows(self._taken_bytes):
+                await asyncio.sleep(TRIM_S)
+                continue
+            self._taken_bytes = 0
             with suppress(StreamlogError):
                 await self._worker.commits.wait()  # The next coordinator must not miss them.
                 await self._topic_access.trim(partition, before)

@@ -16,7 +16,7 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.records import Assignment
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.messaging.catalog.mirror import Mirror
-from streamlog.messaging.hosts.log_store import LogStore
+from streamlog.messaging.hosts.log_store import LogStore, TrimPace
 from streamlog.messaging.v1 import catalog_pb2
 from streamlog.messaging.waiting import is_temporary
 from streamlog.model.errors import Reason, StreamlogError
@@ -59,6 +59,7 @@ class Storage:
     def __init__(self, cluster: Cluster, queues: Queues, mirror: Mirror) -> None:
         self._cluster, self._view, self._mirror = cluster, cluster.view, mirror
         self._coordinators, self._topic_access = queues.coordinators, queues.topic_access
+        self._pace = TrimPace()
 
     async def partition_of(self, name: str) -> PartitionId:
         """Return the partition of `__queues` whose leader coordinates a native queue."""
@@ -91,7 +92,7 @@ class Storage:
         if not queue.queue_id:
             if native is None:
                 raise unknown_queue(name)
-            return LogStore(native, self._topic_access, None, wake)
+            return LogStore(native, self._topic_access, self._pace, None, wake)
         topic_name = queue.source_topic or name
         if (topic := self._view.topic(topic_name)) and topic.config.restore_in_progress:
             # Its messages could otherwise be forwarded before their bindings are back.
@@ -106,7 +107,7 @@ class Storage:
             why = f"the native queue {name} must read the topic {topic_name} and no other"
             raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
         own = None if queue.source_topic else (topic.topic_id, 0)
-        return LogStore(native, self._topic_access, own, wake)
+        return LogStore(native, self._topic_access, self._pace, own, wake)
 
     async def _native(self, name: str, new: Queue | None = None) -> NativeQueue | None:
         """Return a running native queue, after creating it if `new` is given."""

@@ -123,3 +123,18 @@ def test_deleting_a_virtual_host_ends_its_sessions_and_queues(world):
     world.on(1, world.definitions("shop").delete_vhost)
     assert client.ended[-1] == "UNKNOWN_VIRTUAL_HOST"
     world.wait(lambda: world.parts(1).cluster.view.topic("mq.shop.q") is None)
+
+
+def test_small_trims_take_turns_and_a_large_one_does_not_wait(monkeypatch, request):
+    monkeypatch.setattr("streamlog.messaging.hosts.log_store.SMALL_TRIMS_MAX", 1)
+    world, client = map(request.getfixturevalue, ("world", "client"))
+    parts, partitions = world.parts(1), []
+    for name, size in (("a", 1), ("b", 1), ("large", 2 << 20)):
+        client.queue(name)
+        client.publish(bytes(size), key=name)
+        client.drain(name)
+        topic = parts.cluster.view.topic(f"mq.default.{name}")
+        partitions.append(parts.data.partitions.find_leader(topic.topic_id, 0))
+    for starts in ([1, 0, 1], [1, 1, 1]):
+        world.run(6)
+        assert [each.start for each in partitions] == starts

@@ -43,6 +43,8 @@ NEEDED: dict[str, Any] = {
     "function": print,
     "group": "g",
     "source": TOPIC,
+    "destination": TOPIC,
+    "connection_id": "1-0000000000000001",
     "target": "results",
     "handler": print,
     "name": "a",

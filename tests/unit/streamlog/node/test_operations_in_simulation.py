@@ -175,13 +175,20 @@ def test_what_was_written_and_read_is_told_by_the_nodes_that_did_it(world: World
         )
     families = {key[0] for metrics in nodes.values() for key in metrics}
     for name, metric in METRICS.items():
-        # Those of groups, queues, schemas, certificates, and of topics that are cleaned, tiered or have
+        # Those of groups, queues, messaging, schemas, certificates, and of topics that are cleaned, tiered or have
         # transactions, have tests of their own.
         is_of_feature = name.startswith(
             ("streamlog_cleaner_", "streamlog_tier_", "streamlog_transaction")
         )
         if not (is_of_feature and metric.labels) and not name.removeprefix("streamlog_").startswith(
-            ("replication_partition_lag_records", "group", "queue_", "registry_", "certificate_")
+            (
+                "replication_partition_lag_records",
+                "group",
+                "queue_",
+                "messaging_",
+                "registry_",
+                "certificate_",
+            )
         ):
             assert {name, f"{name}_count"} & families, name
 

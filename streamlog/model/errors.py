@@ -553,9 +553,9 @@ class Reason(Enum):
     )
     RESOURCE_RESERVED = ReasonInfo(
         FAILED_PRECONDITION,
-        "The name or the exchange is reserved for the broker, or the queue is reserved for an"
-        " exclusive consumer.",
-        "Use another name, exchange or queue.",
+        "The name, the exchange, the topic or the native queue is reserved for the messaging core,"
+        " or the queue is reserved for an exclusive consumer.",
+        "Use another name. Manage the queues of virtual hosts with `streamlog messaging`.",
     )
     QUEUE_FULL = ReasonInfo(
         FAILED_PRECONDITION,

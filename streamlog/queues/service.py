@@ -102,6 +102,9 @@ _METHODS: Final = {
 class QueueService(Forwarding[QueueCoordinator]):
     """Forwards calls to each queue's coordinator, and answers those forwarded to this node."""
 
+    check_unowned: Callable[[str], None]
+    """Refuses a queue that the messaging core manages. The core sets this before the node serves."""
+
     def __init__(
         self,
         node_id: int,
@@ -135,6 +138,8 @@ class QueueService(Forwarding[QueueCoordinator]):
         """
         request: Any = parse(_METHODS[name].request, data)
         check_queue_name(queue := request.queue)
+        if name in ("AlterQueue", "DeleteQueue"):
+            self.check_unowned(queue)
         to = await self._partition_of(queue)
         known = self._topics.get(queue, ()) if _METHODS[name].reads_topics else ()
         topics = list(filter(call.permit.allows, known))

@@ -26,7 +26,7 @@ from streamlog.messaging.hosts.store import Store
 from streamlog.messaging.v1 import catalog_pb2
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import Changes, retrying
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
 from streamlog.model.messaging.entries import Entry, Leftover, Queue
 from streamlog.model.messaging.names import NATIVE_PREFIX
@@ -93,6 +93,16 @@ class Hosts:
             if not host.has_ended and host.queue.queue_id == told.queue_id:
                 return host
         raise unavailable(f"node {mirror.caller.node} does not host queue {told.queue!r}")
+
+    def check_unowned(self, name: str) -> None:
+        """Raise RESOURCE_RESERVED if a stored queue needs the topic or native queue of this name."""
+        if isinstance(queue := self._stored.get(name), Queue):
+            kind = "exchange" if queue.forward_to else "queue"
+            raise StreamlogError(
+                Reason.RESOURCE_RESERVED,
+                f"{name} holds the messages of the {kind} {queue.forward_to or queue.name!r} in the"
+                f" virtual host {queue.vhost!r}; manage that with `streamlog messaging {kind}`",
+            )
 
     # The services for hosts.
 

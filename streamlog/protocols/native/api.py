@@ -93,7 +93,7 @@ class NativeApi:
         admin = admin_service(
             handlers,
             metadata,
-            TopicService(cluster, metadata),
+            TopicService(cluster, metadata, messaging.core.hosts.check_unowned),
             OperationsService(node_id, cluster, metadata, raft, ports.worker),
             ReplicaService(
                 node_id,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from replication.ports import Call
 from streamlog.cluster.cluster import Cluster
 from streamlog.model.internal_topics import check_not_internal
@@ -17,8 +19,11 @@ PAGE_SIZE_MAX = 1_000
 class TopicService:
     """Administers topics. A change is committed by the time its method returns."""
 
-    def __init__(self, cluster: Cluster, metadata: MetadataService) -> None:
-        self._cluster = cluster
+    def __init__(
+        self, cluster: Cluster, metadata: MetadataService, check_unowned: Callable[[str], None]
+    ) -> None:
+        """Take `check_unowned`, which refuses a topic that the messaging core manages."""
+        self._cluster, self._check_unowned = cluster, check_unowned
         self._metadata = metadata
 
     async def create_topic(
@@ -36,9 +41,15 @@ class TopicService:
         )
         return pb.CreateTopicResponse(topic=self._metadata.topic_metadata(topic))
 
+    def _check_changeable(self, name: str) -> None:
+        check_not_internal(name)
+        topic = self._cluster.view.topic(name)
+        if topic is not None and not topic.config.restore_in_progress:
+            self._check_unowned(name)
+
     async def alter_topic(self, request: pb.AlterTopicRequest) -> pb.AlterTopicResponse:
         """Change a topic's settings."""
-        check_not_internal(request.name)
+        self._check_changeable(request.name)
         topic = await self._cluster.alter_topic(
             request.name,
             overrides=dict(request.set),
@@ -50,7 +61,7 @@ class TopicService:
     async def add_partitions(
         self, call: Call, request: pb.AddPartitionsRequest
     ) -> pb.AddPartitionsResponse:
-        check_not_internal(request.name)
+        self._check_changeable(request.name)
         topic = await self._cluster.add_partitions(
             request.name,
             partition_count=request.partition_count,
@@ -62,7 +73,7 @@ class TopicService:
 
     async def delete_topic(self, request: pb.DeleteTopicRequest) -> pb.DeleteTopicResponse:
         """Delete a topic. Its files are removed afterwards."""
-        check_not_internal(request.name)
+        self._check_changeable(request.name)
         await self._cluster.delete_topic(request.name, topic_id=request.topic_id)
         return pb.DeleteTopicResponse()
 

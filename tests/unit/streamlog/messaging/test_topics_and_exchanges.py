@@ -106,10 +106,24 @@ def test_a_queue_does_not_take_over_a_users_topic(world, client):
     assert reason_of(client.queue) == "DECLARATION_CONFLICT"
 
 
-def test_a_queue_whose_topic_was_deleted_by_hand_works_again(world, client):
+def test_the_topic_and_the_native_queue_of_a_queue_are_protected(world, client):
+    client.queue()
+    for method, fields in {
+        "DeleteTopic": {"name": "mq.default.q"},
+        "AlterTopic": {"name": "mq.default.q", "set": {"retention.ms": "1000"}},
+        "AddPartitions": {"name": "mq.default.q", "partition_count": 2},
+        "DeleteQueue": {"queue": "mq.default.q"},
+        "AlterQueue": {"queue": "mq.default.q"},
+    }.items():
+        assert world.outcome(method, world.admin, **fields) == "RESOURCE_RESERVED", method
+    world.topic("mq.default.mine")
+    assert world.outcome("DeleteTopic", world.admin, name="mq.default.mine") == "OK"
+
+
+def test_a_queue_that_has_lost_its_topic_works_again(world, client):
     client.queue()
     client.consume()
-    world.call("DeleteTopic", world.admin, name="mq.default.q")
+    world.on(1, world.parts(1).cluster.delete_topic, "mq.default.q")
     assert client.publish(b"m") == ["OK"]
     assert bodies(client.take(5)) == [b"m"]
 

@@ -104,6 +104,7 @@ def test_records_wait_for_a_full_queue(world):
 def test_a_queue_whose_native_queue_was_altered_has_no_host(world):
     world.connect().queue()
     definition = {"bindings": [{"topic": "t"}]}
+    world.parts(1).queues.service.check_unowned = lambda _: None  # Its catalog is behind.
     world.ask("AlterQueue", "mq.default.q", definition=definition)
     world.send(b"wakes the host")
     assert "queue 'q'" in world.finds("queue_without_host")[0].problem

@@ -37,8 +37,11 @@ from streamlog.v1.queue_service_pb2 import (
 from streamlog.v1.record_pb2 import Record
 
 STEP: Final = 250
-"""The most messages that are expired, dropped or forwarded at a time."""
+"""The most messages that are settled, expired, dropped or forwarded at a time."""
 RETRY_MS: Final = 1_000
+OVERFLOW_MAX: Final = 1_000
+"""Publishers are slowed down while this many messages have yet to leave a limited queue."""
+OVERFLOW_LOOK_MS: Final = 10
 
 
 class Backlog:
@@ -60,6 +63,7 @@ class Backlog:
         self._bytes_max = inf if options.max_length_bytes is None else options.max_length_bytes
         self._ttl_ms = inf if options.message_ttl_ms is None else options.message_ttl_ms
         self.is_limited = min(self._length_max, self._bytes_max) < inf
+        self._drops_head = self.is_limited and options.overflow == "drop-head"
         self._ready_bytes = self._counted = 0
         """The size and number of the ready bodies. They are kept only if their size is limited."""
         self._admission = asyncio.Lock()
@@ -93,6 +97,12 @@ class Backlog:
         if not self.is_limited:
             await self.store.append(records, batch.producer_id, batch.epoch)
             return pb.CarryResponse(messages=len(records))
+        # The wait is bounded, because the queue's own dead letters may be among these records.
+        for _ in range(RETRY_MS // OVERFLOW_LOOK_MS):
+            excess = (self.store.ready - self._length_max) if self._drops_head else 0
+            if len(self.leaving) + max(0, excess) < OVERFLOW_MAX:
+                break
+            await asyncio.sleep(OVERFLOW_LOOK_MS / 1_000)
         async with self._admission:
             count = self._admissible(records)
             if count:
@@ -108,7 +118,7 @@ class Backlog:
         return pb.CarryResponse(messages=count, refusal=to_proto(full))
 
     def _admissible(self, records: Sequence[Record]) -> int:
-        if self._options.overflow == "drop-head":
+        if self._drops_head:
             return len(records)
         sizes = accumulate(len(each.value) for each in records)
         fitting = sum(self._ready_bytes + size <= self._bytes_max for size in sizes)
@@ -154,26 +164,35 @@ class Backlog:
 
     async def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
         """Apply a consumer's settlement. It may be repeated after an error."""
-        limit = self._options.delivery_limit
-        if how == DISPOSITION_REJECT:
-            self._send_away(receipts, REJECTED)
-        elif how == DISPOSITION_ACK or (limit < 0 and self._bytes_max == inf):
-            self.store.settle(receipts, how)
-        else:
-            for number, receipt in enumerate(receipts, 1):
-                taken = await self.store.taken(receipt)
-                if taken and how == DISPOSITION_NACK and 0 <= limit < taken.deliveries:
-                    self._send_away([receipt], DELIVERY_LIMIT)
-                elif taken:
-                    self._ready_bytes += len(taken.record.value)
-                    self._counted += 1
-                    self.store.settle([receipt], how)
-                if not number % STEP:
-                    await asyncio.sleep(0)
+        is_plain = self._options.delivery_limit < 0 and self._bytes_max == inf
+        for first in range(0, len(receipts), STEP):
+            if first:
+                await asyncio.sleep(0)
+            part = receipts[first : first + STEP]
+            if how == DISPOSITION_REJECT:
+                self._send_away(part, REJECTED)
+            elif how == DISPOSITION_ACK or is_plain:
+                self.store.settle(part, how)
+            else:
+                await self._return(part, how)
+
+    async def _return(self, receipts: Sequence[bytes], how: Disposition) -> None:
+        """Return messages to a queue that limits their deliveries or their size."""
+        limit, spent, sizes = self._options.delivery_limit, [], {}
+        for receipt in receipts:
+            taken = await self.store.taken(receipt)
+            if taken and how == DISPOSITION_NACK and 0 <= limit < taken.deliveries:
+                spent.append(receipt)
+            elif taken:
+                sizes[receipt] = len(taken.record.value)
+        self._send_away(spent, DELIVERY_LIMIT)
+        self._ready_bytes += sum(sizes.values())
+        self._counted += len(sizes)
+        self.store.settle(list(sizes), how)
 
     async def tidy(self) -> float:
         """Remove what has overflowed or expired, and return the time at which to look again."""
-        store, drops_head = self.store, self.is_limited and self._options.overflow == "drop-head"
+        store = self.store
         if self._queue.forward_to:
             if len(self.leaving) < STEP:
                 self._send_away([each.receipt for each in await self._take(STEP)], FORWARDED)
@@ -181,7 +200,7 @@ class Backlog:
         await self._recount()
         while store.has_offers:
             now_ms, reason = self._clock.wall_ms(), TOO_LONG
-            if not (count := drops_head and await self._excess()):
+            if not (count := self._drops_head and await self._excess()):
                 if not (first := await store.peek(1)):
                     break
                 if (next_ms := self._expiry_ms(*first[0])) > now_ms:
@@ -190,11 +209,12 @@ class Backlog:
                 count, reason = len(list(takewhile(lambda ms: ms <= 0, times))), EXPIRED
             if not (taken := await self._take(count)):
                 return now_ms + RETRY_MS  # The native queue is paused.
+            gone, spared = list[bytes](), list[bytes]()
             for each in taken:  # A message of a higher priority may have arrived since the peek.
-                if reason == EXPIRED and self._expiry_ms(each.record, each.stored_at_ms) > now_ms:
-                    await self.settle([each.receipt], DISPOSITION_RELEASE)
-                else:
-                    self._send_away([each.receipt], reason)
+                is_alive = self._expiry_ms(each.record, each.stored_at_ms) > now_ms
+                (spared if reason == EXPIRED and is_alive else gone).append(each.receipt)
+            self._send_away(gone, reason)
+            await self.settle(spared, DISPOSITION_RELEASE)
             await asyncio.sleep(0)
         return inf
 

@@ -405,10 +405,12 @@ class Dispatcher:
         elif disposition == pb.DISPOSITION_RELEASE:
             self.open.put(id_, delivery._replace(attempts=delivery.attempts - 1))
             self._wait(id_, DELAYED, how.duration_ms, now)
+        elif disposition == pb.DISPOSITION_NACK and is_timed:
+            self._failed(id_, how.duration_ms, how.error or "its last delivery failed", now)
         elif disposition == pb.DISPOSITION_NACK:
             for each in ids:  # Each message gets its own jitter.
                 self.open.split(each, 1)
-                delay_ms = how.duration_ms if is_timed else self._backoff_ms(delivery.attempts)
+                delay_ms = self._backoff_ms(delivery.attempts)
                 self._failed(each, delay_ms, how.error or "its last delivery failed", now)
         else:
             self._failed(id_, None, how.error or "rejected", now)

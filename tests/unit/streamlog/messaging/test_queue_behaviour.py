@@ -247,3 +247,24 @@ def test_a_returned_message_expires_although_a_consumer_waits(client, declare):
     client.publish(b"m")
     client.settle(client.take(0.5), "requeued")
     assert (client.take(), client.drain("dead")) == ([], [b"m"])
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_requeued_messages_stay_in_few_rows(world, client, kind):
+    client.queue(queue_type=kind)
+    client.publish(*numbered(0, 2_000))
+    client.consume()
+    assert len(client.take(1)) == 2_000
+    client.close_and_wait()
+    (coordinator,) = world.parts(1).queues.coordinators.coordinators()
+    assert len(coordinator.state["mq.default.q"].messages) < 30
+
+
+def test_a_burst_waits_for_the_dead_letters_of_its_overflow(world, client):
+    client.queue("slow", max_length=1, overflow="reject-publish")
+    client.queue(max_length=10, dead_letter_exchange="", dead_letter_routing_key="slow")
+    client.publish(*numbered(0, 1_500))
+    world.run(0.2)
+    began = world.scheduler.now
+    assert client.publish(b"more") == ["OK"]
+    assert world.scheduler.now - began > 0.5

@@ -294,6 +294,8 @@ class Definitions:
         """Check names, the quota and permissions, and return a current catalog."""
         for _, kind, name in uses:
             names.check_name(kind, name)
+            if kind == QUEUE:
+                names.check_not_native(name)
         await self.guard.wait(Usage.CALL, 1)
         for each in uses:
             self.guard.check(*each)

@@ -96,6 +96,8 @@ class Publisher:
             if topology.require_exchange(vhost, message.exchange).internal:
                 why = f"cannot publish to internal exchange {message.exchange!r} in vhost {vhost!r}"
                 raise StreamlogError(Reason.RESOURCE_RESERVED, why)
+        else:
+            names.check_not_native(message.routing_key)
         destinations = route(topology, vhost, message, message.exchange)
         for to in destinations:
             # An address for direct replies is a secret, and whoever knows it may use it.

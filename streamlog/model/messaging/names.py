@@ -46,6 +46,14 @@ def check_name(what: str, name: str) -> None:
         raise StreamlogError(Reason.INVALID_REQUEST, why)
 
 
+def check_not_native(queue: str) -> None:
+    """Raise RESOURCE_RESERVED if the name stands for a native queue, which can only be consumed."""
+    if queue.startswith(NATIVE_PREFIX):
+        why = f"{queue!a} is a native queue, which you can only consume here"
+        hint = f"send messages to its topic as {TOPIC_PREFIX}NAME, and manage it with `streamlog queue`"
+        raise StreamlogError(Reason.RESOURCE_RESERVED, f"{why}; {hint}")
+
+
 def stored_name(vhost: str, queue: str) -> str:
     """Return `mq.VHOST.QUEUE`, which names a queue's topic, its native queue and its ACLs."""
     return f"{STORED_PREFIX}{_vhost_part(vhost)}.{_legal(queue, 'a-zA-Z0-9._-', 110)}"

@@ -55,6 +55,8 @@ def test_a_consumer_works_on_a_native_queue(world, client):
     world.create()
     world.send(b"good", b"bad", b"left")
     assert client.declare_queue("streamlog.queue.q").messages == 3
+    assert reason_of(client.send, b"m", key="streamlog.queue.q") == "RESOURCE_RESERVED"
+    assert reason_of(client.purge, "streamlog.queue.q") == "RESOURCE_RESERVED"
     client.consume("streamlog.queue.q")
     good, bad, _ = client.take()
     client.settle([good])

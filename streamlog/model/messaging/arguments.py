@@ -24,6 +24,7 @@ EXCHANGE_TYPES: Final = ("direct", "fanout", "topic", "headers")
 DELAYED_TYPE: Final = "x-delayed-message"
 DELAY_HEADER: Final = "x-delay"
 
+_DURATIONS: Final = ("x-message-ttl", "x-expires", "x-consumer-timeout")
 _Allowed = range | tuple[str, ...] | type
 _QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-queue-type": ("classic", "quorum"),
@@ -136,6 +137,8 @@ def argument(given: Mapping[str, Any], name: str, allowed: _Allowed, default: ob
     if isinstance(allowed, range):
         is_valid = type(value) is int and value in allowed
         expected = f"an integer from {allowed.start:,} to {allowed.stop - 1:,}"
+        if name in _DURATIONS:
+            expected += ", in milliseconds"
     elif isinstance(allowed, tuple):
         is_valid, expected = value in allowed, f"one of {', '.join(allowed)}"
     else:

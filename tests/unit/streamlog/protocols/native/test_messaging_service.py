@@ -64,7 +64,7 @@ def test_what_the_commands_declare_routes_messages_and_is_audited_once(world):
 def test_mistakes_are_explained_and_change_nothing(world):
     world.connect().declare_queue("mine", exclusive=True)
     for line, words in {
-        "queue create q -a x-message-ttl=5s": "must be an integer",
+        "queue create q -a x-message-ttl=5s": "in milliseconds",
         "queue create q -a ttl=5": "x-message-ttl",
         "queue create ''": "cannot be empty",
         "queue create streamlog.topic.t": "cannot be empty or begin with",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
@@ -86,8 +87,18 @@ async def create(
     """
     what, ends = _ends(source, from_topic, _one_of("--to-", queue, exchange, topic), key)
     given = arguments_of(arguments)
+
+    async def owners() -> list[str]:
+        if not (name := source if from_topic else topic):
+            return []  # Only a binding from or to a topic depends on its owner.
+        found = await admin.list_bindings(vhost=vhost, kind=TOPIC, name=name)
+        return [
+            e.owner for e in found if e.arguments == given and ends.items() <= asdict(e).items()
+        ]
+
+    before = await owners()
     created = await admin.declare_binding(**ends, vhost=vhost, arguments=given)
-    say_created(f"the {what}", output, created=created)
+    say_created(f"the {what}", output, created=created, owners=before + await owners())
     if not (key or from_topic):
         for each in await admin.list_exchanges(vhost=vhost, name=source):
             if each.type in {"direct", "topic"}:

@@ -112,9 +112,16 @@ async def proceeds(
     return not dry_run
 
 
-def say_created(what: str, output: Output, *, created: bool) -> None:
-    """Report the result of a declaration."""
-    say(f"created {what}" if created else f"{what} already exists", {"created": created}, output)
+def say_created(what: str, output: Output, *, created: bool, owners: Sequence[str] = ()) -> None:
+    """Report the result of a declaration. `owners` has the owner before it and the one after it."""
+    if not created and len(set(owners)) == 2:
+        old, new = (repr(each) if each else "the anonymous user" for each in owners)
+        text = f"{what} already exists, and its owner is now {new} instead of {old}"
+        say(text, {"created": False, "previous_owner": owners[0], "owner": owners[1]}, output)
+    else:
+        say(
+            f"created {what}" if created else f"{what} already exists", {"created": created}, output
+        )
 
 
 def note_unreachable(listing: ClusterListing[Any], noun: str) -> None:

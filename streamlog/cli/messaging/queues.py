@@ -81,11 +81,14 @@ async def create(
     An application that declares the queue must give the same ones, or it gets the error 406.
     """
     given = arguments_of(arguments, list(QueueOptions().by_argument()))
+    before = await admin.list_messaging_queues(vhost=vhost, name=name)
     created = await admin.declare_messaging_queue(
         name, vhost=vhost, durable=durable, auto_delete=auto_delete, arguments=given
     )
-    say_created(f"the queue {name!r} in {vhost!r}", output, created=created)
-    for each in await admin.list_messaging_queues(vhost=vhost, name=name):
+    after = await admin.list_messaging_queues(vhost=vhost, name=name)
+    owners = [each.owner for each in before + after]
+    say_created(f"the queue {name!r} in {vhost!r}", output, created=created, owners=owners)
+    for each in after:
         if problem := each.problems.get("missing_exchange"):
             note(f"{problem}, so dead letters are dropped until you create it")
 

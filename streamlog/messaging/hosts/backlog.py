@@ -70,6 +70,7 @@ class Backlog:
         self.leaving: list[tuple[bytes, str]] = []
         """The receipt of each message that is to be forwarded, and the reason."""
         self.problem = ""
+        """Why those messages cannot be forwarded now."""
 
     def close(self) -> None:
         """Close the store, and drop the reference to the host."""
@@ -267,4 +268,4 @@ class Backlog:
         del self.leaving[:count]
 
     def _report(self, error: StreamlogError) -> None:
-        self.problem = f"messages wait to be forwarded: {error.message}"
+        self.problem = error.message

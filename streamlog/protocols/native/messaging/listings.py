@@ -139,6 +139,7 @@ class Listings:
         page, token = await page_of(request, rows, describe)
         for summary, state in zip(page, await self._nodes.states_of(listed), strict=True):
             summary.MergeFrom(state)
+            problems.merge_repeated(summary.problems)
         return pb.ListMessagingQueuesResponse(queues=page, next_page_token=token)
 
     async def bindings(
@@ -160,7 +161,7 @@ class Listings:
                 owner=entry.owner,
                 problems=problems.of_binding(self._view, entry),
             )
-            if isinstance(entry, Queue) and not summary.problems:
+            if isinstance(entry, Queue) and "missing_topic" not in summary.problems:
                 forwarding.append((entry, summary))
             return summary
 
@@ -179,6 +180,7 @@ class Listings:
         states = await self._nodes.states_of([queue for queue, _ in forwarding])
         for (_, summary), state in zip(forwarding, states, strict=True):
             summary.problems.update(state.problems)
+            problems.merge_repeated(summary.problems)
 
 
 async def _matching(

@@ -20,6 +20,7 @@ from streamlog.model.access.entries import Operation
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.entries import QUEUE
+from streamlog.model.text import counted
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.protocols.native.messaging.pages import Key, paced, page_of
 from streamlog.queues.v1.owner_pb2 import Owner
@@ -82,11 +83,14 @@ class LocalInspector:
             why = hosts.failures.get(stored_name, "it has not started yet")
             problem = _text(f"node {self.node_id} does not run the queue: {why}")
             return pb.MessagingQueueSummary(problems={"no_host": problem})
+        # All messages of the core's own queues are to be forwarded, not only those already taken.
+        waiting = len(backlog.leaving) + (backlog.store.ready if host.queue.forward_to else 0)
+        problem = f"{counted(waiting, 'message')} cannot be forwarded yet: {backlog.problem}"
         return pb.MessagingQueueSummary(
             ready=backlog.store.ready,
             unacknowledged=sum(len(each.held) for each in host.attachments),
             consumers=len(host.consumers.all),
-            problems={"not_forwarded": _text(backlog.problem)} if backlog.problem else None,
+            problems={"not_forwarded": _text(problem)} if backlog.problem else None,
         )
 
     def _sessions_in(self, vhost: str) -> list[Session]:

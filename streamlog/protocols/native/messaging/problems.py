@@ -1,9 +1,11 @@
 """Finds the definitions that will drop, refuse or hold up the next message that reaches them.
 
-Each function returns explanations by the kind of problem, as `messaging_service.proto` lists them.
+Each check returns explanations by the kind of problem, as `messaging_service.proto` lists them.
 """
 
 from __future__ import annotations
+
+from collections.abc import MutableMapping
 
 from streamlog.cluster.view import ClusterView
 from streamlog.messaging.catalog.topology import Topology
@@ -45,6 +47,14 @@ def of_binding(view: ClusterView, entry: Binding | Queue) -> dict[str, str]:
     if view.topic(topic) is None:
         found["missing_topic"] = f"the topic {topic} does not exist"
     return found
+
+
+def merge_repeated(found: MutableMapping[str, str]) -> None:
+    """Report a cause only once if it also holds up messages, and keep the count of those."""
+    waiting, _, _ = found.get("not_forwarded", "").partition(": ")
+    if waiting and "owner_denied" in found:
+        found["owner_denied"] = f"{waiting}: {found['owner_denied']}"
+        del found["not_forwarded"]
 
 
 def _of_owner(view: ClusterView, entry: Binding | Queue, *use: str) -> dict[str, str]:

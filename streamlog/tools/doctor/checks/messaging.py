@@ -103,13 +103,12 @@ def owner_lacks_permission(facts: Facts) -> Iterator[Symptom]:
 
 def messages_not_forwarded(facts: Facts) -> Iterator[Symptom]:
     """Find dead letters, delayed messages and records that their destinations do not take."""
-    for label, why, each in _having(facts, "not_forwarded"):
-        if "owner_denied" not in each.problems:
-            yield Symptom(
-                f"{label}: {why}",
-                "Remove the cause, for example by consuming from a full queue. Forwarding then"
-                " continues by itself.",
-            )
+    for label, why, _ in _having(facts, "not_forwarded"):
+        yield Symptom(
+            f"{label}: {why}",
+            "Remove the cause, for example by consuming from a full queue. Forwarding then"
+            " continues by itself.",
+        )
 
 
 def connections_blocked(facts: Facts) -> Iterator[Symptom]:

@@ -86,7 +86,31 @@ def test_an_owner_without_its_permission_is_replaced(world):
     world.connect(user="bob").bind("amq.fanout", "topic", "t", "")
     world.alter(remove=[acl("bob", "WRITE topic t")])
     assert "bob may not WRITE" in world.finds("owner_lacks_permission")[0].problem
-    world.type("streamlog messaging binding create amq.fanout --to-topic t")
+    line = "streamlog messaging binding create amq.fanout --to-topic t"
+    assert "owner is now 'admin' instead of 'bob'" in world.type(line)
+    assert "owner" not in world.type(line)
+    world.finds()
+
+
+def test_messages_that_wait_for_an_owner_are_counted_in_one_problem(world):
+    world.user("bob", "ALL exchange", "ALL topic")
+    client = world.connect(user="bob")
+    client.queue(message_ttl=0, dead_letter_exchange="amq.fanout")
+    client.bind("streamlog.topic.t", "exchange", "amq.topic", "")
+    world.alter(remove=[acl("bob", "ALL exchange")])
+    world.connect().bind("amq.fanout", "topic", "dlq", "")
+    client.publish(b"1", b"2")
+    world.send(b"1", b"2", b"3")
+    world.run(3)
+    assert world.type("streamlog messaging queue list").count("bob may not") == 1
+    queue, binding = world.finds("owner_lacks_permission", "owner_lacks_permission")
+    assert "2 messages cannot" in queue.problem
+    assert "3 messages cannot" in binding.problem
+    for line in (
+        "queue create q -a x-message-ttl=0 -a x-dead-letter-exchange=amq.fanout",
+        "binding create t --from-topic --to-exchange amq.topic",
+    ):
+        assert world.json(f"messaging {line}")["owner"] == "admin"
     world.finds()
 
 

@@ -12,14 +12,27 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from streamlog.client import Admin, AuthenticationFailed, ClientError, PermissionDenied
+from streamlog.model.access.entries import USER, AccessEntry, Acl, User
 from streamlog.model.errors import Reason
 from streamlog.model.messaging.arguments import arguments_text, queue_options
 from streamlog.tools.concurrency import for_each
+from streamlog.tools.rabbitmq_import.permissions import NO_LOGIN, ROUTING_KEYS
 from streamlog.tools.rabbitmq_import.plan import Plan, Step
 
 AT_ONCE: Final = 8
 ENTRIES_AT_ONCE: Final = 1_000
-_SAME_USER: Final = "These users already exist. They keep their passwords, and get the new ACLs."
+_SAME_USER: Final = (
+    "These users already exist, and the imported ACLs are added to theirs. They keep their passwords."
+    " If one has none yet, set it with 'streamlog user password USER --prompt'."
+)
+_LOSES_ACCESS: Final = (
+    "Warning: these denials apply to users who already exist, and override what they are allowed"
+    " today. Avoid them with --no-users, or remove them with 'streamlog acl delete'."
+)
+_OWN_ACLS: Final = (
+    "The file restricts a user who has your name. These ACLs are left out, so that your own"
+    " permissions stay as they are."
+)
 _IDENTITY: Final = {
     "virtual host": ("name",),
     "exchange": ("vhost", "name"),
@@ -46,12 +59,36 @@ async def compare(admin: Admin, plan: Plan) -> None:
             step.error = _conflict(step, known)
             step.state = "failed" if step.error else "existing"
     if any(step.entry for step in plan.steps):
-        keys = {each.key for each in await admin.describe_access()}
-        for step in plan.steps:
-            if step.entry and step.entry.key in keys:
-                step.state = "existing"
-                if step.kind == "user":
-                    plan.remark(_SAME_USER, step.label)
+        _spare_importer(plan, (await admin.who_am_i()).principal)
+        _compare_access(plan, await admin.describe_access())
+
+
+def _spare_importer(plan: Plan, principal: str) -> None:
+    """Leave out all the importing user's ACLs if one is a denial. The others would grant too much."""
+    own = {
+        e: e.entry
+        for e in plan.steps
+        if isinstance(e.entry, Acl) and e.entry.principal == principal
+    }
+    if any(each.deny for each in own.values()):
+        plan.steps = [step for step in plan.steps if step not in own]
+        for step in own:
+            plan.remark(_OWN_ACLS, step.label)
+        label = f"user {principal.removeprefix(USER)!r} "
+        plan.retract(ROUTING_KEYS, [e for e in plan.remarks[ROUTING_KEYS] if e.startswith(label)])
+
+
+def _compare_access(plan: Plan, entries: Sequence[AccessEntry]) -> None:
+    keys = {each.key for each in entries}
+    users = {USER + each.name: each.name for each in entries if isinstance(each, User)}
+    plan.retract(NO_LOGIN, [f"user {name!r}" for name in users.values()])
+    for step in plan.steps:
+        if step.entry and step.entry.key in keys:
+            step.state = "existing"
+            if step.kind == "user":
+                plan.remark(_SAME_USER, step.label)
+        elif isinstance(step.entry, Acl) and step.entry.deny and step.entry.principal in users:
+            plan.remark(_LOSES_ACCESS, step.label)
 
 
 def _identity(kind: str, fields: Mapping[str, Any]) -> str:

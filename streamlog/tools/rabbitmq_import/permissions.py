@@ -26,7 +26,7 @@ _OPERATIONS: Final = {
 _DEFAULT_EXCHANGE: Final = "amq.default"
 _GROUP: Final = re.compile(r"\((?:\?:)?(?![?*])([^()]*)\)(?![*+?{])")
 _SIMPLE: Final = re.compile(r"(\^*)((?:[^\\^$*+?{}()]|\\[^a-zA-Z0-9])*?)(\.\*)?(\$*)")
-_PASSWORDS: Final = (
+NO_LOGIN: Final = (
     "RabbitMQ's password hashes cannot be converted, so new users cannot log in yet. Give each its"
     " password with 'streamlog user password USER --prompt'."
 )
@@ -43,9 +43,9 @@ _ANY_QUEUE: Final = (
     "These users may publish to the default exchange. They get WRITE on all queues of the virtual"
     " host, which also lets them bind those queues."
 )
-_ROUTING_KEYS: Final = (
+ROUTING_KEYS: Final = (
     "ACLs cannot restrict routing keys, so these topic permissions become denials for the whole"
-    " exchange. To allow all keys instead, remove the denial with 'streamlog acl remove'."
+    " exchange. To allow all keys instead, remove the denial with 'streamlog acl delete'."
 )
 
 
@@ -108,7 +108,7 @@ def add_access(definitions: Definitions, plan: Plan) -> None:
         plan.remark(_GUEST, "user 'guest'")
     users = {name: each for name, each in users.items() if _add(plan, "user", User(name))}
     for name, each in users.items():
-        plan.remark(_PASSWORDS, f"user {name!r}")
+        plan.remark(NO_LOGIN, f"user {name!r}")
         if tags := each.get("tags"):
             text = ", ".join(map(str, tags)) if isinstance(tags, list) else tags
             plan.remark(_TAGS, f"user {name!r}: {text}")
@@ -155,5 +155,5 @@ def _denials(permission: Item, plan: Plan) -> Iterator[Acl]:
     user, name = permission["user"], exchange_resource(permission["vhost"], permission["exchange"])
     for field in ("write", "read"):
         if matches_of(permission[field])[0] != [_EVERYTHING]:
-            plan.remark(_ROUTING_KEYS, f"user {user!r} on {name!r}: {field} {permission[field]}")
+            plan.remark(ROUTING_KEYS, f"user {user!r} on {name!r}: {field} {permission[field]}")
             yield Acl(USER + user, _OPERATIONS[field][0], ResourceType.EXCHANGE, name, deny=True)

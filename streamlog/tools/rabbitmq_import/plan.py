@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
@@ -36,6 +37,14 @@ class Plan:
     def remark(self, explanation: str, subject: str) -> None:
         """Report something that is left out, or that will behave differently."""
         self.remarks.setdefault(explanation, {})[subject] = None
+
+    def retract(self, explanation: str, subjects: Iterable[str]) -> None:
+        """Take back remarks that do not apply to this cluster."""
+        remaining = self.remarks.get(explanation, {})
+        for each in subjects:
+            remaining.pop(each, None)
+        if not remaining:
+            self.remarks.pop(explanation, None)
 
 
 def label_of(kind: str, item: dict[str, Any]) -> str:

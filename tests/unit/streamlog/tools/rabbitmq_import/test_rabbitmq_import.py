@@ -1,5 +1,6 @@
 """`streamlog import rabbitmq`, with a file that `rabbitmqctl export_definitions` wrote."""
 
+import ast
 import json
 import re
 from itertools import product
@@ -11,6 +12,7 @@ from streamlog.files.small_files import UnusableFile
 from streamlog.tools.rabbitmq_import.definitions import read_definitions
 from streamlog.tools.rabbitmq_import.permissions import matches_of
 from streamlog.tools.rabbitmq_import.translation import plan_of
+from tests.support.doctor_commands import ROOT, commands_in
 from tests.support.simulated.messaging_operator import operated
 from tests.support.simulated.messaging_world import reason_of
 
@@ -98,3 +100,44 @@ def test_acls_never_match_more_than_their_pattern_and_say_if_they_match_less():
         granted = {name for name in names if any(each.covers(name) for each in matches)}
         allowed = set(filter(re.compile(pattern).search, names))
         assert granted == allowed if is_complete else granted <= allowed, pattern
+
+
+@pytest.mark.long
+def test_existing_users_are_warned_about_and_the_importer_is_denied_nothing(world, tmp_path):
+    world.user("sensor", "ALL exchange")
+    names, limit = (
+        ("admin", "sensor", "fresh"),
+        {"vhost": "/", "exchange": "x", "write": "^a", "read": ".*"},
+    )
+    content = {
+        "users": [{"name": each} for each in names],
+        "topic_permissions": [{"user": each, **limit} for each in names],
+    }
+    (file := tmp_path / "users.json").write_text(json.dumps(content))
+    remarks = world.json(f"import rabbitmq '{file}' --yes")["remarks"]
+    for words, expected in {
+        "cannot log in yet": ["fresh"],
+        "Warning": ["sensor"],
+        "your own": ["admin"],
+        "become denials": ["sensor", "fresh"],
+    }.items():
+        (subjects,) = [str(each["subjects"]) for each in remarks if words in each["explanation"]]
+        assert [each for each in names if each in subjects] == expected
+    entries = world.complete(world.client.admin().describe_access())
+    assert {e.principal for e in entries if getattr(e, "deny", False)} == {
+        "User:sensor",
+        "User:fresh",
+    }
+
+
+@pytest.mark.long
+def test_the_commands_that_reports_and_errors_name_exist():
+    mentions = {
+        mention
+        for folder in ("tools/rabbitmq_import", "cli/imports", "cli/messaging")
+        for path in (ROOT / "streamlog" / folder).glob("*.py")
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Constant)
+        for mention in re.findall("'(streamlog [^']*)", str(node.value))
+    }
+    assert "acl delete" in commands_in("\n".join(mentions))

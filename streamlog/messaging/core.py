@@ -58,6 +58,7 @@ class Core:
         forwarder = Forwarder(cluster.view, mirror, self.destinations, clock)
         self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock)
         queues.service.check_unowned = self.hosts.check_unowned
+        self.count_scheduled = queues.schedule_service.count
         self.consumers = Shares(CONSUMERS_MAX)
 
     async def current(self) -> Topology:

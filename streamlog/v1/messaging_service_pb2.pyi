@@ -18,7 +18,7 @@ class VirtualHostSummary(_message.Message):
     def __init__(self, name: _Optional[str] = ..., exchanges: _Optional[int] = ..., queues: _Optional[int] = ..., bindings: _Optional[int] = ...) -> None: ...
 
 class ExchangeSummary(_message.Message):
-    __slots__ = ("vhost", "name", "type", "durable", "auto_delete", "internal", "arguments_json", "owner", "bindings", "problems")
+    __slots__ = ("vhost", "name", "type", "durable", "auto_delete", "internal", "arguments_json", "owner", "bindings", "problems", "delayed")
     class ProblemsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +36,7 @@ class ExchangeSummary(_message.Message):
     OWNER_FIELD_NUMBER: _ClassVar[int]
     BINDINGS_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
+    DELAYED_FIELD_NUMBER: _ClassVar[int]
     vhost: str
     name: str
     type: str
@@ -46,7 +47,8 @@ class ExchangeSummary(_message.Message):
     owner: str
     bindings: int
     problems: _containers.ScalarMap[str, str]
-    def __init__(self, vhost: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[str] = ..., durable: bool = ..., auto_delete: bool = ..., internal: bool = ..., arguments_json: _Optional[str] = ..., owner: _Optional[str] = ..., bindings: _Optional[int] = ..., problems: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    delayed: int
+    def __init__(self, vhost: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[str] = ..., durable: bool = ..., auto_delete: bool = ..., internal: bool = ..., arguments_json: _Optional[str] = ..., owner: _Optional[str] = ..., bindings: _Optional[int] = ..., problems: _Optional[_Mapping[str, str]] = ..., delayed: _Optional[int] = ...) -> None: ...
 
 class MessagingQueueSummary(_message.Message):
     __slots__ = ("vhost", "name", "durable", "auto_delete", "arguments_json", "owner", "exclusive_to", "topic", "node_id", "ready", "unacknowledged", "consumers", "problems")

@@ -18,11 +18,14 @@ from streamlog.cli.messaging.options import (
     proceeds,
     say_created,
     show_all,
+    total_of,
 )
 from streamlog.cli.options import Yes
 from streamlog.cli.output import Output, OutputOption, counted, say
 from streamlog.cli.target import Target
+from streamlog.model.messaging.arguments import DELAYED_TYPE
 from streamlog.model.messaging.entries import EXCHANGE
+from streamlog.model.text import first_of
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -38,8 +41,10 @@ async def list_exchanges(
     Every virtual host has those that begin with 'amq.'. It also has the nameless default exchange,
     which sends a message to the queue that its routing key names.
     """
-    columns = ("vhost", "name", "type", "bindings", "flags", "arguments")
-    show_all(await admin.list_exchanges(vhost=vhost), output, "exchanges", columns)
+    found = await admin.list_exchanges(vhost=vhost)
+    delayed = ["delayed"] * any(each.type == DELAYED_TYPE for each in found)
+    columns = ("vhost", "name", "type", "bindings", *delayed, "flags", "arguments")
+    show_all(found, output, "exchanges", columns)
 
 
 async def create(
@@ -98,6 +103,11 @@ async def delete(
     """
     found = await find(EXCHANGE, admin.list_exchanges, vhost, name)
     what = f"the exchange {name!r} in {vhost!r} with {counted(found.bindings, 'binding')}"
+    if found.type == DELAYED_TYPE:
+        what += f" and {total_of([found.delayed], 'delayed message')}"
+    queues = await admin.list_messaging_queues(vhost=vhost)
+    if users := [repr(e.name) for e in queues if e.arguments.get("x-dead-letter-exchange") == name]:
+        what += f" (without it, the dead letters of {first_of(users)} are dropped)"
     action = f"delete {what}"
     if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
         return

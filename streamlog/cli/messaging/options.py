@@ -14,7 +14,7 @@ from streamlog.cli.names import hint
 from streamlog.cli.output import Cell, Output, note, say, show
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.text import first_of
+from streamlog.model.text import counted, first_of
 
 if TYPE_CHECKING:
     from streamlog.client import ClusterListing, Exchange, MessagingQueue
@@ -99,6 +99,14 @@ def show_all(found: Sequence[Any], output: Output, noun: str, columns: Sequence[
     problems = ["problems"] * any(getattr(each, "problems", None) for each in found)
     rows = list(map(row_of, found))
     show(rows, output, none=f"there are no {noun}", columns=[*columns, *problems])
+
+
+def total_of(counts: Sequence[int | None], noun: str) -> str:
+    """Put a sum into words. None stands for a count that is not known."""
+    total = sum(each or 0 for each in counts)
+    if None not in counts:
+        return counted(total, noun)
+    return f"at least {counted(total, noun)}" if total else f"an unknown number of {noun}s"
 
 
 async def proceeds(

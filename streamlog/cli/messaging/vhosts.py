@@ -12,16 +12,17 @@ from streamlog.cli.messaging.options import (
     proceeds,
     row_of,
     say_created,
+    total_of,
 )
 from streamlog.cli.names import hint
 from streamlog.cli.options import Yes
 from streamlog.cli.output import Output, OutputOption, counted, say, show
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.messaging.names import exchange_resource, stored_name
+from streamlog.model.messaging.names import BUILT_IN, exchange_resource, stored_name
 
 if TYPE_CHECKING:
-    from streamlog.client import Admin
+    from streamlog.client import Admin, VirtualHost
 
 Name = Annotated[str, typer.Argument(metavar="VHOST", help="The name of the virtual host.")]
 
@@ -67,12 +68,23 @@ async def delete(
     if (found := known.get(name)) is None:
         advice = hint("messaging vhost", name, list(known))
         raise CommandFailed(f"there is no virtual host {name!r}; {advice}")
-    contents = f"{counted(found.exchanges, 'exchange')} and {counted(found.queues, 'queue')}"
-    what = f"the virtual host {name!r} with {contents}"
+    contents = f"{counted(found.exchanges, 'exchange')}, {counted(found.queues, 'queue')}"
+    what = f"the virtual host {name!r} with {contents} and {await _messages_in(admin, found)}"
     action = f"delete {what}"
     if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
         return
     say(f"deleted {what}", {"deleted": await admin.delete_virtual_host(name)}, output)
+
+
+async def _messages_in(admin: Admin, vhost: VirtualHost) -> str:
+    """Count the ready, unacknowledged and delayed messages, in words."""
+    queues = await admin.list_messaging_queues(vhost=vhost.name)
+    exchanges = [e for e in await admin.list_exchanges(vhost=vhost.name) if e.name not in BUILT_IN]
+    counts = [count for each in queues for count in (each.ready, each.unacknowledged)]
+    counts += [each.delayed for each in exchanges]
+    if len(queues) < vhost.queues or len(exchanges) < vhost.exchanges:
+        counts.append(None)  # The user may not describe all of them.
+    return total_of(counts, "message")
 
 
 COMMANDS = Group(

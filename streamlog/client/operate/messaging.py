@@ -106,11 +106,7 @@ class MessagingOperations:
         """
         request = pb.ListExchangesRequest(**_filters(vhost=vhost, name=name))
         pages = await self._messaging_pages(request, pb.ListExchangesResponse)
-        return [
-            view(Exchange, e, arguments=json.loads(e.arguments_json), problems=_problems(e))
-            for page in pages
-            for e in page.exchanges
-        ]
+        return [_exchange(each) for page in pages for each in page.exchanges]
 
     async def declare_exchange(
         self,
@@ -416,6 +412,12 @@ def _problems(
     summary: pb.ExchangeSummary | pb.MessagingQueueSummary | pb.BindingSummary,
 ) -> dict[str, str]:
     return dict(sorted(summary.problems.items()))
+
+
+def _exchange(summary: pb.ExchangeSummary) -> Exchange:
+    delayed = summary.delayed if summary.HasField("delayed") else None
+    arguments, problems = json.loads(summary.arguments_json), _problems(summary)
+    return view(Exchange, summary, arguments=arguments, problems=problems, delayed=delayed)
 
 
 def _queue(summary: pb.MessagingQueueSummary) -> MessagingQueue:

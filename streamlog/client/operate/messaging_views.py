@@ -58,6 +58,8 @@ class Exchange:
         arguments: The arguments of its declaration.
         owner: The user who declared it, or "" without a login.
         bindings: The number of bindings whose source it is.
+        delayed: The number of its delayed messages that are not due yet, or None if they cannot be
+            counted now.
         problems: An explanation of each problem, by the kinds that `MessagingQueue` lists.
     """
 
@@ -70,6 +72,7 @@ class Exchange:
     arguments: Mapping[str, Any]
     owner: str
     bindings: int
+    delayed: int | None
     problems: Mapping[str, str]
 
 

@@ -71,6 +71,13 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
         to = await self._partition_of(request.topic)
         await self._ask(to, "Schedule", request, pb.ScheduleResponse)
 
+    async def count(self, topic: str) -> int:
+        """Count a topic's pending messages without creating anything. Raises StreamlogError."""
+        if not await self._coordinators.topic.existing():
+            return 0
+        to, request = await self._partition_of(topic), pb.ListScheduledRequest(topic=topic, limit=0)
+        return (await self._ask(to, "ListScheduled", request, pb.ListScheduledResponse)).total
+
     async def _forward(self, name: str, call: Call, data: bytes) -> bytes:
         request: Any = parse(_METHODS[name].request, data)
         request.DiscardUnknownFields()

@@ -6,8 +6,10 @@ problems of one that delays messages appear on its exchange.
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from replication.ports import Call
@@ -15,18 +17,20 @@ from streamlog.access.owners import owner_of
 from streamlog.messaging.catalog.decisions import ENTRIES_MAX, STORED_QUEUES_MAX, weight
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.core import Core
+from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Exchange, Queue
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.protocols.native.messaging import problems
 from streamlog.protocols.native.messaging.changes import check_kind
 from streamlog.protocols.native.messaging.local import connection_id, sight_of
-from streamlog.protocols.native.messaging.nodes import Nodes
+from streamlog.protocols.native.messaging.nodes import ANSWER_MS, Nodes
 from streamlog.protocols.native.messaging.pages import Key, paced, page_of
 from streamlog.v1 import messaging_service_pb2 as pb
 
 CURRENT_S: Final = 2.0
 """How long a list waits for a current catalog. The client then asks another node."""
+COUNTS_AT_ONCE: Final = 16
 _BINDING_FIELDS: Final = [each.name for each in pb.BindingDefinition.DESCRIPTOR.fields]
 
 _Forwarding = tuple[Queue, pb.ExchangeSummary | pb.BindingSummary]
@@ -82,7 +86,7 @@ class Listings:
     ) -> pb.ListExchangesResponse:
         """Implement ListExchanges."""
         topology, sees = await self._topology(request.vhost), sight_of(self._view, owner_of(call))
-        forwarding: list[_Forwarding] = []
+        forwarding: list[tuple[Queue, pb.ExchangeSummary]] = []
 
         def describe(key: tuple[str, str]) -> pb.ExchangeSummary | None:
             if (each := topology.exchange(*key)) is None or not sees(key[0], EXCHANGE, key[1]):
@@ -101,6 +105,8 @@ class Listings:
             )
             if delays := topology.queues.get((each.vhost, names.forwarder_name(each.name))):
                 forwarding.append((delays, summary))
+            else:
+                summary.delayed = 0
             return summary
 
         built_in = [
@@ -108,7 +114,7 @@ class Listings:
         ]
         rows = await _matching([*built_in, *topology.exchanges], request.vhost, request.name)
         page, token = await page_of(request, rows, describe)
-        await self._add_problems_of_hosts(forwarding)
+        await asyncio.gather(self._add_problems_of_hosts(forwarding), self._add_delayed(forwarding))
         return pb.ListExchangesResponse(exchanges=page, next_page_token=token)
 
     async def queues(
@@ -175,6 +181,19 @@ class Listings:
         page, token = await page_of(request, rows, describe)
         await self._add_problems_of_hosts(forwarding)
         return pb.ListBindingsResponse(bindings=page, next_page_token=token)
+
+    async def _add_delayed(self, exchanges: Sequence[tuple[Queue, pb.ExchangeSummary]]) -> None:
+        """Fill in the counts of delayed messages that arrive in time."""
+        remaining = iter(exchanges)
+
+        async def count() -> None:
+            for queue, summary in remaining:
+                with suppress(StreamlogError):
+                    summary.delayed = await self._core.count_scheduled(queue.stored_name)
+
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ANSWER_MS / 1_000):
+                await asyncio.gather(*(count() for _ in exchanges[:COUNTS_AT_ONCE]))
 
     async def _add_problems_of_hosts(self, forwarding: Sequence[_Forwarding]) -> None:
         states = await self._nodes.states_of([queue for queue, _ in forwarding])

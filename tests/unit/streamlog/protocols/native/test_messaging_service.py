@@ -125,3 +125,28 @@ def test_connections_of_all_nodes_are_listed_and_closed_while_one_is_down(world)
     assert world.call("CloseConnection", world.admin, 1, connection_id=ids[1]).closed
     world.run(15)
     assert (len(clients[1].ended), world.column("queue", "ready")) == (1, [2])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("world", [3], indirect=True)
+def test_lists_and_previews_count_the_messages_that_a_deletion_would_lose(world):
+    world.json("messaging vhost create shop")
+    client = world.connect(vhost="shop")
+    client.declare_exchange("later", "x-delayed-message", arguments={"x-delayed-type": "direct"})
+    assert set(world.column("exchange", "delayed")) == {0}
+    assert world.parts(1).cluster.view.topic("__schedules") is None
+    client.queue(dead_letter_exchange="later")
+    client.publish(b"1", b"2")
+    client.consume(prefetch=1)
+    client.publish(b"3", b"4", b"5", exchange="later", headers={"x-delay": 3_600_000})
+    world.run(2)
+    for node in (1, 2, 3):
+        assert world.call("ListExchanges", world.admin, node).exchanges[-1].delayed == 3
+    assert " delayed " in world.type("streamlog messaging exchange list")
+    preview = world.json("messaging exchange delete later --vhost shop --dry-run")["action"]
+    assert "3 delayed messages" in preview
+    assert "dead letters of 'q'" in preview
+    line = "streamlog messaging vhost delete shop --dry-run"
+    assert "and 5 messages" in world.type(line)
+    world.log_in(world.user("bob", "ALL cluster", "DESCRIBE exchange"))
+    assert "at least 3 messages" in world.type(line)

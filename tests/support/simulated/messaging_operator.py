@@ -19,6 +19,7 @@ from tests.support.simulated.messaging_world import MessagingWorld
 
 class OperatedWorld(MessagingWorld):
     type: Any = DoctorWorld.type
+    follow: Any = DoctorWorld.follow
     finds: Any = DoctorWorld.finds
     _findings: Any = DoctorWorld.findings
 

@@ -13,26 +13,25 @@ from streamlog.messaging.guard import check_owner
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.arguments import exchange_options, queue_options
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Exchange, Queue
+from streamlog.model.messaging.names import RESERVED_PREFIXES
 
 
 def of_exchange(topology: Topology, exchange: Exchange) -> dict[str, str]:
     """Check an exchange's alternate exchange."""
     alternate = exchange_options(exchange.type, exchange.arguments)[1]
-    if alternate is None or topology.exchange(exchange.vhost, alternate):
-        return {}
-    return {"missing_exchange": f"its alternate exchange {alternate!r} does not exist"}
+    return {} if alternate is None else _of_target(topology, exchange.vhost, "alternate", alternate)
 
 
 def of_queue(view: ClusterView, topology: Topology, queue: Queue) -> dict[str, str]:
     """Check a queue's dead-letter exchange."""
-    if (exchange := queue_options(queue.arguments).dead_letter_exchange) is None:
+    options = queue_options(queue.arguments)
+    if (exchange := options.dead_letter_exchange) is None:
         return {}
     found = _of_owner(view, queue, "take from", QUEUE, queue.name)
     if exchange:
         found |= _of_owner(view, queue, "send to", EXCHANGE, exchange)
-    if topology.exchange(queue.vhost, exchange) is None:
-        found["missing_exchange"] = f"its dead-letter exchange {exchange!r} does not exist"
-    return found
+    key = options.dead_letter_routing_key
+    return found | _of_target(topology, queue.vhost, "dead-letter", exchange, key)
 
 
 def of_binding(view: ClusterView, entry: Binding | Queue) -> dict[str, str]:
@@ -55,6 +54,27 @@ def merge_repeated(found: MutableMapping[str, str]) -> None:
     if waiting and "owner_denied" in found:
         found["owner_denied"] = f"{waiting}: {found['owner_denied']}"
         del found["not_forwarded"]
+
+
+def _of_target(
+    topology: Topology, vhost: str, role: str, name: str, key: str | None = None
+) -> dict[str, str]:
+    """Check the first step from an exchange. `key` is the routing key, if all messages share one."""
+    label = f"its {role} exchange {name!r}"
+    if (exchange := topology.exchange(vhost, name)) is None:
+        return {"missing_exchange": f"{label} does not exist"}
+    if not name:
+        if key is None or (vhost, key) in topology.queues or key.startswith(RESERVED_PREFIXES):
+            return {}
+        return {"dead_end": f"its dead letters go to the queue {key!r}, which does not exist"}
+    matching, alternate = exchange_options(exchange.type, exchange.arguments)
+    if alternate is not None:  # That one is checked as a part of this exchange.
+        return {}
+    if (matcher := topology.matchers.get((vhost, name))) is None:
+        return {"dead_end": f"{label} has no bindings"}
+    if key is not None and matching in {"direct", "topic"} and not any(matcher.match(key, {})):
+        return {"dead_end": f"{label} has no binding that matches the routing key {key!r}"}
+    return {}
 
 
 def _of_owner(view: ClusterView, entry: Binding | Queue, *use: str) -> dict[str, str]:

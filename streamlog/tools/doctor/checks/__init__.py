@@ -139,6 +139,8 @@ CHECKS: Final = (
           "Publishers and consumers of these queues have to wait."),
     Check(_WARNING, messaging.exchange_missing,
           "The messages that should go to that exchange are dropped."),
+    Check(_WARNING, messaging.exchange_leads_nowhere,
+          "The messages that go to that exchange are dropped."),
     Check(_WARNING, messaging.bound_topic_missing,
           "Messages for the topic are refused, and none come from it."),
     Check(_WARNING, messaging.owner_lacks_permission,

@@ -67,15 +67,23 @@ def old_message_holds_disk(facts: Facts) -> Iterator[Symptom]:
 
 def exchange_missing(facts: Facts) -> Iterator[Symptom]:
     """Find the dead-letter exchanges and alternate exchanges that do not exist."""
-    for label, why, each in _having(facts, "missing_exchange"):
-        name = each.arguments.get(
-            "x-dead-letter-exchange", each.arguments.get("alternate-exchange")
-        )
+    for label, why, _ in _having(facts, "missing_exchange"):
         yield Symptom(
             f"{label}: {why}",
-            "Create the exchange, with the --type that your applications declare, and bind a queue"
-            " to it.",
-            command("messaging exchange create", name, vhost=each.vhost),
+            "Start the application that declares the exchange, or run streamlog messaging exchange"
+            " create EXCHANGE --vhost VHOST --type TYPE. Use the type that your applications declare,"
+            " because their declarations fail otherwise. Then bind a queue to it.",
+        )
+
+
+def exchange_leads_nowhere(facts: Facts) -> Iterator[Symptom]:
+    """Find the dead-letter exchanges and alternate exchanges that have no destination."""
+    for label, why, _ in _having(facts, "dead_end"):
+        yield Symptom(
+            f"{label}: {why}",
+            "Create a queue for these messages if there is none. Unless they use the default exchange,"
+            " also run streamlog messaging binding create EXCHANGE --vhost VHOST --to-queue QUEUE"
+            " --key KEY.",
         )
 
 

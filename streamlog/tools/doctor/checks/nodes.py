@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
+from streamlog.model.messaging.names import STORED_PREFIX
 from streamlog.model.settings.quantity import MIB
 from streamlog.model.text import size_text
 from streamlog.tools.doctor.facts import Facts
@@ -116,7 +117,7 @@ def disk_full(facts: Facts) -> Iterator[Symptom]:
             if each.name in _DISK_FULL:
                 yield Symptom(
                     f"node {each.node_id}: {each.detail}",
-                    _MAKE_ROOM + _about_compaction(facts, each.node_id),
+                    _MAKE_ROOM + _about_compaction(facts, each.node_id) + _about_queues(facts),
                     command("topic list --size"),
                 )
 
@@ -132,6 +133,16 @@ def _about_compaction(facts: Facts, node_id: int) -> str:
         f" Do not trim a compacted topic ({first_of(names)}), because that deletes the latest values"
         " of keys. Lower its min.cleanable.dirty.ratio instead. Compaction needs free space for one"
         " segment."
+    )
+
+
+def _about_queues(facts: Facts) -> str:
+    """Return a warning about the topics of stored queues, or "" if there are none."""
+    if not any(each.topic.startswith(STORED_PREFIX) for each in facts.replicas):
+        return ""
+    return (
+        f" Do not trim or alter the topics named {STORED_PREFIX}*, which hold the queues of AMQP"
+        " clients. Consume, purge or delete those queues instead."
     )
 
 
@@ -172,7 +183,7 @@ def disk_low(facts: Facts) -> Iterator[Symptom]:
             yield Symptom(
                 f"node {node.node_id} has only {size_text(node.disk_free_bytes)} free on its disk,"
                 f" and stores {size_text(size_bytes)}",
-                _MAKE_ROOM + _about_compaction(facts, node.node_id),
+                _MAKE_ROOM + _about_compaction(facts, node.node_id) + _about_queues(facts),
                 command("topic list --size"),
             )
 

@@ -4,7 +4,7 @@ import pytest
 
 from streamlog.model.access.entries import Quota
 from streamlog.protocols.native.messaging import listings
-from streamlog.tools.doctor.checks import messaging, queues
+from streamlog.tools.doctor.checks import messaging, nodes, queues
 from tests.support.doctor_commands import proves
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.messaging_operator import operated
@@ -60,6 +60,7 @@ def test_one_unacknowledged_message_holds_the_disk(world):
 
 
 @proves("exchange_missing", "messaging exchange create")
+@proves("exchange_leads_nowhere", "messaging binding create")
 @proves("bound_topic_missing", "topic create")
 def test_missing_exchanges_and_topics_are_created_again(world):
     client = world.connect()
@@ -73,8 +74,15 @@ def test_missing_exchanges_and_topics_are_created_again(world):
     world.run(2)
     found = [each for each in world.findings() if each.check.endswith("missing")]
     assert len(found) == 4
-    for each in found:
+    for each in found[2:]:
         world.type(each.command)
+    filled = {"VHOST": "/", "TYPE": "topic", "QUEUE": "q", "KEY": "#"}
+    for each, name in zip(found[:2], ("dead", "spare"), strict=True):
+        assert not each.command
+        world.follow(each, "messaging exchange create", EXCHANGE=name, **filled)
+    found = world.finds("exchange_leads_nowhere", "exchange_leads_nowhere")
+    for each, name in zip(found, ("dead", "spare"), strict=True):
+        world.follow(each, "messaging binding create", EXCHANGE=name, **filled)
     world.finds()
     world.send(b"again")
     world.run(5)
@@ -166,3 +174,21 @@ def test_a_user_who_sees_no_exchanges_is_told_so(world):
     world.type(found.command)
     world.log_in(token)
     world.finds()
+
+
+@pytest.mark.parametrize("exchange", ["", "amq.direct"])
+def test_a_dead_letter_routing_key_that_matches_nothing(world, exchange):
+    client = world.connect()
+    client.queue(dead_letter_exchange=exchange, dead_letter_routing_key="failed")
+    client.bind("amq.direct", "queue", "q", "other")
+    assert "'failed'" in world.finds("exchange_leads_nowhere")[0].problem
+    client.queue("failed")
+    client.bind("amq.direct", "queue", "failed", "failed")
+    world.finds()
+
+
+def test_the_advice_for_a_disk_excepts_the_topics_of_queues(world, monkeypatch):
+    monkeypatch.setattr(nodes, "FREE_BYTES_MIN", 1 << 70)
+    assert "mq." not in world.finds("disk_low")[0].remedy
+    world.connect().queue()
+    assert "Do not trim or alter the topics named mq.*" in world.finds("disk_low")[0].remedy

@@ -88,7 +88,7 @@ class LocalInspector:
         problem = f"{counted(waiting, 'message')} cannot be forwarded yet: {backlog.problem}"
         return pb.MessagingQueueSummary(
             ready=backlog.store.ready,
-            unacknowledged=sum(len(each.held) for each in host.attachments),
+            unacknowledged=sum(len(each.held) for each in host.attachments) + len(backlog.leaving),
             consumers=len(host.consumers.all),
             problems={"not_forwarded": _text(problem)} if backlog.problem else None,
         )

@@ -110,13 +110,14 @@ def test_a_queue_does_not_take_over_a_users_topic(world, client):
 
 def test_the_topic_and_the_native_queue_of_a_queue_are_protected(world, client):
     client.queue()
-    for method, fields in {
+    calls: dict[str, dict[str, object]] = {
         "DeleteTopic": {"name": "mq.default.q"},
         "AlterTopic": {"name": "mq.default.q", "set": {"retention.ms": "1000"}},
         "AddPartitions": {"name": "mq.default.q", "partition_count": 2},
         "DeleteQueue": {"queue": "mq.default.q"},
         "AlterQueue": {"queue": "mq.default.q"},
-    }.items():
+    }
+    for method, fields in calls.items():
         assert world.outcome(method, world.admin, **fields) == "RESOURCE_RESERVED", method
     world.topic("mq.default.mine")
     assert world.outcome("DeleteTopic", world.admin, name="mq.default.mine") == "OK"

@@ -96,7 +96,7 @@ class LocalCluster:
             those are free.
         amqp: Whether to add AMQP listeners.
         amqp_port: The port of the first node's AMQP listener, which the others follow. Free ports
-            are chosen if none is given, or if one of these is in use.
+            are chosen if none is given, and instead of those that are in use.
         defaults: Environment variables for the nodes. This process's environment overrides them.
     """
 
@@ -242,11 +242,16 @@ class LocalCluster:
 
     def _unused_addresses(self, first_port: int | None) -> dict[int, str]:
         """Return an address for each node that neither this cluster nor another process uses."""
-        count, own = len(self.addresses), self._all_addresses()
-        ports = list(range(first_port, first_port + count)) if first_port else free_ports(count)
-        while not all(_is_free(port) and f"{HOST}:{port}" not in own for port in ports):
-            ports = free_ports(count)
-        return {node: f"{HOST}:{port}" for node, port in enumerate(ports, start=1)}
+        chosen: dict[int, str] = {}
+        for node in self.addresses:
+            port = first_port + node - 1 if first_port else free_ports(1)[0]
+            while not _is_free(port) or f"{HOST}:{port}" in (
+                *self._all_addresses(),
+                *chosen.values(),
+            ):
+                (port,) = free_ports(1)
+            chosen[node] = f"{HOST}:{port}"
+        return chosen
 
     def _refuse_ports_in_use(self) -> None:
         """Raise CommandFailed if one of the cluster's ports is in use.

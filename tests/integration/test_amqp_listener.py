@@ -64,3 +64,11 @@ def test_a_local_cluster_avoids_a_port_that_is_taken(tmp_path):
         cluster = LocalCluster(tmp_path, 2, amqp=True, amqp_port=port)
     assert port not in map(port_of, cluster.amqp.values())
     assert f"RabbitMQ's clients: amqp://{cluster.amqp[1]} " in greeting(cluster, None)
+
+
+def test_a_port_in_use_moves_only_its_own_listener(tmp_path):
+    first, second, *others = free_ports(6)
+    with socket.create_server((HOST, second)):
+        cluster = LocalCluster(tmp_path, 2, others[:2], amqp=True, amqp_port=first)
+    assert port_of(cluster.amqp[1]) == first
+    assert port_of(cluster.amqp[2]) != second

@@ -16,7 +16,15 @@ from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.topology import unknown_queue
 from streamlog.messaging.hosts.storage import Storage, native_name
 from streamlog.messaging.link import Link, Surroundings
-from streamlog.messaging.outlets import DelayOutlet, Epochs, Outlet, Refusals, TopicOutlet
+from streamlog.messaging.outlets import (
+    SENDING_BYTES_MAX,
+    DelayOutlet,
+    Epochs,
+    Outlet,
+    Refusals,
+    Sending,
+    TopicOutlet,
+)
 from streamlog.messaging.waiting import Changes
 from streamlog.messaging.wires import Wire, Wires
 from streamlog.model.errors import Reason, StreamlogError
@@ -27,6 +35,7 @@ from streamlog.model.shares import Shares
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.queues import Queues
+from streamlog.serving.budget import ByteBudget
 
 UNSTORED_BYTES_MAX: Final = 128 << 20
 """Publishers wait while a node has this many bytes of messages that are not stored yet."""
@@ -54,7 +63,8 @@ class Destinations:
         self._raft, self._data, self._queues, self._mirror = raft, data, queues, mirror
         self._storage, self._wires, self._clock, self._random = storage, wires, clock, random
         self.ids = count(1)
-        self._node = Surroundings(tasks, Epochs(cluster), self.ids, self._connect)
+        sending = Sending(tasks, ByteBudget(SENDING_BYTES_MAX))
+        self._node = Surroundings(sending, Epochs(cluster), self.ids, self._connect)
         self._links: dict[tuple[str, str, int], Link] = {}
         self._others: dict[tuple[str, str], Outlet] = {}
         self.unstored, self.changes = Shares(UNSTORED_BYTES_MAX), Changes()
@@ -96,16 +106,16 @@ class Destinations:
             )
 
     def _outlet(self, to: Binding) -> Outlet:
-        name, tasks = to.destination, self._node.tasks
+        name, sending = to.destination, self._node.sending
         if to.kind == QUEUE:
             queue = self._mirror.topology.queues.get((to.vhost, name))
             return self.link(queue or Queue(to.vhost, name, node=names.node_of_reply_queue(name)))
         key = to.kind, name if to.kind == TOPIC else names.stored_name(to.vhost, name)
         if key not in self._others and to.kind == TOPIC:
             parts = self._queues, self._data.appender, self._node.epochs, self._clock
-            self._others[key] = TopicOutlet(name, tasks, *parts)
+            self._others[key] = TopicOutlet(name, sending, *parts)
         elif key not in self._others:
-            self._others[key] = DelayOutlet(key[1], tasks, self._queues, self._random)
+            self._others[key] = DelayOutlet(key[1], sending, self._queues, self._random)
         return self._others[key]
 
     def discard_idle(self) -> None:

@@ -13,8 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, Protocol
 
-from replication.tasks import TaskOwner
-from streamlog.messaging.outlets import Epochs, Outlet, Refusals
+from streamlog.messaging.outlets import Epochs, Outlet, Refusals, Sending
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import OPERATION_S, Changes, is_temporary, retrying
 from streamlog.messaging.wires import Wire
@@ -44,7 +43,7 @@ class Subscriber(Protocol):
 class Surroundings(NamedTuple):
     """The services that a node gives its links."""
 
-    tasks: TaskOwner
+    sending: Sending
     epochs: Epochs
     ids: Iterator[int]
     connect: Callable[[Queue], Awaitable[tuple[Wire, int]]]
@@ -55,7 +54,7 @@ class Link(Outlet):
     """One node's link to one queue."""
 
     def __init__(self, queue: Queue, node: Surroundings) -> None:
-        super().__init__(node.tasks)
+        super().__init__(node.sending)
         self.queue, self.options, self._node = queue, queue_options(queue.arguments), node
         self.topics: Sequence[str] = ()
         self.subscribers: dict[int, Subscriber] = {}

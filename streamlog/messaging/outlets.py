@@ -11,7 +11,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from replication.ports import Clock, Random
 from replication.tasks import TaskOwner
@@ -26,6 +26,7 @@ from streamlog.partitions.keys import missing_key
 from streamlog.queues.queues import Queues
 from streamlog.queues.topics import require_topics
 from streamlog.queues.v1.queues_pb2 import Outbox
+from streamlog.serving.budget import ByteBudget
 from streamlog.storage.validation import SEQUENCE_MAX
 from streamlog.v1.record_pb2 import Record
 from streamlog.v1.schedule_service_pb2 import DueTime, ScheduleRequest
@@ -33,6 +34,9 @@ from streamlog.v1.schedule_service_pb2 import DueTime, ScheduleRequest
 BATCH_RECORDS: Final = 1_000
 BATCH_BYTES: Final = 512 << 10
 """A batch takes no further parcels once it has reached either size. Parcels are limited likewise."""
+SENDING_BYTES_MAX: Final = 64 << 20
+SMALL_BATCH_BYTES: Final = 16 << 10
+"""Each outlet copies its batch, so a node sends only SENDING_BYTES_MAX of larger batches at a time."""
 
 Refusals = Mapping[int, StreamlogError]
 """The reason for each record that was not stored, by its index."""
@@ -56,11 +60,18 @@ class Epochs:
         return self._producer_id, self._epoch
 
 
+class Sending(NamedTuple):
+    """The things that all outlets of a node share."""
+
+    tasks: TaskOwner
+    memory: ByteBudget
+
+
 class Outlet(ABC):
     """The way from one node to one destination."""
 
-    def __init__(self, tasks: TaskOwner) -> None:
-        self._tasks, self._is_sending = tasks, False
+    def __init__(self, sending: Sending) -> None:
+        (self._tasks, self._memory), self._is_sending = sending, False
         self._parcels: list[tuple[Sequence[bytes], Callable[[Refusals], None]]] = []
 
     @property
@@ -89,10 +100,14 @@ class Outlet(ABC):
                 batch += records
                 size_bytes += sum(map(len, records))
             del self._parcels[: len(waiting)]
+            if is_large := size_bytes > SMALL_BATCH_BYTES:
+                await self._memory.take(size_bytes)
             try:
                 refusals = await self._store(batch)
             except StreamlogError as error:
                 refusals = dict.fromkeys(range(len(batch)), error)
+            if is_large:
+                self._memory.give(size_bytes)
             for places, done in waiting:
                 done(refusals and {i - places.start: refusals[i] for i in places if i in refusals})
         self._is_sending = False
@@ -104,13 +119,13 @@ class TopicOutlet(Outlet):
     def __init__(
         self,
         name: str,
-        tasks: TaskOwner,
+        sending: Sending,
         queues: Queues,
         appender: Appender,
         epochs: Epochs,
         clock: Clock,
     ) -> None:
-        super().__init__(tasks)
+        super().__init__(sending)
         self._name, self._access, self._appender = name, queues.topic_access, appender
         self._epochs, self._clock, self._batches = epochs, clock, 0
 
@@ -163,8 +178,8 @@ class TopicOutlet(Outlet):
 class DelayOutlet(Outlet):
     """Schedules messages into the topic of the queue that feeds a delayed exchange."""
 
-    def __init__(self, topic: str, tasks: TaskOwner, queues: Queues, random: Random) -> None:
-        super().__init__(tasks)
+    def __init__(self, topic: str, sending: Sending, queues: Queues, random: Random) -> None:
+        super().__init__(sending)
         self._topic, self._schedule, self._random = topic, queues.schedule_service.schedule, random
 
     async def _store(self, records: list[bytes]) -> Refusals:

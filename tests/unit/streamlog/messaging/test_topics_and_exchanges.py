@@ -1,5 +1,8 @@
 """Messages pass between exchanges, topics and native queues without a connector."""
 
+from itertools import accumulate
+
+from streamlog.messaging.link import Link
 from streamlog.model.messaging.names import REPLY_TO
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 from tests.support.simulated.queue_world import values
@@ -155,3 +158,21 @@ def test_small_trims_take_turns_and_a_large_one_does_not_wait(monkeypatch, reque
     for starts in ([1, 0, 1], [1, 1, 1]):
         world.run(6)
         assert [each.start for each in partitions] == starts
+
+
+def test_a_wide_fanout_copies_a_large_message_a_few_times_at_once(monkeypatch, request):
+    monkeypatch.setattr("streamlog.messaging.destinations.SENDING_BYTES_MAX", 250_000)
+    client, store, changes = request.getfixturevalue("client"), Link._store, []
+
+    async def counted(link, records):
+        changes.append(1)
+        refusals = await store(link, records)
+        changes.append(-1)
+        return refusals
+
+    monkeypatch.setattr(Link, "_store", counted)
+    for name in "abcdef":
+        client.queue(name, transient=True)
+        client.bind("amq.fanout", "queue", name, "")
+    assert client.publish(bytes(100_000), exchange="amq.fanout") == ["OK"]
+    assert (changes.count(1), max(accumulate(changes))) == (6, 2)

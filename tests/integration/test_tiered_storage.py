@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from contextlib import suppress
 from urllib.request import urlopen
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from streamlog.adapters.object_stores.location import open_store
 from streamlog.client import Client
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.object_store import ObjectMissing
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.kafka_batches import Event
 from tests.support.patience import PATIENT
@@ -72,7 +74,11 @@ async def test_a_topic_in_s3_survives_an_outage_and_a_failover_and_is_erased(ser
         assert [(n, each.key, each.value) for n, each in by_kafka.items()] == wanted
 
     async def stored():
-        return b"".join([await store.get(each.name) for each in await store.objects("tiers")])
+        while True:
+            with suppress(ObjectMissing):  # The leader may replace an object after the listing.
+                return b"".join(
+                    [await store.get(each.name) for each in await store.objects("tiers")]
+                )
 
     try:
         await cluster.start()

@@ -53,9 +53,14 @@ EXAMPLES = {
 PAGES = sorted(
     path
     for path in [*ROOT.glob("docs/**/*.md"), ROOT / "CONTRIBUTING.md", ROOT / "ARCHITECTURE.md"]
-    if "```python\n" in path.read_text() and path.parent.name != "tutorials"
+    if "```python\n" in path.read_text()
+    and path.parent.name != "tutorials"
+    and path.stem not in ("exchanges-and-topics", "rabbitmq-clients")
 )
-"""test_tutorials.py and test_readme_tour.py run the tutorials, together with their commands."""
+"""test_tutorials.py and test_readme_tour.py run the tutorials, together with their commands.
+
+test_exchanges_and_topics.py runs the two pages that need an AMQP listener.
+"""
 NOT_RUN = "# not run: "
 EVERYWHERE = "127.0.0.1:9092"
 TIMEOUT_S = 120

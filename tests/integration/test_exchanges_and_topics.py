@@ -58,3 +58,12 @@ def test_one_log_is_under_all_protocols(cluster, tmp_path):
     assert record is not None
     assert (record.key(), record.value()) == (b"order.paid", b'{"cents": 1200}')
     assert shell.ok("query", "select sum(cents) from orders", "-o", "csv").split()[-1] == "1200"
+
+
+@pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
+def test_the_first_example_of_connecting(cluster, capsys):
+    text = PAGE.with_stem("rabbitmq-clients").read_text()
+    (block,) = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
+    url = f"{cluster.amqp_urls[1]}?stack_timeout={PATIENCE_S}"
+    exec(block.replace("amqp://127.0.0.1:5672", url), {})
+    assert capsys.readouterr().out == "b'Welcome'\n"

@@ -339,15 +339,16 @@ class Simulation:
         self.trace.add("simulation", "own done")
 
     def _work_off(self) -> None:
-        if self.messaging is not None:
-            self._complete("end messaging", self.messaging.finish(), DRAIN_WITHIN_S)
-        if self.queues is None:
+        if self.queues is None and self.messaging is None:
             return
         members = self.cluster.members()
         if len(members) < self.options.nodes:  # The correct clocks may not be a majority.
             for node in members:
                 self.cluster.jump_clock(node, 0.0)
-        self._complete("work off", self.queues.finish(), WORK_OFF_WITHIN_S)
+        if self.messaging is not None:
+            self._complete("end messaging", self.messaging.finish(), DRAIN_WITHIN_S)
+        if self.queues is not None:
+            self._complete("work off", self.queues.finish(), WORK_OFF_WITHIN_S)
 
     def _until(self, failure: str, seconds: float, waiting: Callable[[], str | None]) -> None:
         """Run until `waiting` describes nothing more to wait for."""

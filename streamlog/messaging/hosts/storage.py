@@ -22,7 +22,7 @@ from streamlog.messaging.waiting import is_temporary
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
 from streamlog.model.messaging.entries import Leftover, Queue, key_of
-from streamlog.model.messaging.names import NATIVE_PREFIX, SEGMENT_BYTES
+from streamlog.model.messaging.names import NATIVE_PREFIX, SEGMENT_BYTES, is_queue_topic
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import PRIORITIES
 from streamlog.partitions.leader_calls import unavailable
@@ -81,7 +81,9 @@ class Storage:
     def check_unused(self, queue: Queue) -> None:
         """Refuse a new queue whose topic somebody else has created, because it would consume that."""
         topic = self._view.topic(queue.stored_name)
-        if topic and (len(topic.partitions) > 1 or topic.config.segment_bytes != SEGMENT_BYTES):
+        if topic and (
+            len(topic.partitions) > 1 or not is_queue_topic(topic.name, topic.config.segment_bytes)
+        ):
             why = f"queue {queue.name!r} needs the topic {topic.name}, which has another purpose"
             raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
 

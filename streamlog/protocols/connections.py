@@ -26,7 +26,7 @@ At the limit, a new connection replaces the oldest one of the address that has t
 
 
 class Tracked(Protocol):
-    """What `Connections` needs of one connection."""
+    """The interface that a connection implements so that `Connections` can track it."""
 
     call: Call
 

@@ -30,7 +30,7 @@ SHOWN_MAX: Final = 50
 
 
 class PolicyChoice(StrEnum):
-    """What becomes of RabbitMQ's policies."""
+    """The ways in which an import can treat RabbitMQ's policies."""
 
     APPLY = "apply"
     IGNORE = "ignore"

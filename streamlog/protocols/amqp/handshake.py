@@ -58,7 +58,7 @@ class HangUp(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What the client has chosen, and what it has said about itself."""
+    """The limits that the client has chosen, and its description of itself."""
 
     channels_max: int
     frame_bytes_max: int

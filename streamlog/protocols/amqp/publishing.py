@@ -33,7 +33,7 @@ class Publishing:
         self._target: Target = "", "", False
         self._properties, self._body, self._size = b"", bytearray(), 0
         self._message_bytes = self._transaction_bytes = 0
-        """What the message under way and the transaction have taken of the `Holding`."""
+        """The bytes of the `Holding` that the message under way and the transaction use."""
         self.transaction: list[tuple[Target, bytes, bytes]] | None = None
         self.has_confirms, self._before_confirms = False, 0
         self._unconfirmed: OrderedDict[int, None] = OrderedDict()

@@ -59,7 +59,7 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class MessagingFacts:
-    """What AMQP clients use. Only bindings from or to topics can have problems."""
+    """The facts about AMQP clients. Only bindings from or to topics can have problems."""
 
     usage: MessagingUsage | None = None
     exchanges: Sequence[Exchange] = ()

@@ -22,6 +22,7 @@ previous release.
 | 13 | backups (ADR 61), hosts (ADR 62), controller reports (ADR 63) and tiered storage (ADR 65) |
 | 13 | fingerprints of scheduled messages that leave out the trace context |
 | 14 | the messaging core with its AMQP listeners, and ACLs on exchanges (ADR 66) |
+| 15 | MQTT's listeners, sessions and retained messages, and ACLs on routing keys (ADR 67) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -46,7 +47,8 @@ CONTROLLER_REPORTS: Final = 13
 TRACED_SCHEDULES: Final = 13
 TIERED_STORAGE: Final = 13
 MESSAGING: Final = 14
-NEWEST: Final = 14
+DEVICES: Final = 15
+NEWEST: Final = 15
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

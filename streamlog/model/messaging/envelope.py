@@ -8,6 +8,7 @@
 | a standard property | a header `streamlog.NAME`. The priority is in `priority`, as queues expect. |
 | an application's header | a header of the same name, with text, bytes, null or else JSON |
 | the mark of a dead letter | the header `streamlog.died` |
+| the details that only one protocol can express | the header `streamlog.original` |
 | the types that are not text | the header `streamlog.types`, as a JSON object |
 | headers whose names are taken or invalid, or that are too many | `streamlog.headers`, as JSON |
 
@@ -31,9 +32,15 @@ OWN_HEADERS_MAX: Final = 200
 """The most application headers that become headers of their own. A record can have 255 in all."""
 TEXT_PROPERTIES: Final = (
     *("expiration", "content_type", "content_encoding", "correlation_id", "reply_to"),
-    *("message_id", "type", "user_id", "app_id", "cluster_id"),
+    *("message_id", "type", "user_id", "app_id", "cluster_id", "client_id"),
 )
-NUMBER_PROPERTIES: Final = {"delivery_mode": 1 << 8, "priority": 1 << 8, "timestamp": 1 << 64}
+NUMBER_PROPERTIES: Final = {
+    "delivery_mode": 1 << 8,
+    "priority": 1 << 8,
+    "timestamp": 1 << 64,
+    "qos": 3,
+    "retain": 2,
+}
 """The exclusive upper bound of each numeric property."""
 
 _HEADER_OF: Final = {name: f"streamlog.{name}" for name in (*TEXT_PROPERTIES, *NUMBER_PROPERTIES)}
@@ -41,8 +48,8 @@ _HEADER_OF["priority"] = PRIORITY_HEADER
 _PROPERTY_OF: Final = {header: name for name, header in _HEADER_OF.items()}
 _EXPIRATION: Final = _HEADER_OF["expiration"]
 _EXCHANGE, _TYPES, _MORE = "streamlog.exchange", "streamlog.types", "streamlog.headers"
-_DIED: Final = "streamlog.died"
-_TAKEN: Final = frozenset((*_PROPERTY_OF, _DIED, _EXCHANGE, _TYPES, _MORE, ""))
+_DIED, _ORIGINAL = "streamlog.died", "streamlog.original"
+_TAKEN: Final = frozenset((*_PROPERTY_OF, _DIED, _ORIGINAL, _EXCHANGE, _TYPES, _MORE, ""))
 _to_json = json.JSONEncoder(separators=(",", ":")).encode
 
 
@@ -57,6 +64,11 @@ class Envelope:
     headers: Table | None = None
     has_died: bool = False
     """Whether the core wrote the header `x-death`. One that a client sent has no meaning."""
+    original: bytes = b""
+    """The details that the other fields cannot express, after a prefix that names their protocol.
+
+    Other protocols ignore them. Any producer can write them, so an adapter must validate them.
+    """
     _encoded: bytes | None = field(default=None, init=False, repr=False, compare=False)
 
     def record(self, body: bytes) -> bytes:
@@ -75,6 +87,8 @@ class Envelope:
             add(name=_EXCHANGE, value=to_bytes(self.exchange))
         if self.has_died:
             add(name=_DIED)
+        if self.original:
+            add(name=_ORIGINAL, value=self.original)
         own: Table = {}
         more: Table = {}
         for name, value in (self.headers or {}).items():
@@ -99,7 +113,7 @@ class Envelope:
         """Read any record. A header that is not what it claims to be stays a header with text."""
         raw = {h.name: h.value or (b"" if h.HasField("value") else None) for h in record.headers}
         exchange, has_died = raw.pop(_EXCHANGE, None) or b"", raw.pop(_DIED, b"") is None
-        properties: dict[str, Any] = {}
+        original, properties = raw.pop(_ORIGINAL, None) or b"", dict[str, Any]()
         for header in list(filter(_PROPERTY_OF.__contains__, raw)):
             name, data = _PROPERTY_OF[header], (raw[header] or b"")[:TEXT_BYTES_MAX]
             end = NUMBER_PROPERTIES.get(name)
@@ -107,7 +121,7 @@ class Envelope:
                 properties[name] = to_text(data) if end is None else int(data)
                 del raw[header]
         key, headers = to_text(record.key[:TEXT_BYTES_MAX]), _headers_of(raw) if raw else None
-        return cls(to_text(exchange[:TEXT_BYTES_MAX]), key, properties, headers, has_died)
+        return cls(to_text(exchange[:TEXT_BYTES_MAX]), key, properties, headers, has_died, original)
 
 
 def _headers_of(raw: dict[str, bytes | None]) -> Table:

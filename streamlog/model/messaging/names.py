@@ -24,13 +24,15 @@ FORWARDER_PREFIX: Final = "streamlog.forward."
 GENERATED_PREFIX: Final = "amq.gen-"
 REPLY_TO: Final = "amq.rabbitmq.reply-to"
 RESERVED_PREFIXES: Final = ("amq.", TOPIC_PREFIX, NATIVE_PREFIX, FORWARDER_PREFIX)
+TOPIC_EXCHANGE: Final = "amq.topic"
+"""The exchange that carries the topics of protocols that have no exchanges, such as MQTT."""
 BUILT_IN: Final = {
     "": "direct",
     "amq.direct": "direct",
     "amq.fanout": "fanout",
     "amq.headers": "headers",
     "amq.match": "headers",
-    "amq.topic": "topic",
+    TOPIC_EXCHANGE: "topic",
 }
 """The types of the exchanges that every virtual host has. They have no entries."""
 

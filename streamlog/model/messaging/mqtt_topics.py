@@ -1,0 +1,48 @@
+"""Translates between MQTT's topics and the routing keys of the exchange `amq.topic`.
+
+Slashes and dots change places, and so do `+` and `*`. Nothing is lost, even if a level is empty or
+contains a dot: the topic `lamp/v1.5` has the routing key `lamp.v1/5`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.names import check_name
+
+_SWAPPED: Final = str.maketrans("/.+*", "./*+")
+_TO_TOPIC: Final = str.maketrans("/.+*#\0", "./*___")
+
+
+def key_of_topic(topic: str) -> str:
+    """Return the routing key of a topic. Raises INVALID_REQUEST."""
+    check_name("MQTT topic", topic)
+    if not topic or "+" in topic or "#" in topic or "\0" in topic:
+        why = f"the MQTT topic {topic!a} must not be empty, or contain +, # or a null character"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    return topic.translate(_SWAPPED)
+
+
+def pattern_of_filter(text: str) -> str:
+    """Return the binding key that matches the same messages as a filter. Raises INVALID_REQUEST."""
+    check_name("MQTT topic filter", text)
+    *levels, last = text.split("/")
+    literal = "".join(each for each in (*levels, last * (last != "#")) if each != "+")
+    if not text or "+" in literal or "#" in literal or "\0" in literal:
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            f"the MQTT topic filter {text!a} is invalid: it must not be empty, + must be a whole"
+            " level, and # must be the whole last level",
+        )
+    return text.translate(_SWAPPED)
+
+
+def topic_of_key(key: str) -> str:
+    """Return a valid topic for any routing key. Characters that MQTT forbids are replaced."""
+    return key.translate(_TO_TOPIC).encode(errors="replace").decode() or "_"
+
+
+def filter_of_pattern(pattern: str) -> str:
+    """Undo `pattern_of_filter`."""
+    return pattern.translate(_SWAPPED)

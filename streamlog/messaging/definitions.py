@@ -14,7 +14,7 @@ from replication.ports import Call
 from streamlog.messaging.catalog.decisions import locked
 from streamlog.messaging.catalog.topology import Topology, unknown_queue
 from streamlog.messaging.core import Core
-from streamlog.messaging.guard import NATIVE_QUEUE, Guard, check_owner, check_topic
+from streamlog.messaging.guard import NATIVE_QUEUE, PATTERN, Guard, check_owner, check_topic
 from streamlog.messaging.v1 import catalog_pb2 as catalog
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import is_temporary, retrying
@@ -91,7 +91,7 @@ class Definitions:
         """Create an exchange unless an equivalent one exists, and return whether it is new."""
         text, uses = arguments_text(arguments), [("declare", EXCHANGE, name)]
         if (alternate := exchange_options(type_, text)[1]) is not None:
-            uses += [("take from", EXCHANGE, name), ("send to", EXCHANGE, alternate)]
+            uses += [("take from", EXCHANGE, name), _feeding(EXCHANGE, alternate)]
         await self._begin(*uses)
         if not name or name not in names.BUILT_IN:
             _check_not_reserved(EXCHANGE, name)
@@ -268,6 +268,10 @@ class Definitions:
         origin = TOPIC if source.startswith(names.TOPIC_PREFIX) else EXCHANGE
         source, guard = source.removeprefix(names.TOPIC_PREFIX), self.guard
         uses = [("take from", origin, source), ("send to", kind, destination)]
+        if origin == EXCHANGE:
+            uses[1] = _feeding(kind, destination)
+            if source == names.TOPIC_EXCHANGE:
+                uses[0] = ("take from", PATTERN, key)
         topology = await self._begin(*uses)
         for _, of, name in uses:
             if of == TOPIC:
@@ -322,6 +326,12 @@ class Definitions:
         adopted = known._replace(owner=self.guard.user, owner_roles=self.guard.roles)
         await self.core.mirror.execute(catalog.ACTION_UPDATE, adopted)
         self.guard.changed("Adopt", adopted)
+
+
+def _feeding(kind: str, name: str) -> _Use:
+    """Return the use of passing an exchange's messages on, which may have any routing key."""
+    is_by_key = (kind, name) == (EXCHANGE, names.TOPIC_EXCHANGE)
+    return ("send to", PATTERN, "#") if is_by_key else ("send to", kind, name)
 
 
 async def _again_if_deleted(attempt: Callable[[], Awaitable[QueueCounts]]) -> QueueCounts:

@@ -16,7 +16,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.router import delay_ms, route
 from streamlog.messaging.destinations import Destinations
-from streamlog.messaging.guard import check_owner, check_topic
+from streamlog.messaging.guard import check_owner, check_owner_route, check_topic
 from streamlog.messaging.outlets import Refusals
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import DELAY_HEADER, queue_options
@@ -102,6 +102,14 @@ class Forwarder:
             else:
                 now_ms = self._clock.wall_ms()
                 message, queues = dead_letter(message, queue.name, options, reason, now_ms)
+            try:
+                check_owner_route(self._view, topology, queue, message, start)
+            except StreamlogError as error:
+                if not queue.source_topic:
+                    raise
+                # The record stays in its topic, and must not hold up the records after it.
+                self._destinations.refused(Binding(queue.vhost, "", EXCHANGE, start), 1, error)
+                continue
             avoided, data = (
                 {QUEUE: queues, TOPIC: _topics_of(message)},
                 message.record(record.value),

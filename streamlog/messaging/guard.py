@@ -1,10 +1,15 @@
 """Applies the cluster's permissions, quotas and audit log to the users of the messaging core.
 
 `MESSAGING_RIGHTS` in `streamlog.model.access.rules` names each use by a verb and a kind of thing.
+
+The exchange `amq.topic` has permissions for each routing key, which are the ACLs on MQTT topics.
+A message that comes to it by way of another exchange, a queue or a topic needs no allowance for its
+key, because the route was set up with a permission for the whole exchange. Denials still apply.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -14,15 +19,23 @@ from streamlog.access.owners import lacking, owner_of
 from streamlog.access.permit import require
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.cluster.view import ClusterView
+from streamlog.messaging.catalog.router import keys_of, reaches
+from streamlog.messaging.catalog.topology import Topology
+from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.access.policy import Policy
 from streamlog.model.access.rules import MESSAGING_RIGHTS, Right, Usage
+from streamlog.model.access.topic_filters import name_of_key, name_of_pattern
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.messaging import names
 from streamlog.model.messaging.entries import EXCHANGE, KINDS, QUEUE, Binding, Entry, Queue
+from streamlog.model.messaging.envelope import Envelope
 from streamlog.queues.v1.owner_pb2 import Owner
 
 NATIVE_QUEUE: Final = "native queue"
+KEY: Final = "routing key"
+PATTERN: Final = "binding key"
+"""These two kinds of thing belong to the exchange `amq.topic`."""
 ALLOWED_MAX: Final = 100
 """The most decisions that one connection caches."""
 _INTERNAL_FIELDS: Final = ("queue_id", "member", "session", "was_consumed", "owner", "owner_roles")
@@ -30,6 +43,9 @@ _INTERNAL_FIELDS: Final = ("queue_id", "member", "session", "was_consumed", "own
 
 def needed(vhost: str, verb: str, kind: str, name: str) -> tuple[Right, str]:
     """Return the permission that a use needs, and the name that ACLs have for the thing."""
+    if kind in (KEY, PATTERN):
+        name_of = name_of_key if kind == KEY else name_of_pattern
+        return MESSAGING_RIGHTS[f"{verb} an MQTT topic"], name_of(vhost, name)
     if kind == EXCHANGE:
         return MESSAGING_RIGHTS[f"{verb} an {kind}"], names.exchange_resource(vhost, name)
     resource = names.stored_name(vhost, name) if kind == QUEUE else name
@@ -38,8 +54,39 @@ def needed(vhost: str, verb: str, kind: str, name: str) -> tuple[Right, str]:
 
 def check_owner(view: ClusterView, entry: Queue | Binding, verb: str, kind: str, name: str) -> None:
     """Raise PERMISSION_DENIED unless an entry's owner may still do this."""
-    right, resource = needed(entry.vhost, verb, kind, name)
     owner = Owner(user=entry.owner, given_roles=entry.owner_roles)
+    _require_of(view, owner, *needed(entry.vhost, verb, kind, name))
+
+
+def check_owner_key(
+    view: ClusterView, vhost: str, user: str, roles: Sequence[str], key: str
+) -> None:
+    """Raise PERMISSION_DENIED unless a user still exists and may send to a key of `amq.topic`."""
+    _require_of(view, Owner(user=user, given_roles=roles), *needed(vhost, "send to", KEY, key))
+
+
+def check_owner_route(
+    view: ClusterView, topology: Topology, queue: Queue, message: Envelope, start: str
+) -> None:
+    """Raise PERMISSION_DENIED if a message would reach a key that the queue's owner is denied."""
+    if queue.owner and view.policy.denies_mqtt_topics:
+        principals = view.policy.principals_of(queue.owner, queue.owner_roles)
+        denied = _denied_keys(view.policy, principals, queue.vhost, message)
+        if denied and reaches(topology, queue.vhost, message, start, names.TOPIC_EXCHANGE):
+            check_owner(view, queue, "send to", KEY, denied[0])
+
+
+def _denied_keys(policy: Policy, principals: list[str], vhost: str, message: Envelope) -> list[str]:
+    kind = ResourceType.MQTT_TOPIC
+    return [
+        key
+        for key in keys_of(message)
+        if (acl := policy.decide(principals, Operation.WRITE, kind, name_of_key(vhost, key)).acl)
+        if acl.deny and acl.resource_type is kind
+    ]
+
+
+def _require_of(view: ClusterView, owner: Owner, right: Right, resource: str) -> None:
     if why := lacking(view, owner, right.operation, right.resource_type, resource):
         raise StreamlogError(Reason.PERMISSION_DENIED, why)
 
@@ -63,16 +110,57 @@ class Guard:
         self.user, self.roles = owner.user, tuple(owner.given_roles)
         self._policy: Policy | None = None
         self._allowed: set[tuple[str, str, str]] = set()
+        self._has_all_keys: dict[str, bool] = {}
 
     def check(self, verb: str, kind: str, name: str) -> None:
         """Raise PERMISSION_DENIED, and audit that, unless the caller may do this."""
         if not self.user:
             return
         if self._policy is not self._view.policy or len(self._allowed) > ALLOWED_MAX:
-            self._policy, self._allowed = self._view.policy, set()
+            self._forget()
         if (verb, kind, name) not in self._allowed:
             require(self.call, *needed(self._vhost, verb, kind, name))
             self._allowed.add((verb, kind, name))
+
+    def check_key(self, verb: str, key: str) -> None:
+        """Check that the caller may "send to" or "take from" a routing key of `amq.topic`."""
+        if not self.user:
+            return
+        if self._policy is not self._view.policy:
+            self._forget()
+        if verb not in self._has_all_keys:
+            self._has_all_keys[verb] = self.may(verb, PATTERN, "#")
+        if not self._has_all_keys[verb]:
+            self.check(verb, KEY, key)
+
+    def check_pattern(self, pattern: str) -> None:
+        """Check that the caller may take every message that a binding key of `amq.topic` matches."""
+        self.check("take from", PATTERN, pattern)
+
+    def check_message(self, topology: Topology, message: Envelope) -> None:
+        """Check that the caller may publish a message to its exchange, with each of its keys."""
+        if not self.user:
+            return
+        if (start := message.exchange) == names.TOPIC_EXCHANGE:
+            for key in keys_of(message) if message.headers else (message.routing_key,):
+                self.check_key("send to", key)
+            return
+        self.check("send to", EXCHANGE, start)
+        if (policy := self._view.policy).denies_mqtt_topics:
+            principals = policy.principals_of(self.user, self.roles)
+            denied = _denied_keys(policy, principals, self._vhost, message)
+            if denied and reaches(topology, self._vhost, message, start, names.TOPIC_EXCHANGE):
+                self.check_key("send to", denied[0])
+
+    def may(self, verb: str, kind: str, name: str) -> bool:
+        """Return whether the caller may do this, without auditing a denial."""
+        (right, resource), policy = needed(self._vhost, verb, kind, name), self._view.policy
+        principals = policy.principals_of(self.user, self.roles)
+        decision = policy.decide(principals, right.operation, right.resource_type, resource)
+        return decision.allowed or not self.user
+
+    def _forget(self) -> None:
+        self._policy, self._allowed, self._has_all_keys = self._view.policy, set(), {}
 
     def is_within(self, usage: Usage) -> bool:
         """Return whether the caller need not wait for this quota."""

@@ -20,7 +20,7 @@ from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import TTL_MS_MAX
-from streamlog.model.messaging.entries import EXCHANGE, TOPIC, Binding
+from streamlog.model.messaging.entries import TOPIC, Binding
 from streamlog.model.messaging.envelope import Envelope
 
 
@@ -92,7 +92,7 @@ class Publisher:
             self._session.guard,
         )
         if message.exchange:
-            guard.check("send to", EXCHANGE, message.exchange)
+            guard.check_message(topology, message)
             if topology.require_exchange(vhost, message.exchange).internal:
                 why = f"cannot publish to internal exchange {message.exchange!r} in vhost {vhost!r}"
                 raise StreamlogError(Reason.RESOURCE_RESERVED, why)

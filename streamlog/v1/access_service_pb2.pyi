@@ -15,6 +15,7 @@ class ResourceType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RESOURCE_TYPE_TRANSACTIONAL_ID: _ClassVar[ResourceType]
     RESOURCE_TYPE_SUBJECT: _ClassVar[ResourceType]
     RESOURCE_TYPE_EXCHANGE: _ClassVar[ResourceType]
+    RESOURCE_TYPE_MQTT_TOPIC: _ClassVar[ResourceType]
 
 class Operation(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -34,6 +35,7 @@ RESOURCE_TYPE_CLUSTER: ResourceType
 RESOURCE_TYPE_TRANSACTIONAL_ID: ResourceType
 RESOURCE_TYPE_SUBJECT: ResourceType
 RESOURCE_TYPE_EXCHANGE: ResourceType
+RESOURCE_TYPE_MQTT_TOPIC: ResourceType
 OPERATION_UNSPECIFIED: Operation
 OPERATION_ALL: Operation
 OPERATION_READ: Operation

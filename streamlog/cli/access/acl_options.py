@@ -67,6 +67,15 @@ Exchanges = Annotated[
         help="An exchange, or '*'; may be repeated. Write the virtual host '/' as 'default'.",
     ),
 ]
+MqttTopics = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--mqtt-topic",
+        metavar="FILTER",
+        help="An MQTT topic filter such as 'sensors/{user}/#', in which {user} is each user's own"
+        " name; may be repeated. Write VHOST:FILTER for a virtual host other than '/'.",
+    ),
+]
 Cluster = Annotated[
     bool, typer.Option("--cluster", help="The cluster itself: its nodes, users and ACLs.")
 ]
@@ -91,6 +100,7 @@ def resources_of(
     subjects: list[str] | None,
     transactional_ids: list[str] | None,
     exchanges: list[str] | None,
+    mqtt_topics: list[str] | None,
     cluster: bool,
     *,
     needed: bool = True,
@@ -102,16 +112,17 @@ def resources_of(
         *((ResourceType.SUBJECT, name) for name in subjects or ()),
         *((ResourceType.TRANSACTIONAL_ID, name) for name in transactional_ids or ()),
         *((ResourceType.EXCHANGE, name) for name in exchanges or ()),
+        *((ResourceType.MQTT_TOPIC, name) for name in mqtt_topics or ()),
         *[(ResourceType.CLUSTER, ANY)] * cluster,
     ]
     if needed and not resources:
         raise CommandFailed(
-            "name a resource: --topic, --group, --subject, --transactional-id, --exchange or"
-            " --cluster",
+            "name a resource: --topic, --group, --subject, --transactional-id, --exchange,"
+            " --mqtt-topic or --cluster",
             EXIT_USAGE,
         )
-    for _, name in resources:
-        if name != ANY and name.endswith(ANY):
+    for kind, name in resources:
+        if name != ANY and name.endswith(ANY) and kind is not ResourceType.MQTT_TOPIC:
             raise CommandFailed(
                 f"{name!r} is not a valid name; to match a prefix, use {name[:-1]!r} with --prefix",
                 EXIT_USAGE,

@@ -13,6 +13,7 @@ from streamlog.cli.access.acl_options import (
     Cluster,
     Exchanges,
     Groups,
+    MqttTopics,
     Operations,
     Prefix,
     Principal,
@@ -29,8 +30,10 @@ from streamlog.cli.command import Command, Group
 from streamlog.cli.options import DryRun
 from streamlog.cli.output import Output, OutputOption, note, show
 from streamlog.cli.target import Target
-from streamlog.model.access.entries import ANY, Acl, principal_of
+from streamlog.model.access.entries import ANY, Acl, ResourceType, principal_of
+from streamlog.model.access.topic_filters import OWN_LEVEL, levels_of, overlaps
 from streamlog.model.internal_topics import is_internal
+from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.model.text import nearest
 
 if TYPE_CHECKING:
@@ -46,6 +49,7 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         subjects: Subjects = None,
         transactional_ids: TransactionalIds = None,
         exchanges: Exchanges = None,
+        mqtt_topics: MqttTopics = None,
         cluster: Cluster = False,
         prefix: Prefix = False,
         words: Operations = None,
@@ -55,7 +59,9 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         dry_run: DryRun = False,
         output: OutputOption = Output.TABLE,
     ) -> None:
-        on = resources_of(topics, groups, subjects, transactional_ids, exchanges, cluster)
+        on = resources_of(
+            topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, cluster
+        )
         acls = acls_of(
             principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
         )
@@ -94,6 +100,7 @@ def delete(
     subjects: Subjects = None,
     transactional_ids: TransactionalIds = None,
     exchanges: Exchanges = None,
+    mqtt_topics: MqttTopics = None,
     cluster: Cluster = False,
     prefix: Prefix = False,
     words: Operations = None,
@@ -111,7 +118,7 @@ def delete(
     Give the same options that added them. If one of them does not exist, none is deleted. Another
     ACL may still allow the same operation, which 'streamlog access check' shows.
     """
-    on = resources_of(topics, groups, subjects, transactional_ids, exchanges, cluster)
+    on = resources_of(topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, cluster)
     acls = acls_of(
         principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
     )
@@ -129,12 +136,13 @@ async def list_acls(
     subjects: Subjects = None,
     transactional_ids: TransactionalIds = None,
     exchanges: Exchanges = None,
+    mqtt_topics: MqttTopics = None,
     cluster: Cluster = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """List all ACLs, or those that apply to given resources."""
     resources = resources_of(
-        topics, groups, subjects, transactional_ids, exchanges, cluster, needed=False
+        topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, cluster, needed=False
     )
     rows = [
         row_of(acl)
@@ -147,6 +155,11 @@ async def list_acls(
 
 def _applies(acl: Acl, resource: Resource) -> bool:
     kind, name = resource
+    if kind is ResourceType.MQTT_TOPIC and name != ANY:
+        ours, asked = (levels_of(each.replace(OWN_LEVEL, "+")) for each in (acl.name, name))
+        if acl.resource_type is kind:
+            return overlaps(ours, asked)
+        kind, name = ResourceType.EXCHANGE, f"{asked[0]}/{TOPIC_EXCHANGE}"
     fits = name.startswith(acl.name) if acl.prefixed else acl.name in (name, ANY)
     return acl.resource_type is kind and (fits or name == ANY)
 
@@ -164,6 +177,7 @@ COMMANDS = Group(
         "streamlog acl allow shop --producer --topic orders",
         "streamlog acl allow Role:analysts --consumer --topic sales. --group reports. --prefix",
         "streamlog acl allow alice --operation create,delete --topic test- --prefix",
+        "streamlog acl allow Role:devices --producer --mqtt-topic 'sensors/{user}/#'",
     ),
     Command(
         "deny",

@@ -11,6 +11,7 @@ from streamlog.cli.access.acl_options import (
     Cluster,
     Exchanges,
     Groups,
+    MqttTopics,
     Subjects,
     Topics,
     TransactionalIds,
@@ -47,6 +48,7 @@ async def check(
     subjects: Subjects = None,
     transactional_ids: TransactionalIds = None,
     exchanges: Exchanges = None,
+    mqtt_topics: MqttTopics = None,
     cluster: Cluster = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -56,7 +58,9 @@ async def check(
     """
     from streamlog.client import ClientError
 
-    resources = resources_of(topics, groups, subjects, transactional_ids, exchanges, cluster)
+    resources = resources_of(
+        topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, cluster
+    )
     try:
         decisions = [
             (kind, name, each)

@@ -30,6 +30,7 @@ from streamlog.model.access.entries import (
 from streamlog.model.access.policy import Policy
 from streamlog.model.cluster_version import (
     ACCESS,
+    DEVICES,
     MESSAGING,
     SCHEMA_REGISTRY,
     TRANSACTIONS,
@@ -41,6 +42,7 @@ _LATER_RESOURCE_TYPES: Final = (
     (ResourceType.SUBJECT, "ACLs on subjects", SCHEMA_REGISTRY),
     (ResourceType.TRANSACTIONAL_ID, "ACLs on transactional ids", TRANSACTIONS),
     (ResourceType.EXCHANGE, "ACLs on exchanges", MESSAGING),
+    (ResourceType.MQTT_TOPIC, "ACLs on MQTT topics", DEVICES),
 )
 ENTRIES_MAX: Final = 20_000
 """The limit per cluster. Every node re-indexes all entries at each change: about 30 ms at the

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
 from streamlog.messaging.catalog.topology import Topology
@@ -18,13 +19,16 @@ COPIES_MAX: Final = 100
 """The most routing keys that count in each of the headers CC and BCC."""
 
 
-def route(topology: Topology, vhost: str, message: Envelope, start: str) -> list[Binding]:
+def route(
+    topology: Topology, vhost: str, message: Envelope, start: str, passed: list[str] | None = None
+) -> list[Binding]:
     """Return one binding for each distinct destination that is reached from the exchange `start`.
 
-    The default exchange has an implied binding for each queue and each topic.
+    The default exchange has an implied binding for each queue and each topic. The exchanges that the
+    message passes are appended to `passed`.
     """
     headers = message.headers or {}
-    keys = [message.routing_key, *_copies(headers)] if headers else [message.routing_key]
+    keys = keys_of(message) if headers else [message.routing_key]
     found: dict[tuple[str, str], Binding] = {}
     waiting, visited = [start], {start: None}
     for name in waiting:
@@ -47,7 +51,24 @@ def route(topology: Topology, vhost: str, message: Envelope, start: str) -> list
             elif each.destination not in visited:
                 visited[each.destination] = None
                 waiting.append(each.destination)
+    if passed is not None:
+        passed += waiting
     return list(found.values())
+
+
+def keys_of(message: Envelope) -> list[str]:
+    """Return a message's routing key, followed by those in its headers CC and BCC."""
+    return [message.routing_key, *_copies(message.headers or {})]
+
+
+def reaches(topology: Topology, vhost: str, message: Envelope, start: str, exchange: str) -> bool:
+    """Return whether a message passes through an exchange, now or after its delay."""
+    headers, passed = message.headers or {}, list[str]()
+    route(topology, vhost, message, start, passed)
+    if (delay := delay_ms(headers)) > 0:
+        served = replace(message, headers={**headers, DELAY_HEADER: -delay})
+        route(topology, vhost, served, start, passed)
+    return exchange in passed
 
 
 def delay_ms(headers: Table) -> int:

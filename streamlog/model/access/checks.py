@@ -7,7 +7,7 @@ import re
 import unicodedata
 from typing import Final, assert_never
 
-from streamlog.model.access import scram
+from streamlog.model.access import scram, topic_filters
 from streamlog.model.access.entries import (
     ANY,
     OIDC,
@@ -111,6 +111,10 @@ def _check_acl(acl: Acl) -> None:
         return
     named = acl.resource_type is not ResourceType.CLUSTER
     _require(named, "name", acl.name, f"{ANY} for the cluster, and no prefix")
+    if acl.resource_type is ResourceType.MQTT_TOPIC:
+        _require(not acl.prefixed, "name", acl.name, "a filter that ends with /#, and not a prefix")
+        _require(topic_filters.is_valid(acl.name), "name", acl.name, topic_filters.FORM)
+        return
     if acl.resource_type is ResourceType.EXCHANGE:
         form = _VHOST + ("(/[^*]{0,255})?" if acl.prefixed else "/[^*]{1,255}")
         _match("name", acl.name, form, _EXCHANGE_FORM)

@@ -35,16 +35,17 @@ class ResourceType(IntEnum):
     TRANSACTIONAL_ID = 5
     SUBJECT = 100
     EXCHANGE = 101
+    MQTT_TOPIC = 102
 
     @property
     def noun(self) -> str:
         """The type's name in a sentence."""
-        return self.name.lower().replace("_", " ")
+        return self.name.lower().replace("_", " ").replace("mqtt", "MQTT")
 
     @property
     def with_article(self) -> str:
         """The type's name after "a" or "an"."""
-        return f"{'an' if self is ResourceType.EXCHANGE else 'a'} {self.noun}"
+        return f"{'an' if self.name in ('EXCHANGE', 'MQTT_TOPIC') else 'a'} {self.noun}"
 
 
 class Operation(IntEnum):
@@ -79,6 +80,7 @@ OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
         Operation.DELETE,
         Operation.DESCRIBE,
     ),
+    ResourceType.MQTT_TOPIC: (Operation.READ, Operation.WRITE),
 }
 """The operations that each type of resource supports, besides ALL."""
 FIRST_RESOURCE_TYPES: Final = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER)

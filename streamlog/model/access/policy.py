@@ -7,6 +7,8 @@ Whoever may ALTER the cluster, and so could grant any permission, may do everyth
 a transactional id that no ACL denies. Administrators of clusters that are older than those types of
 resource therefore need no new ACL.
 
+An MQTT topic has its own ACLs and also those of the exchange `amq.topic`, which carries it.
+
 A decision takes one lookup per principal of the user and per distinct prefix length, regardless of
 the number of ACLs.
 """
@@ -31,7 +33,9 @@ from streamlog.model.access.entries import (
     RoleMember,
     User,
 )
+from streamlog.model.access.topic_filters import OWN_LEVEL, FilterAcls, levels_of
 from streamlog.model.internal_topics import ERASURES, MESSAGING, SCHEDULES, SCHEMAS
+from streamlog.model.messaging.names import TOPIC_EXCHANGE
 
 _IMPLY_DESCRIBE: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)
 _READ_TOPIC: Final = (Operation.READ, ResourceType.TOPIC)
@@ -74,8 +78,13 @@ class Policy:
         self._roles: dict[str, list[str]] = {}
         self._quotas: dict[str, Quota] = {}
         self._acls: dict[tuple[str, ResourceType], _Acls] = {}
+        self._filters: dict[str, FilterAcls] = {}
+        self.denies_mqtt_topics = False
         for entry in entries:
             match entry:
+                case Acl(resource_type=ResourceType.MQTT_TOPIC):
+                    self._filters.setdefault(entry.principal, FilterAcls()).add(entry)
+                    self.denies_mqtt_topics |= entry.deny
                 case Acl():
                     if (key := (entry.principal, entry.resource_type)) not in self._acls:
                         self._acls[key] = _Acls()
@@ -107,7 +116,7 @@ class Policy:
     def everybody(self) -> Iterator[list[str]]:
         """Yield the principals of each user and role that an ACL or a role membership names."""
         named = {principal for principal, _ in self._acls} | {USER + user for user in self._roles}
-        for each in sorted(named):
+        for each in sorted({*named, *self._filters}):
             yield [each] if each.startswith(ROLE) else self.principals_of(each.removeprefix(USER))
 
     def decide(
@@ -124,6 +133,8 @@ class Policy:
         With `prefixed`, decide for every resource, present or future, whose name begins with
         `name`.
         """
+        if resource_type is ResourceType.MQTT_TOPIC:
+            return self._decide_mqtt_topic(principals, operation, name)
         allowing = None
         # These hold data of all topics, subjects or exchanges, whose ACLs a wildcard would bypass.
         by_name_only = (
@@ -143,3 +154,21 @@ class Policy:
             administers = self.decide(principals, Operation.ALTER, ResourceType.CLUSTER)
             allowing = administers.acl if administers.allowed else None
         return AccessDecision(principals[0], operation, allowing is not None, allowing)
+
+    def _decide_mqtt_topic(
+        self, principals: Sequence[str], operation: Operation, name: str
+    ) -> AccessDecision:
+        levels, first = levels_of(name), principals[0]
+        user = first.removeprefix(USER) if first.startswith(USER) else OWN_LEVEL
+        acls = [
+            acl
+            for each in principals
+            if each in self._filters
+            for acl in self._filters[each].about(levels, user)
+            if acl.operation in (operation, Operation.ALL)
+        ]
+        exchange = f"{levels[0]}/{TOPIC_EXCHANGE}"
+        if whole := self.decide(principals, operation, ResourceType.EXCHANGE, exchange).acl:
+            acls.append(whole)
+        deciding = max(acls, key=lambda acl: acl.deny, default=None)
+        return AccessDecision(first, operation, bool(deciding and not deciding.deny), deciding)

@@ -390,6 +390,8 @@ MESSAGING_RIGHTS: Final[Mapping[str, Right]] = {
     "take from a queue": _topic(_READ),
     "send to a topic": _topic(Operation.WRITE),
     "take from a topic": _topic(_READ),
+    "send to an MQTT topic": Right(ResourceType.MQTT_TOPIC, Operation.WRITE),
+    "take from an MQTT topic": Right(ResourceType.MQTT_TOPIC, _READ),
     "take from a native queue": _group(_READ),
 }
 """The permission for each use of the messaging core, in any protocol.

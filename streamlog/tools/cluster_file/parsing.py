@@ -168,7 +168,7 @@ def _acls(value: Value) -> Iterator[Acl]:
         raise fields[resource].refusal("true, or name another resource")
     name = ANY if kind is ResourceType.CLUSTER else fields[resource].text()
     operations = {each.name.lower(): each for each in (*OPERATIONS[kind], Operation.ALL)}
-    allowed = f"operations of a {kind.noun}, in a list: [{', '.join(operations)}]"
+    allowed = f"operations of {kind.with_article}, in a list: [{', '.join(operations)}]"
     if not (words := fields[verb].elements()):
         raise fields[verb].refusal(f"one or more {allowed}")
     for word in words:

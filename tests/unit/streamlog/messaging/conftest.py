@@ -23,4 +23,7 @@ def three():
 
 @pytest.fixture
 def client(world):
-    return world.connect()
+    yield (client := world.connect())
+    vars(
+        client
+    ).clear()  # pytest keeps the object, but the nodes must be collected within `silence`.

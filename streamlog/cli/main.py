@@ -44,6 +44,7 @@ COMMANDS: Final = {
     "group": "groups.commands:GROUP",
     "queue": "queues.commands:QUEUE",
     "messaging": "messaging.commands:MESSAGING",
+    "mqtt": "mqtt.commands:MQTT",
     "schedule": "queues.schedule:SCHEDULE",
     "transaction": "transactions.commands:TRANSACTION",
     "schema": "schemas.commands:SCHEMA",

@@ -107,6 +107,7 @@ if TYPE_CHECKING:
         VirtualHost,
     )
     from streamlog.client.operate.metric_history import Series, TopicRates
+    from streamlog.client.operate.mqtt_views import MqttBinding
     from streamlog.client.operate.operations import (
         NodeCondition,
         PartitionAssignment,
@@ -209,6 +210,7 @@ __all__ = [
     "MessagingConsumer",
     "MessagingQueue",
     "MessagingUsage",
+    "MqttBinding",
     "NewApiKey",
     "NodeCondition",
     "NodeDamage",
@@ -319,6 +321,7 @@ _LOADED_LATE: Final = (
     ".operate.erasure_report",
     ".operate.group_views",
     ".operate.messaging_views",
+    ".operate.mqtt_views",
     ".operate.metric_history",
     ".operate.operations",
     ".operate.schemas",

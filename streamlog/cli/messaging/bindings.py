@@ -19,6 +19,8 @@ from streamlog.cli.messaging.options import (
 from streamlog.cli.output import Output, OutputOption, note, say
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC
+from streamlog.model.messaging.mqtt_topics import why_mistaken
+from streamlog.model.messaging.names import TOPIC_EXCHANGE
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -87,6 +89,10 @@ async def create(
     """
     what, ends = _ends(source, from_topic, _one_of("--to-", queue, exchange, topic), key)
     given = arguments_of(arguments)
+    if why := why_mistaken(source, key):
+        raise CommandFailed(
+            why + ", and 'streamlog mqtt bind' takes filters" * bool(topic), EXIT_USAGE
+        )
 
     async def owners() -> list[str]:
         if not (name := source if from_topic else topic):
@@ -99,6 +105,8 @@ async def create(
     before = await owners()
     created = await admin.declare_binding(**ends, vhost=vhost, arguments=given)
     say_created(f"the {what}", output, created=created, owners=before + await owners())
+    if source == TOPIC_EXCHANGE and "/" in key:
+        note("a slash in this key matches a dot in an MQTT topic; the topic a/b has the key a.b")
     if not (key or from_topic):
         for each in await admin.list_exchanges(vhost=vhost, name=source):
             if each.type in {"direct", "topic"}:

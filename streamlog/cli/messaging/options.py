@@ -90,6 +90,7 @@ def row_of(described: Any) -> dict[str, Any]:
     if "arguments" in row:
         pairs = [f"{n}={json.dumps(v, ensure_ascii=False)}" for n, v in row["arguments"].items()]
         row["arguments"] = Cell(row["arguments"], " ".join(pairs) or None)
+    if "problems" in row:
         row["problems"] = Cell(row["problems"], "; ".join(row["problems"].values()) or None)
     return {name: Cell("", None) if value == "" else value for name, value in row.items()}
 

@@ -39,8 +39,8 @@ from streamlog.client.groups.coordinator_calls import CoordinatorCalls
 from streamlog.client.operate.access import AccessOperations
 from streamlog.client.operate.erasure import ErasureOperations
 from streamlog.client.operate.group_admin import GroupOperations
-from streamlog.client.operate.messaging import MessagingOperations
 from streamlog.client.operate.metric_history import MetricOperations
+from streamlog.client.operate.mqtt import MqttOperations
 from streamlog.client.operate.operations import (
     ClusterOperations,
     NodeCondition,
@@ -500,7 +500,7 @@ class Admin(
     QueueOperations,
     DeadLetterOperations,
     ErasureOperations,
-    MessagingOperations,
+    MqttOperations,
     MetricOperations,
     PeekOperations,
     SchemaOperations,

@@ -104,7 +104,7 @@ class MessagingOperations:
         Returns:
             The exchanges, sorted by virtual host and name.
         """
-        request = pb.ListExchangesRequest(**_filters(vhost=vhost, name=name))
+        request = pb.ListExchangesRequest(**given_filters(vhost=vhost, name=name))
         pages = await self._messaging_pages(request, pb.ListExchangesResponse)
         return [_exchange(each) for page in pages for each in page.exchanges]
 
@@ -178,7 +178,7 @@ class MessagingOperations:
         Returns:
             The queues with their counts, sorted by virtual host and name.
         """
-        request = pb.ListMessagingQueuesRequest(**_filters(vhost=vhost, name=name))
+        request = pb.ListMessagingQueuesRequest(**given_filters(vhost=vhost, name=name))
         pages = await self._messaging_pages(request, pb.ListMessagingQueuesResponse)
         return [_queue(each) for page in pages for each in page.queues]
 
@@ -265,7 +265,7 @@ class MessagingOperations:
         Returns:
             The bindings, sorted by virtual host and source.
         """
-        request = pb.ListBindingsRequest(**_filters(vhost=vhost, kind=kind, name=name))
+        request = pb.ListBindingsRequest(**given_filters(vhost=vhost, kind=kind, name=name))
         pages = await self._messaging_pages(request, pb.ListBindingsResponse)
         return [_binding(each) for page in pages for each in page.bindings]
 
@@ -339,7 +339,7 @@ class MessagingOperations:
         Returns:
             The connections, and the nodes that did not answer.
         """
-        request = pb.ListConnectionsRequest(**_filters(vhost=vhost))
+        request = pb.ListConnectionsRequest(**given_filters(vhost=vhost))
         pages = await self._messaging_pages(request, pb.ListConnectionsResponse)
         return ClusterListing(
             tuple(view(MessagingConnection, each) for page in pages for each in page.connections),
@@ -373,7 +373,7 @@ class MessagingOperations:
         Returns:
             The consumers, and the nodes that did not answer.
         """
-        request = pb.ListConsumersRequest(**_filters(vhost=vhost, queue=queue))
+        request = pb.ListConsumersRequest(**given_filters(vhost=vhost, queue=queue))
         pages = await self._messaging_pages(request, pb.ListConsumersResponse)
         return ClusterListing(
             tuple(view(MessagingConsumer, each) for page in pages for each in page.consumers),
@@ -381,7 +381,7 @@ class MessagingOperations:
         )
 
 
-def _filters(**filters: str | None) -> dict[str, Any]:
+def given_filters(**filters: str | None) -> dict[str, Any]:
     """Return the filters that were given. An empty one would silently match everything."""
     given = {field: value for field, value in filters.items() if value is not None}
     check_text(**given)

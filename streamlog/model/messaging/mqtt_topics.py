@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.names import check_name
+from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
 
 _SWAPPED: Final = str.maketrans("/.+*", "./*+")
 _TO_TOPIC: Final = str.maketrans("/.+*#\0", "./*___")
@@ -46,3 +46,13 @@ def topic_of_key(key: str) -> str:
 def filter_of_pattern(pattern: str) -> str:
     """Undo `pattern_of_filter`."""
     return pattern.translate(_SWAPPED)
+
+
+def why_mistaken(exchange: str, key: str) -> str:
+    """Explain the mistake if a binding key is written as an MQTT filter, or else return ""."""
+    if exchange != TOPIC_EXCHANGE or "/" not in key or {"+", "#"}.isdisjoint(key.split("/")):
+        return ""
+    return (
+        f"the key {key!r} is an MQTT filter, whose wildcards do not work in a binding key;"
+        f" the equivalent key is {key.translate(_SWAPPED)!r}"
+    )

@@ -13,6 +13,7 @@ from streamlog.messaging.guard import check_owner
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.arguments import exchange_options, queue_options
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Exchange, Queue
+from streamlog.model.messaging.mqtt_topics import why_mistaken
 from streamlog.model.messaging.names import RESERVED_PREFIXES
 
 
@@ -35,10 +36,12 @@ def of_queue(view: ClusterView, topology: Topology, queue: Queue) -> dict[str, s
 
 
 def of_binding(view: ClusterView, entry: Binding | Queue) -> dict[str, str]:
-    """Check a binding to a topic, or the queue that stands for a binding from a topic."""
+    """Check a binding, or the queue that stands for a binding from a topic."""
     if isinstance(entry, Queue):
         found = _of_owner(view, entry, "take from", TOPIC, topic := entry.source_topic)
         found |= _of_owner(view, entry, "send to", EXCHANGE, entry.forward_to)
+    elif why := why_mistaken(entry.source, entry.key):
+        return {"mistaken_key": why}
     elif entry.kind == TOPIC:
         found = _of_owner(view, entry, "send to", TOPIC, topic := entry.destination)
     else:

@@ -11,6 +11,7 @@ from streamlog.client.errors import rejected
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import parse_arguments
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE
+from streamlog.model.messaging.mqtt_topics import why_mistaken
 from streamlog.model.messaging.names import DEFAULT_VHOST
 from streamlog.model.text import counted
 from streamlog.tools.console.visit import PAGE_ROWS, Fields, Page, Visit
@@ -115,6 +116,8 @@ async def bind(visit: Visit) -> Response:
     if form["kind"] == "from topic":
         ends = other, "topic", name, EXCHANGE
     fields = dict(zip(_BINDING_FIELDS, (*ends, form["key"].strip()), strict=True))
+    if why := why_mistaken(name, fields["key"]):
+        raise ValueError(why)
     is_new = await visit.admin.declare_binding(**fields, vhost=vhost, arguments=_arguments(visit))
     return visit.done(
         _created("The binding", is_new=is_new), visit.path, vhost=vhost, exchange=name

@@ -99,6 +99,12 @@ def bound_topic_missing(facts: Facts) -> Iterator[Symptom]:
             )
 
 
+def binding_key_mistaken(facts: Facts) -> Iterator[Symptom]:
+    """Find the bindings to topics whose keys are written as MQTT filters."""
+    for label, why, _ in _having(facts, "mistaken_key"):
+        yield Symptom(f"{label}: {why}", "Delete the binding, and create it with that key.")
+
+
 def owner_lacks_permission(facts: Facts) -> Iterator[Symptom]:
     """Find the bindings and dead-letter exchanges that their owners may no longer use."""
     for label, why, _ in _having(facts, "owner_denied"):

@@ -1,0 +1,118 @@
+"""The commands that connect MQTT to topics, by bindings of the exchange `amq.topic`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from streamlog.cli.command import Command
+from streamlog.cli.completion import complete_topics
+from streamlog.cli.messaging.options import AnyVhost, Vhost, row_of, say_created
+from streamlog.cli.output import Output, OutputOption, note, say, show
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin
+
+Filter = Annotated[
+    str | None,
+    typer.Argument(metavar="[FILTER]", help="An MQTT topic filter, such as 'sensors/#'."),
+]
+ToTopic = Annotated[
+    str | None,
+    typer.Option(
+        metavar="NAME",
+        help="The topic that stores the messages that match FILTER.",
+        autocompletion=complete_topics,
+    ),
+]
+FromTopic = Annotated[
+    str | None,
+    typer.Option(
+        metavar="NAME",
+        help="The topic whose new records go to MQTT subscribers. It takes no FILTER.",
+        autocompletion=complete_topics,
+    ),
+]
+
+
+async def bind(
+    admin: Admin,
+    topic_filter: Filter = None,
+    to_topic: ToTopic = None,
+    from_topic: FromTopic = None,
+    vhost: Vhost = "/",
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Store MQTT messages in a topic, or the reverse.
+
+    In both directions, a record's key is the MQTT topic with its slashes and dots exchanged. The topic
+    sensors/d1 has the key sensors.d1. The binding works only while you keep your permissions.
+    """
+    what = _in_words(topic_filter, to_topic, from_topic)
+    created = await admin.bind_mqtt(
+        topic_filter, to_topic=to_topic, from_topic=from_topic, vhost=vhost
+    )
+    say_created(f"the {what}", output, created=created)
+    if from_topic:
+        note("write record keys with dots: the key commands.d1 goes to the MQTT topic commands/d1")
+    elif topic_filter and "*" in topic_filter:
+        note("* is an ordinary character in MQTT; + matches one level, and # matches all the rest")
+
+
+async def unbind(
+    admin: Admin,
+    topic_filter: Filter = None,
+    to_topic: ToTopic = None,
+    from_topic: FromTopic = None,
+    vhost: Vhost = "/",
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Delete a binding between MQTT and a topic.
+
+    Give the arguments with which it was created. The topic keeps its records.
+    """
+    what = _in_words(topic_filter, to_topic, from_topic)
+    if not await admin.unbind_mqtt(
+        topic_filter, to_topic=to_topic, from_topic=from_topic, vhost=vhost
+    ):
+        raise CommandFailed(
+            f"the virtual host {vhost!r} has no {what}; 'streamlog mqtt bindings' lists them"
+        )
+    say(f"deleted the {what}", {"deleted": True}, output)
+
+
+async def list_bindings(
+    admin: Admin, vhost: AnyVhost = None, output: OutputOption = Output.TABLE
+) -> None:
+    """List the bindings between MQTT and topics."""
+    rows = list(map(row_of, await admin.list_mqtt_bindings(vhost=vhost)))
+    show(rows, output, none="no topic is bound to MQTT; 'streamlog mqtt bind' binds one")
+
+
+def _in_words(topic_filter: str | None, to_topic: str | None, from_topic: str | None) -> str:
+    if topic_filter and to_topic and from_topic is None:
+        return f"binding from the MQTT filter {topic_filter!r} to the topic {to_topic}"
+    if from_topic and topic_filter is None and to_topic is None:
+        return f"binding from the topic {from_topic} to MQTT subscribers"
+    raise CommandFailed("give a quoted FILTER and --to-topic, or only --from-topic", EXIT_USAGE)
+
+
+COMMANDS = (
+    Command(
+        "bind",
+        bind,
+        "streamlog mqtt bind 'sensors/#' --to-topic readings",
+        "streamlog mqtt bind --from-topic commands",
+    ),
+    Command(
+        "unbind",
+        unbind,
+        "streamlog mqtt unbind 'sensors/#' --to-topic readings",
+        "streamlog mqtt unbind --from-topic commands",
+    ),
+    Command(
+        "bindings", list_bindings, "streamlog mqtt bindings", "streamlog mqtt bindings -o json"
+    ),
+)

@@ -1,0 +1,8 @@
+"""The table of the `streamlog mqtt` commands."""
+
+from __future__ import annotations
+
+from streamlog.cli.command import Group
+from streamlog.cli.mqtt import bindings
+
+MQTT = Group("mqtt", "Connect MQTT to topics, and manage its sessions.", *bindings.COMMANDS)

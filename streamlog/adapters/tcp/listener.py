@@ -11,7 +11,6 @@ import socket
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
 
 from replication.ports import (
     ANONYMOUS,
@@ -25,14 +24,10 @@ from streamlog.adapters.grpc.server import split_address
 from streamlog.adapters.tcp.acceptor import TLS_HANDSHAKE, Acceptor
 from streamlog.adapters.tcp.streams import LengthPrefixedStream, SocketStream
 from streamlog.adapters.tls.certificates import ListenerTls
-from streamlog.model.settings.address import AMQP, CLEAR_TEXT, KAFKA, MUTUAL_TLS, ListenerConfig
+from streamlog.model.settings.address import KAFKA, ListenerConfig
+from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.shares import Shares, limit_within
-
-_TLS_ADVICE: Final = {
-    KAFKA: "security.protocol must be SASL_SSL or SSL",
-    AMQP: "its URL must begin with amqps://",
-}
 
 _LOG = logging.getLogger(__name__)
 
@@ -90,13 +85,13 @@ class TcpListener(Acceptor):
     async def _connect(self, accepted: socket.socket, host: str) -> None:
         if not self._services or not self._has_room(host):
             return
-        context, protocol = None, self._listener.protocol
-        if protocol not in CLEAR_TEXT:
+        context, protocol = None, PROTOCOLS[self._listener.protocol]
+        if protocol.has_tls:
             if (first := await self._first_byte(accepted)) != TLS_HANDSHAKE:
                 if first:
-                    self.refused(host, f"it speaks clear text: {_TLS_ADVICE[self._listener.api]}")
+                    self.refused(host, f"it speaks clear text: {self._tls_advice()}")
                 return
-            context = self._tls().mutual if protocol in MUTUAL_TLS else self._tls().context
+            context = self._tls().mutual if protocol.is_mutual else self._tls().context
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         peer = f"{_grpc_peer_name(host)}:{accepted.getpeername()[1]}"
         # The stream is made first, because with TLS uvloop returns a protocol of its own.
@@ -116,6 +111,11 @@ class TcpListener(Acceptor):
         assert task is not None  # `close` ends the handshakes first.
         self._hosts[host] += 1
         task.add_done_callback(partial(self._ended, transport, host))
+
+    def _tls_advice(self) -> str:
+        if self._listener.api == KAFKA:
+            return "security.protocol must be SASL_SSL or SSL"
+        return f"its URL must begin with {PROTOCOLS[self._listener.protocol].scheme}://"
 
     def _has_room(self, host: str) -> bool:
         if len(self._serving) >= self._connections_max:

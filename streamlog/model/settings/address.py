@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from streamlog.model.hosts import PORT_MAX, split_address
+from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.model.settings.setting import Setting, refusal
 
 CONTROLLERS_MAX = 7
@@ -19,13 +20,13 @@ GRPC_TLS: Final = "grpc-tls"
 GRPC_MTLS: Final = "grpc-mtls"
 KAFKA: Final = "kafka"
 KAFKA_TLS: Final = "kafka-tls"
-KAFKA_MTLS: Final = "kafka-mtls"
 AMQP: Final = "amqp"
-CLEAR_TEXT: Final = (GRPC, KAFKA, AMQP)
-SERVER_TLS: Final = tuple(f"{api}-tls" for api in CLEAR_TEXT)
-MUTUAL_TLS: Final = tuple(f"{api}-mtls" for api in CLEAR_TEXT)
-PROTOCOLS: Final = tuple(api + suffix for api in CLEAR_TEXT for suffix in ("", "-tls", "-mtls"))
-"""The protocols of listeners. Each API comes in clear text, with TLS, and with mutual TLS."""
+MQTT: Final = "mqtt"
+MQTT_TLS: Final = "mqtt-tls"
+MQTT_WS: Final = "mqtt-ws"
+MQTT_WSS: Final = "mqtt-wss"
+CLEAR_TEXT: Final = tuple(name for name, each in PROTOCOLS.items() if not each.has_tls)
+MUTUAL_TLS: Final = tuple(name for name, each in PROTOCOLS.items() if each.is_mutual)
 CLIENTS: Final = "clients"
 """The name of the listener that the settings `bind` and `advertised` describe."""
 RESERVED_NAMES: Final = (CLIENTS, "nodes", "local")
@@ -119,8 +120,8 @@ class ListenerConfig:
 
     @property
     def api(self) -> str:
-        """The protocol without its kind of TLS: GRPC, KAFKA or AMQP."""
-        return self.protocol.partition("-")[0]
+        """The protocol without its transport, such as KAFKA or MQTT."""
+        return PROTOCOLS[self.protocol].api.name
 
     def __str__(self) -> str:
         advertised = "" if self.advertised in {"", self.bind} else f"/{self.advertised}"

@@ -190,8 +190,8 @@ class NodeConfig:
     )
     tls_client_ca_file: str = setting(
         PathSetting(""),
-        "The PEM file with the CAs that issue client certificates. The grpc-mtls and kafka-mtls"
-        " listeners need it.",
+        "The PEM file with the CAs that issue client certificates. Listeners whose protocol ends"
+        " in -mtls need it.",
     )
     # Logins.
     authentication: str = setting(
@@ -204,7 +204,7 @@ class NodeConfig:
     )
     loopback_passwords: bool = setting(
         BooleanSetting(False),
-        "Whether an AMQP listener that is bound to a loopback address accepts passwords without"
+        "Whether an AMQP or MQTT listener on a loopback address accepts passwords without"
         " TLS. These clients send the password itself. Turn this on for applications or a TLS"
         " proxy on the node's own machine.",
     )

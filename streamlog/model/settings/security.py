@@ -12,10 +12,10 @@ from streamlog.model.settings.address import (
     GRPC,
     GRPC_TLS,
     MUTUAL_TLS,
-    SERVER_TLS,
     ListenerConfig,
     host_of,
 )
+from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.model.settings.setting import refusal
 
 CERTS_DIR_FILES: Final = {
@@ -42,8 +42,7 @@ _NEEDS: Final = {
 a node unsecured by mistake.
 """
 _PROTOCOL_NEEDS: Final = {
-    **dict.fromkeys(CLEAR_TEXT, ()),
-    **dict.fromkeys(SERVER_TLS, _LISTENER_FILES),
+    **{name: _LISTENER_FILES if each.has_tls else () for name, each in PROTOCOLS.items()},
     **dict.fromkeys(MUTUAL_TLS, (*_LISTENER_FILES, "tls.client.ca.file")),
 }
 
@@ -108,7 +107,7 @@ def missing_to_be_secured(config: Settings) -> list[str]:
     missing = [] if config["peer.tls"] == "required" else ["peer.tls = required"]
     for each in config.client_listeners:
         if each.protocol in CLEAR_TEXT and not is_loopback(host_of(each.bind)):
-            named = f"{each.protocol}-tls on the listener {each.name}"
+            named = f"{PROTOCOLS[each.protocol].with_tls.name} on the listener {each.name}"
             missing.append(f"bind.protocol = {GRPC_TLS}" if each.name == CLIENTS else named)
     if config["authentication"] != "required":
         missing.append("authentication = required")

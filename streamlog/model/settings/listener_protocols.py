@@ -1,0 +1,94 @@
+"""Lists the APIs that a node can serve, and derives the protocols of listeners from them.
+
+A listener's protocol is an API on a transport. For example, `mqtt-wss` is MQTT on WebSocket with
+TLS. The settings, the listeners and `streamlog dev` all read this table, so a new API needs only a
+row in `APIS` and its service in the node.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+
+@dataclass(frozen=True, slots=True)
+class WebSocketRules:
+    """How an API is carried on WebSocket."""
+
+    subprotocols: tuple[str, ...]
+    """The names that a client may offer, with the preferred one first."""
+    port: int
+    """The customary port."""
+    path: str
+    """The customary path, for printed URLs. A listener accepts any path."""
+    has_text: bool = False
+    """Whether clients may send text messages, and get output that is valid UTF-8 as text."""
+
+
+@dataclass(frozen=True, slots=True)
+class Api:
+    """A wire protocol for clients, whatever transport carries it."""
+
+    name: str
+    clients: str
+    """What messages call its clients."""
+    port: int = 0
+    """The customary port of a messaging protocol, or 0 for the APIs of the log."""
+    websocket: WebSocketRules | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ListenerProtocol:
+    """An API on one transport."""
+
+    api: Api
+    websocket: WebSocketRules | None = None
+    has_tls: bool = False
+    is_mutual: bool = False
+    """Whether clients must present a certificate."""
+
+    @property
+    def name(self) -> str:
+        """The name in the setting `listeners`."""
+        if self.websocket:
+            return f"{self.api.name}-{self.scheme}{'-mtls' if self.is_mutual else ''}"
+        return self.api.name + ("-mtls" if self.is_mutual else "-tls" if self.has_tls else "")
+
+    @property
+    def scheme(self) -> str:
+        """The scheme of the URLs with which the clients of a messaging protocol connect."""
+        return ("ws" if self.websocket else self.api.name) + ("s" if self.has_tls else "")
+
+    @property
+    def with_tls(self) -> ListenerProtocol:
+        """The same protocol with TLS."""
+        return ListenerProtocol(self.api, self.websocket, has_tls=True, is_mutual=self.is_mutual)
+
+    def url(self, address: str) -> str:
+        """Return the URL of a listener at this host:port."""
+        return f"{self.scheme}://{address}{self.websocket.path if self.websocket else ''}"
+
+
+APIS: Final = (
+    Api("grpc", "Native clients"),
+    Api("kafka", "Kafka's clients"),
+    Api("amqp", "RabbitMQ's clients", 5672),
+    Api("mqtt", "MQTT clients", 1883, WebSocketRules(("mqtt", "mqttv3.1"), 8083, "/mqtt")),
+)
+PROTOCOLS: Final = {
+    protocol.name: protocol
+    for api in APIS
+    for websocket in dict.fromkeys((None, api.websocket))
+    for protocol in (
+        ListenerProtocol(api, websocket),
+        ListenerProtocol(api, websocket, has_tls=True),
+        ListenerProtocol(api, websocket, has_tls=True, is_mutual=True),
+    )
+}
+"""All protocols by name. Each transport comes in clear text, with TLS, and with mutual TLS."""
+MESSAGING_PORTS: Final = {
+    name: (protocol.websocket or protocol.api).port
+    for name, protocol in PROTOCOLS.items()
+    if protocol.api.port and not protocol.has_tls
+}
+"""The customary port of each messaging protocol in clear text."""

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from streamlog.model.access.client_options import SECURITY_KEYS
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.settings.listener_protocols import MESSAGING_PORTS, PROTOCOLS, ListenerProtocol
 
 if TYPE_CHECKING:
     from replication.ports import Network
@@ -94,9 +95,11 @@ class LocalCluster:
             admin's password if they are missing.
         kafka: Whether to add Kafka listeners. They use the ports after the operations ports if
             those are free.
-        amqp: Whether to add AMQP listeners.
-        amqp_port: The port of the first node's AMQP listener, which the others follow. Free ports
-            are chosen if none is given, and instead of those that are in use.
+        amqp: Whether to add AMQP listeners. This is short for naming "amqp" in `protocols`.
+        protocols: The messaging protocols to add, such as "mqtt". One that also runs on WebSocket
+            gets a second listener, such as "mqtt-ws".
+        first_ports: The first node's port for each of those listeners, which the other nodes
+            follow. Free ports are chosen where none is given, and instead of those that are in use.
         defaults: Environment variables for the nodes. This process's environment overrides them.
     """
 
@@ -109,7 +112,8 @@ class LocalCluster:
         secure: bool = False,
         kafka: bool = False,
         amqp: bool = False,
-        amqp_port: int | None = None,
+        protocols: Sequence[str] = (),
+        first_ports: Mapping[str, int] | None = None,
         defaults: Mapping[str, str] | None = None,
     ) -> None:
         self._defaults = {RESERVE: RESERVE_BYTES, **(defaults or {})}
@@ -121,9 +125,13 @@ class LocalCluster:
         above = [chosen[nodes - 1] + nodes + n for n in self.addresses if kafka]
         above = above if all(map(_is_free, above)) else free_ports(nodes)
         self.kafka = {n: f"{HOST}:{port}" for n, port in enumerate(above, start=1)}
-        self.amqp: dict[int, str] = {}
-        if amqp:
-            self.amqp = self._unused_addresses(amqp_port)
+        self.first_ports = first_ports or {}
+        self.listeners: dict[str, dict[int, str]] = {}
+        """The nodes' addresses for each messaging listener, such as "amqp", "mqtt" or "mqtt-ws"."""
+        for name in MESSAGING_PORTS:
+            if PROTOCOLS[name].api.name in protocols or (amqp and name == "amqp"):
+                self.listeners[name] = self._unused_addresses(self.first_ports.get(name))
+        self.amqp = self.listeners.get("amqp", {})
         self.secure = secure
         self.certs = directory / "certs"
         self.ca_file = self.certs / "ca.crt"
@@ -145,8 +153,15 @@ class LocalCluster:
     @property
     def amqp_urls(self) -> dict[int, str]:
         """The URL of each node for RabbitMQ's clients, without a user or a password."""
-        scheme = "amqps" if self.secure else "amqp"
-        return {node: f"{scheme}://{address}" for node, address in self.amqp.items()}
+        return self.urls("amqp")
+
+    def urls(self, listener: str) -> dict[int, str]:
+        """Return each node's URL for one of `listeners`, without a user or a password."""
+        protocol, addresses = self._protocol_of(listener), self.listeners.get(listener, {})
+        return {node: protocol.url(address) for node, address in addresses.items()}
+
+    def _protocol_of(self, listener: str) -> ListenerProtocol:
+        return PROTOCOLS[listener].with_tls if self.secure else PROTOCOLS[listener]
 
     @property
     def data_directories(self) -> list[Path]:
@@ -230,14 +245,14 @@ class LocalCluster:
     def _listeners_of(self, node: int) -> dict[str, str]:
         """Return the variable that adds the node's listeners to those in the environment."""
         own = ",".join(
-            f"{api}={api}{'-tls' if self.secure else ''}@{addresses[node]}"
-            for api, addresses in (("kafka", self.kafka), ("amqp", self.amqp))
+            f"{name}={self._protocol_of(name).name}@{addresses[node]}"
+            for name, addresses in {"kafka": self.kafka, **self.listeners}.items()
             if addresses
         )
         return {LISTENERS: f"{own},{os.environ.get(LISTENERS, '')}".rstrip(",")} if own else {}
 
     def _all_addresses(self) -> list[str]:
-        kinds = (self.addresses, self.operations, self.kafka, self.amqp)
+        kinds = (self.addresses, self.operations, self.kafka, *self.listeners.values())
         return [address for kind in kinds for address in kind.values()]
 
     def _unused_addresses(self, first_port: int | None) -> dict[int, str]:

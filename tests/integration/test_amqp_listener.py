@@ -19,7 +19,7 @@ def test_passwords_and_certificates_log_in_and_a_stopping_node_says_so(tmp_path,
     monkeypatch.setenv(LISTENERS, f"m=amqp-mtls@{HOST}:{mutual},c=amqp@{HOST}:{clear}")
     monkeypatch.setenv("STREAMLOG_LOOPBACK_PASSWORDS", "true")
     monkeypatch.setenv("STREAMLOG_HANDSHAKE_TIMEOUT_MS", "120000")
-    cluster = LocalCluster(tmp_path, 1, [native], secure=True, amqp=True, amqp_port=tls)
+    cluster = LocalCluster(tmp_path, 1, [native], secure=True, amqp=True, first_ports={"amqp": tls})
     assert port_of(cluster.amqp_urls[1]) == tls
 
     def connect(port, credentials, context=None):
@@ -61,7 +61,7 @@ def test_passwords_and_certificates_log_in_and_a_stopping_node_says_so(tmp_path,
 def test_a_local_cluster_avoids_a_port_that_is_taken(tmp_path):
     with socket.create_server((HOST, 0)) as taken:
         port = taken.getsockname()[1]
-        cluster = LocalCluster(tmp_path, 2, amqp=True, amqp_port=port)
+        cluster = LocalCluster(tmp_path, 2, amqp=True, first_ports={"amqp": port})
     assert port not in map(port_of, cluster.amqp.values())
     assert f"RabbitMQ's clients: amqp://{cluster.amqp[1]} " in greeting(cluster, None)
 
@@ -69,6 +69,6 @@ def test_a_local_cluster_avoids_a_port_that_is_taken(tmp_path):
 def test_a_port_in_use_moves_only_its_own_listener(tmp_path):
     first, second, *others = free_ports(6)
     with socket.create_server((HOST, second)):
-        cluster = LocalCluster(tmp_path, 2, others[:2], amqp=True, amqp_port=first)
+        cluster = LocalCluster(tmp_path, 2, others[:2], amqp=True, first_ports={"amqp": first})
     assert port_of(cluster.amqp[1]) == first
     assert port_of(cluster.amqp[2]) != second

@@ -17,6 +17,7 @@ from streamlog.cli.command import Command
 from streamlog.cli.console import EXTRA, serving_console
 from streamlog.cli.http_endpoint import Endpoint, lacking_extra
 from streamlog.cli.node.dev_profile import add_profile, remove_profiles
+from streamlog.cli.node.dev_protocols import NAMES, chosen_protocols, first_ports, listener_lines
 from streamlog.cli.options import number_option
 from streamlog.cli.output import counted, note
 from streamlog.cli.schemas.serve import EXTRA as REGISTRY_EXTRA
@@ -36,7 +37,6 @@ SLOW_START_S = 5.0
 """If the start takes longer than this, the command prints where the nodes' logs are."""
 KAFKA_LOGIN = f"security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username={ADMIN}"
 PORT = 9092
-AMQP_PORT = 5672
 WATCH_PAUSE_SECONDS = 0.5
 AS_IN_KAFKA = {"STREAMLOG_AUTO_CREATE_TOPICS": "true"}
 """Kafka's tutorials rely on topics that are created on first use. Native clients are not affected."""
@@ -65,8 +65,8 @@ def dev(
             metavar="PORT",
             meaning="The port of the first node. The following ports go to the other nodes, "
             "then to the metrics endpoints, the Kafka listeners, the console, the schema "
-            "registry and the AMQP listeners. With the default port, the AMQP listeners begin at "
-            "5672 instead.",
+            "registry, the AMQP listeners and those of --protocols. With the default port, AMQP "
+            "begins at 5672 instead, MQTT at 1883, and MQTT on WebSocket at 8083.",
         ),
     ] = PORT,
     secure: Annotated[
@@ -79,34 +79,43 @@ def dev(
             "authentication.",
         ),
     ] = False,
+    protocols: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAMES",
+            help=f"Also serve these protocols, separated by commas: {NAMES}. gRPC, Kafka and AMQP "
+            "are always served. A data directory does not remember this option.",
+        ),
+    ] = None,
 ) -> None:
     """Run a local cluster until Ctrl-C.
 
     The command also serves the console and the REST API of the schema registry.
     """
+    chosen = chosen_protocols(protocols or ())
     if data_dir is not None:
         directory = data_dir.resolve()
         count = nodes_to_start(directory, nodes, note) or NODES
-        _run(count, directory, port, secure=starts_secure(directory, requested=secure))
+        _run(count, directory, port, chosen, secure=starts_secure(directory, requested=secure))
         return
     with tempfile.TemporaryDirectory(prefix="streamlog-dev-") as temporary:
-        _run(nodes or NODES, Path(temporary), port, secure=secure)
+        _run(nodes or NODES, Path(temporary), port, chosen, secure=secure)
 
 
-def _run(nodes: int, directory: Path, port: int, *, secure: bool) -> None:
+def _run(nodes: int, directory: Path, port: int, protocols: list[str], *, secure: bool) -> None:
     from streamlog.adapters import process
 
     ports = range(port, port + nodes)
     # A second cluster, which needs --port, must not take the port that the first one expects.
-    amqp_port = AMQP_PORT if port == PORT else port + 3 * nodes + 2
+    wanted = first_ports(nodes, None if port == PORT else port + 3 * nodes + 2)
     cluster = LocalCluster(
         directory,
         nodes,
         ports,
         secure=secure,
         kafka=True,
-        amqp=True,
-        amqp_port=amqp_port,
+        protocols=protocols,
+        first_ports=wanted,
         defaults=AS_IN_KAFKA,
     )
     warnings = ClientWarnings(map(cluster.log_of, cluster.addresses))
@@ -211,8 +220,7 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
             *(f"  node {node}  {address}" for node, address in nodes.items()),
             f"Kafka's clients: bootstrap.servers={cluster.kafka_bootstrap}",
             *([f"  {KAFKA_LOGIN} ssl.ca.location={ca}"] if cluster.secure else []),
-            f"RabbitMQ's clients: {' '.join(cluster.amqp_urls.values())}",
-            *([f"  log in as {ADMIN}, and trust the CA {ca}"] if cluster.secure else []),
+            *listener_lines(cluster),
             "Metrics, in the order of the nodes (/healthz and /readyz are there too):",
             *(f"  http://{address}/metrics" for address in cluster.operations.values()),
             *(login_lines if cluster.secure else []),
@@ -250,5 +258,6 @@ COMMAND = Command(
     dev,
     "streamlog dev",
     "streamlog dev --secure",
+    "streamlog dev --protocols mqtt",
     "streamlog dev --nodes 1 --data-dir ./data",
 )

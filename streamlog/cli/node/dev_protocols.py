@@ -1,0 +1,59 @@
+"""Chooses the messaging listeners of `streamlog dev` and their ports, and describes them."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator
+from difflib import get_close_matches
+from typing import Final
+
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.settings.address import AMQP, GRPC, KAFKA, port_of
+from streamlog.model.settings.listener_protocols import APIS, MESSAGING_PORTS, PROTOCOLS
+from streamlog.tools.local_cluster import ADMIN, LocalCluster
+
+ALL: Final = "all"
+ALWAYS: Final = (GRPC, KAFKA, AMQP)
+NAMES: Final = ", ".join(api.name for api in APIS if api.name not in ALWAYS) + f" or {ALL}"
+
+
+def chosen_protocols(options: Iterable[str]) -> list[str]:
+    """Return the APIs to serve, given the values of --protocols. Raises CommandFailed."""
+    known = [api.name for api in APIS]
+    names = [name.strip().lower() for option in options for name in option.split(",")]
+    for name in names:
+        if name not in (*known, ALL):
+            raise CommandFailed(
+                f"--protocols does not take {name!r}. Use {NAMES}.{_advice(name, known)}",
+                EXIT_USAGE,
+            )
+    return [name for name in known if name in (*ALWAYS, *names) or ALL in names]
+
+
+def _advice(name: str, known: list[str]) -> str:
+    if protocol := PROTOCOLS.get(name):
+        websocket = f" WebSocket comes with {protocol.api.name}." if protocol.websocket else ""
+        return websocket + (" For TLS, add --secure." if protocol.has_tls else "")
+    return "".join(f" Did you mean {each}?" for each in get_close_matches(name, known, n=1))
+
+
+def first_ports(nodes: int, start: int | None) -> dict[str, int]:
+    """Return the first node's port for each listener, counted from `start` or else as is customary.
+
+    A listener's port does not depend on which other protocols were chosen.
+    """
+    if start is None:
+        return MESSAGING_PORTS
+    return {name: start + index * nodes for index, name in enumerate(MESSAGING_PORTS)}
+
+
+def listener_lines(cluster: LocalCluster) -> Iterator[str]:
+    """Yield the lines of the start-up text that give the URLs of the messaging listeners."""
+    for name, addresses in cluster.listeners.items():
+        protocol, port = PROTOCOLS[name], port_of(addresses[1])
+        clients = protocol.api.clients + (" on WebSocket" if protocol.websocket else "")
+        yield f"{clients}: {' '.join(cluster.urls(name).values())}"
+        if (wanted := cluster.first_ports.get(name, port)) != port:
+            yield f"  (port {wanted} is not available)"
+        if cluster.secure:
+            yield f"  log in as {ADMIN}, and trust the CA {shlex.quote(str(cluster.ca_file))}"

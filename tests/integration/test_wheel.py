@@ -42,6 +42,7 @@ SERVER_MODULES = {
     "rich": "rich",
     "typer": "typer",
     "uvloop": "uvloop",
+    "wsproto": "wsproto",
 }
 """What only nodes and the command line need: module by distribution."""
 NO_INDEX = re.compile(

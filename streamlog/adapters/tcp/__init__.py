@@ -1,1 +1,1 @@
-"""Accepts plain TCP and TLS connections from Kafka's clients and from other nodes."""
+"""Accepts TCP, TLS and WebSocket connections from clients and from other nodes."""

@@ -1,4 +1,4 @@
-"""Serves a listener whose protocol runs directly on TCP or TLS, such as Kafka's or AMQP.
+"""Serves a listener whose protocol runs on TCP, TLS or WebSocket, such as Kafka's, AMQP or MQTT.
 
 Each connection becomes one stream of the protocol's service, and has one task.
 """
@@ -10,7 +10,9 @@ import logging
 import socket
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from functools import partial
+from typing import TYPE_CHECKING
 
 from replication.ports import (
     ANONYMOUS,
@@ -28,6 +30,9 @@ from streamlog.model.settings.address import KAFKA, ListenerConfig
 from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.shares import Shares, limit_within
+
+if TYPE_CHECKING:
+    from streamlog.adapters.tcp.websocket import WebSocket
 
 _LOG = logging.getLogger(__name__)
 
@@ -53,6 +58,8 @@ class TcpListener(Acceptor):
         self._serving = TaskOwner(
             lambda error: _LOG.error("defect", exc_info=error), handles_defects=True
         )
+        self._protocol = PROTOCOLS[listener.protocol]
+        self._websocket = _websockets(listener, config) if self._protocol.websocket else None
         self.address = ""
 
     async def listen(self, address: str) -> None:
@@ -70,22 +77,15 @@ class TcpListener(Acceptor):
 
     def refused(self, host: str, reason: str) -> None:
         if self._log_limit.allows(host, reason):
-            name = self._listener.name
-            if self._listener.api == KAFKA:
-                _LOG.warning(
-                    "kafka_connection_closed",
-                    extra={"listener": name, "peer": host, "reason": reason},
-                )
-            else:
-                _LOG.warning(
-                    "amqp_connection_closed",
-                    extra={"listener": name, "peer": host, "reason": reason},
-                )
+            _LOG.warning(
+                f"{self._listener.api}_connection_closed",
+                extra={"listener": self._listener.name, "peer": host, "reason": reason},
+            )
 
     async def _connect(self, accepted: socket.socket, host: str) -> None:
         if not self._services or not self._has_room(host):
             return
-        context, protocol = None, PROTOCOLS[self._listener.protocol]
+        context, protocol = None, self._protocol
         if protocol.has_tls:
             if (first := await self._first_byte(accepted)) != TLS_HANDSHAKE:
                 if first:
@@ -96,15 +96,23 @@ class TcpListener(Acceptor):
         peer = f"{_grpc_peer_name(host)}:{accepted.getpeername()[1]}"
         # The stream is made first, because with TLS uvloop returns a protocol of its own.
         stream = LengthPrefixedStream() if self._listener.api == KAFKA else SocketStream()
-        transport, _ = await self._loop.connect_accepted_socket(
-            lambda: stream, socket.socket(fileno=accepted.detach()), ssl=context
+        layer = (
+            self._websocket(stream, refused=partial(self.refused, host))
+            if self._websocket
+            else None
         )
-        if not self._has_room(host):  # Other connections may have arrived meanwhile.
-            transport.abort()
-            return
+        transport, _ = await self._loop.connect_accepted_socket(
+            lambda: layer or stream, socket.socket(fileno=accepted.detach()), ssl=context
+        )
+        with ExitStack() as undo:
+            undo.callback(transport.abort)
+            principal = _certified(transport)
+            # Other connections may have arrived meanwhile.
+            if (layer and not await layer.opened) or not self._has_room(host):
+                return
+            undo.pop_all()
         (service,) = self._services
         ((method, handler),) = service.streams.items()
-        principal = _certified(transport)
         stream.call = Call(f"/{service.name}/{method}", principal, self._listener.name, peer)
         stream.users = self._users
         task = self._serving.start(stream.serve(handler), peer)
@@ -115,7 +123,7 @@ class TcpListener(Acceptor):
     def _tls_advice(self) -> str:
         if self._listener.api == KAFKA:
             return "security.protocol must be SASL_SSL or SSL"
-        return f"its URL must begin with {PROTOCOLS[self._listener.protocol].scheme}://"
+        return f"its URL must begin with {self._protocol.scheme}://"
 
     def _has_room(self, host: str) -> bool:
         if len(self._serving) >= self._connections_max:
@@ -133,6 +141,14 @@ class TcpListener(Acceptor):
         self._hosts[host] -= 1
         if not self._hosts[host]:
             del self._hosts[host]
+
+
+def _websockets(listener: ListenerConfig, config: NodeConfig) -> partial[WebSocket]:
+    # Other nodes start without wsproto.
+    from streamlog.adapters.tcp.websocket import WebSocket
+    from streamlog.adapters.tcp.websocket_upgrade import Upgrades
+
+    return partial(WebSocket, upgrades=Upgrades(listener, config))
 
 
 def _certified(transport: asyncio.Transport) -> Principal:

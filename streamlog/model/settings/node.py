@@ -25,6 +25,7 @@ from streamlog.model.settings.address import (
     port_of,
 )
 from streamlog.model.settings.host import HostNameSetting, NodeIdsSetting, ProcessesSetting
+from streamlog.model.settings.origins import OriginsSetting
 from streamlog.model.settings.quantity import GIB, KIB, MIB
 from streamlog.model.settings.security import check_security, implied
 from streamlog.model.settings.setting import (
@@ -207,6 +208,12 @@ class NodeConfig:
         "Whether an AMQP or MQTT listener on a loopback address accepts passwords without"
         " TLS. These clients send the password itself. Turn this on for applications or a TLS"
         " proxy on the node's own machine.",
+    )
+    websocket_origins: str = setting(
+        OriginsSetting(""),
+        "The web sites whose pages may connect to WebSocket listeners, such as"
+        " https://app.example.com. Pages on localhost need no entry, and * allows all sites. Neither"
+        " of those two rules applies to a listener that takes client certificates.",
     )
     admin_password_file: str = setting(
         PathSetting(""),

@@ -1,0 +1,177 @@
+"""Carries a stream of bytes in WebSocket messages (RFC 6455).
+
+`WebSocket` is the protocol of a socket's transport and the transport of a `SocketStream`, so
+handlers see no difference from TCP. The boundaries of incoming messages are ignored, and each write
+becomes one message.
+
+wsproto yields a frame's payload as it arrives. No frame is ever collected here, whatever length it
+announces, so the handler's own limits apply before and after a login. Compression is not offered,
+because it needs hundreds of kilobytes for each connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, cast
+
+from wsproto.connection import Connection, ConnectionState, ConnectionType
+from wsproto.events import BytesMessage, CloseConnection, Event, Ping, TextMessage
+from wsproto.frame_protocol import CloseReason
+
+from streamlog.adapters.tcp.websocket_upgrade import UpgradeRefused, Upgrades
+
+FRAMES_PER_TURN: Final = 128
+"""The most frames that a connection decodes before others get their turn. One read can have 40,000."""
+
+
+class WebSocket(asyncio.Protocol, asyncio.Transport):
+    """The server's side of one WebSocket connection."""
+
+    def __init__(
+        self, stream: asyncio.Protocol, upgrades: Upgrades, refused: Callable[[str], None]
+    ) -> None:
+        """Pass the payload to `stream`, and report the client's faults to `refused`."""
+        self._stream, self._upgrades, self._refused = stream, upgrades, refused
+        self._loop = asyncio.get_running_loop()
+        self.opened: asyncio.Future[bool] = self._loop.create_future()
+        """Completes when the opening handshake ends, and says whether it succeeded."""
+        self._request: bytearray | None = bytearray()
+        self._frames = Connection(ConnectionType.SERVER)
+        self._ping: Ping | None = None
+        """The latest unanswered ping. Earlier ones need no answer (RFC 6455 §5.5.3)."""
+        self._is_writable = self._is_wanted = self._is_reading = True
+        self._has_backlog = self._is_lost = self._has_ended = False
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._socket = cast(asyncio.Transport, transport)
+        self._stream.connection_made(self)
+
+    def data_received(self, data: bytes) -> None:
+        if self._request is not None:
+            if not self.is_closing():
+                self._request += data
+                self._upgrade(self._request)
+        elif not self._has_ended:
+            self._frames.receive_data(data)
+            if not self._has_backlog:
+                self._decode()
+
+    def pause_writing(self) -> None:
+        self._is_writable = False
+        self._stream.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._is_writable = True
+        self._answer_ping()
+        if self._is_writable:
+            self._stream.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._is_lost = True
+        if not self._has_backlog:  # Otherwise the stream first gets what has arrived.
+            self._end()
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        message: Event = BytesMessage(payload := bytes(data))
+        if self._upgrades.rules.has_text:
+            with suppress(UnicodeDecodeError):
+                message = TextMessage(payload.decode())
+        self._send(message)
+
+    def get_write_buffer_size(self) -> int:
+        return self._socket.get_write_buffer_size()
+
+    def pause_reading(self) -> None:
+        self._is_wanted = False
+        self._adjust_reading()
+
+    def resume_reading(self) -> None:
+        self._is_wanted = True
+        self._adjust_reading()
+
+    def is_closing(self) -> bool:
+        return self._has_ended or self._is_lost or self._socket.is_closing()
+
+    def close(self) -> None:
+        self._close(CloseConnection(CloseReason.NORMAL_CLOSURE))
+
+    def _upgrade(self, request: bytearray) -> None:
+        try:
+            response = self._upgrades.answer(request)
+        except UpgradeRefused as refusal:
+            self._refused(str(refusal))
+            self._socket.write(refusal.response)
+            self._socket.close()
+            return
+        if response is not None and not self.opened.done():
+            self._request = None
+            self._socket.write(response)
+            self.opened.set_result(True)
+            self.data_received(bytes(request))
+
+    def _decode(self) -> None:
+        events = self._frames.events()
+        self._has_backlog = True
+        for _ in range(FRAMES_PER_TURN):
+            if self._has_ended or (event := next(events, None)) is None:
+                self._has_backlog = False
+                break
+            self._handle(event)
+        if self._has_backlog:
+            self._loop.call_soon(self._decode)
+        elif self._is_lost:
+            self._end()
+        self._adjust_reading()
+
+    def _handle(self, event: Event) -> None:
+        match event:
+            case BytesMessage():
+                self._stream.data_received(bytes(event.data))
+            case TextMessage() if self._upgrades.rules.has_text:
+                self._stream.data_received(event.data.encode())
+            case TextMessage():
+                self._fail(CloseReason.UNSUPPORTED_DATA, "messages must be binary, not text")
+            case Ping():
+                self._ping = event
+                self._answer_ping()
+            case CloseConnection() if self._frames.state is ConnectionState.OPEN:
+                self._fail(event.code, event.reason or "")  # This is how wsproto reports a fault.
+            case CloseConnection():
+                self._close(event.response())
+                self._end()
+
+    def _answer_ping(self) -> None:
+        if self._ping is not None and self._is_writable:
+            ping, self._ping = self._ping, None
+            self._send(ping.response())
+
+    def _adjust_reading(self) -> None:
+        should_read = self._is_wanted and not self._has_backlog
+        if should_read != self._is_reading and not self.is_closing():
+            self._is_reading = should_read
+            (self._socket.resume_reading if should_read else self._socket.pause_reading)()
+
+    def _send(self, event: Event) -> None:
+        if not self.is_closing():
+            self._socket.write(self._frames.send(event))
+
+    def _fail(self, code: int, why: str) -> None:
+        self._refused(f"it sent an invalid WebSocket frame: {why}")
+        self._close(CloseConnection(code, why))
+        self._end()
+
+    def _close(self, event: CloseConnection) -> None:
+        if not self.is_closing():
+            self._send(event)
+            self._socket.close()
+
+    def _end(self) -> None:
+        """Tell the stream that no more input will come, without waiting for the socket to drain."""
+        if not self._has_ended:
+            self._has_ended = True
+            if not self.opened.done():
+                self.opened.set_result(False)
+            self._stream.connection_lost(None)
+            self._stream = asyncio.Protocol()  # Without a cycle, both are freed immediately.

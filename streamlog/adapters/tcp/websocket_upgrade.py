@@ -1,0 +1,117 @@
+"""Answers the HTTP request with which a WebSocket connection begins (RFC 6455 §4.2).
+
+A browser lets any page connect to any address, and presents the user's client certificate there.
+Only the header `Origin` reveals which page it is. These requests are accepted:
+
+| `Origin` | reason |
+|---|---|
+| none | The client is not a web page. |
+| the address that the client connects to | Many libraries send this, and a listener has no pages. |
+| one in `websocket.origins` | The operator trusts it. |
+| a page on loopback, or any with `*` | This is for development, and never for client certificates. |
+
+A foreign site can point its own name at the listener (DNS rebinding). So on a listener that has
+neither TLS nor logins, the second row counts only for IP addresses, localhost and the advertised
+host.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Final
+
+from wsproto import ConnectionType, WSConnection
+from wsproto.events import AcceptConnection, Request
+from wsproto.utilities import RemoteProtocolError
+
+from streamlog.model.hosts import is_known_host, is_loopback
+from streamlog.model.settings.address import ListenerConfig, host_of
+from streamlog.model.settings.listener_protocols import PROTOCOLS
+from streamlog.model.settings.node import NodeConfig
+from streamlog.model.settings.origins import ANY_ORIGIN, parse_origin
+
+REQUEST_BYTES_MAX: Final = 16 << 10
+_END: Final = b"\r\n\r\n"
+
+
+class UpgradeRefused(Exception):
+    """The request does not open a WebSocket. The message is for both the client and the log."""
+
+    def __init__(self, status: HTTPStatus, why: str) -> None:
+        super().__init__(why)
+        body = f"{why}\n".encode()
+        self.response = (
+            f"HTTP/1.1 {status.value} {status.phrase}\r\n"
+            "Connection: upgrade, close\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
+            "Content-Type: text/plain; charset=utf-8\r\nX-Content-Type-Options: nosniff\r\n"
+            f"Content-Length: {len(body)}\r\n\r\n"
+        ).encode() + body
+
+
+class Upgrades:
+    """Decides which requests one listener accepts."""
+
+    def __init__(self, listener: ListenerConfig, config: NodeConfig) -> None:
+        self._protocol = protocol = PROTOCOLS[listener.protocol]
+        assert protocol.websocket is not None
+        self.rules = protocol.websocket
+        listed = config.websocket_origins.split(",")
+        self._allows_any, self._origins = ANY_ORIGIN in listed, set(map(parse_origin, listed))
+        self._host = host_of(listener.advertised or listener.bind).lower()
+        self._is_protected = protocol.has_tls or config.authentication == "required"
+        self._advice = (
+            f"This port serves {protocol.api.clients} on WebSocket. Connect to"
+            f" {protocol.url('HOST:PORT')} with the subprotocol {self.rules.subprotocols[0]}."
+        )
+
+    def answer(self, received: bytearray) -> bytes | None:
+        """Remove the request from `received` and return the response, or None if it is incomplete.
+
+        Raises UpgradeRefused.
+        """
+        if not received[:1].isupper():
+            raise UpgradeRefused(HTTPStatus.BAD_REQUEST, f"The request is not HTTP. {self._advice}")
+        if (end := received.find(_END, 0, REQUEST_BYTES_MAX)) < 0:
+            if len(received) < REQUEST_BYTES_MAX:
+                return None
+            why = f"The request has more than {REQUEST_BYTES_MAX} bytes."
+            raise UpgradeRefused(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, why)
+        handshake = WSConnection(ConnectionType.SERVER)
+        try:
+            handshake.receive_data(bytes(received[: end + len(_END)]))
+        except (RemoteProtocolError, UnicodeError) as error:
+            why = str(error) if isinstance(error, RemoteProtocolError) else "A header is not valid"
+            raise UpgradeRefused(HTTPStatus.UPGRADE_REQUIRED, f"{why}. {self._advice}") from None
+        del received[: end + len(_END)]
+        request = next(handshake.events())
+        assert isinstance(request, Request)
+        self._check_origin(request)
+        return handshake.send(AcceptConnection(self._subprotocol(request.subprotocols)))
+
+    def _subprotocol(self, offered: list[str]) -> str | None:
+        chosen = next((each for each in self.rules.subprotocols if each in offered), None)
+        if offered and chosen is None:
+            why = f"The subprotocol {offered[0][:40]!r} is not supported. {self._advice}"
+            raise UpgradeRefused(HTTPStatus.BAD_REQUEST, why)
+        return chosen
+
+    def _check_origin(self, request: Request) -> None:
+        for name, value in request.extra_headers:
+            if name == b"origin" and not self._allows(
+                text := value.decode("latin-1"), request.host
+            ):
+                why = f"The origin {text[:100]!r} is not listed in the setting websocket.origins."
+                raise UpgradeRefused(HTTPStatus.FORBIDDEN, why)
+
+    def _allows(self, text: str, host: str) -> bool:
+        origin = parse_origin(text)
+        is_local = origin is not None and is_loopback(origin.host)
+        if (self._allows_any or is_local) and not self._protocol.is_mutual:
+            return True
+        if origin is None:
+            return False
+        if origin in self._origins:
+            return True
+        target = parse_origin(f"{self._protocol.scheme}://{host}")
+        is_own = target is not None and (origin.host, origin.port) == (target.host, target.port)
+        return is_own and (self._is_protected or is_known_host(host, (self._host,)))

@@ -1,0 +1,49 @@
+"""Defines the setting that lists web origins, such as "https://app.example.com" (RFC 6454)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from streamlog.model.hosts import split_address
+from streamlog.model.settings.setting import Setting, refusal
+
+ANY_ORIGIN: Final = "*"
+ORIGINS_MAX: Final = 100
+_DEFAULT_PORTS: Final = {"http": 80, "ws": 80, "https": 443, "wss": 443}
+
+
+class Origin(NamedTuple):
+    """The site from which a browser loaded a page."""
+
+    scheme: str
+    host: str
+    port: int
+
+
+def parse_origin(text: str) -> Origin | None:
+    """Return the parts of scheme://host or scheme://host:port, or None for any other text."""
+    scheme, _, rest = text.lower().removesuffix("/").partition("://")
+    address = split_address(rest) or split_address(f"{rest}:{_DEFAULT_PORTS.get(scheme, 0)}")
+    return Origin(scheme, *address) if address and scheme.replace("-", "").isalnum() else None
+
+
+@dataclass(frozen=True, slots=True)
+class OriginsSetting(Setting[str]):
+    """A setting that holds comma-separated origins."""
+
+    @property
+    def allowed(self) -> str:
+        return (
+            f"at most {ORIGINS_MAX} comma-separated entries of the form scheme://host,"
+            f" scheme://host:port or {ANY_ORIGIN}"
+        )
+
+    def check(self, value: object) -> str:
+        if not isinstance(value, str) or value.count(",") >= ORIGINS_MAX:
+            raise refusal(self.key, value, self.allowed)
+        entries = [each.strip() for each in value.split(",")] if value else []
+        for each in entries:
+            if each != ANY_ORIGIN and parse_origin(each) is None:
+                raise refusal(self.key, each, self.allowed)
+        return ",".join(entries)

@@ -340,6 +340,8 @@ class ByteStream(Protocol):
     """The bytes that have arrived. The handler deletes those that it has consumed."""
     received_bytes: int
     """The number of bytes that have arrived since the connection began."""
+    is_closed: bool
+    """Whether the client has left. What it sent before stays in `buffer`."""
     on_writable: Callable[[], None] | None
     """Is called when the client has caught up after `write` returned False."""
 

@@ -330,8 +330,8 @@ class Node:
         await parts.messaging.start()
         if kafka := [each for each in self.settings.now.listeners if each.api == KAFKA]:
             await self._serve_kafka(kafka, parts, gate)
-        if amqp := [each for each in self.settings.now.listeners if each.api == AMQP]:
-            await self._serve_amqp(amqp, parts, gate)
+        if any(each.api not in (GRPC, KAFKA) for each in self.settings.now.listeners):
+            await self._serve_messaging(parts, gate)
 
     async def _serve_kafka(
         self, listeners: list[ListenerConfig], parts: NodeParts, gate: CallGate
@@ -360,19 +360,22 @@ class Node:
         self._start_task(kafka.watch(), "Kafka connections")
         await self._listen(listeners, kafka.service())
 
-    async def _serve_amqp(
-        self, listeners: list[ListenerConfig], parts: NodeParts, gate: CallGate
-    ) -> None:
-        from streamlog.protocols.amqp.service import AmqpService
-        from streamlog.protocols.amqp.shared import Shared
+    async def _serve_messaging(self, parts: NodeParts, gate: CallGate) -> None:
+        from streamlog.protocols.amqp import connection as amqp
         from streamlog.protocols.connections import Connections
+        from streamlog.protocols.messaging.connection import SWEEP_MS
+        from streamlog.protocols.messaging.resources import Resources
 
-        connections = Connections(self.settings, parts.clock)
-        parts.cluster.view.on_policy_changed(connections.close_revoked)
-        shared = Shared(parts.messaging, self._ports.random, self.counters.traffic.refuse)
-        amqp = AmqpService(self.settings, parts.access, connections, shared, gate.counting)
-        self._start_task(amqp.watch(), "AMQP connections")
-        await self._listen(listeners, amqp.service())
+        random, refused = self._ports.random, self.counters.traffic.refuse
+        resources = Resources(
+            self.settings, parts.access, parts.messaging, random, gate.counting, refused
+        )
+        for api, service in ((AMQP, amqp.service),):
+            if listeners := [each for each in self.settings.now.listeners if each.api == api]:
+                connections = Connections(self.settings, parts.clock)
+                parts.cluster.view.on_policy_changed(connections.close_revoked)
+                self._start_task(connections.watch(SWEEP_MS), f"{api.upper()} connections")
+                await self._listen(listeners, service(resources, connections))
 
     async def _listen(self, listeners: list[ListenerConfig], service: Service) -> None:
         for each in listeners:

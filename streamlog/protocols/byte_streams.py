@@ -48,7 +48,7 @@ class _Pieces:
         self.on_writable: Callable[[], None] | None = None
         self._unsent, self._written = bytearray(), Wakeup()
         self._wanted, self._asked, self._arrived = 0, Wakeup(), Wakeup()
-        self._is_finished = self._has_left = False
+        self._is_finished = self.is_closed = False
 
     @property
     def unsent_bytes(self) -> int:
@@ -60,7 +60,7 @@ class _Pieces:
 
     async def fill(self, size: int) -> bool:
         self._wanted = size
-        while len(self.buffer) < size and not self._has_left:
+        while len(self.buffer) < size and not self.is_closed:
             self._asked.notify()
             await self._arrived.wait()
         return len(self.buffer) >= size
@@ -74,7 +74,7 @@ class _Pieces:
                 self._arrived.notify()
                 while len(self.buffer) >= self._wanted + PIECE_BYTES_MAX:
                     await self._asked.wait()
-        self._has_left = True
+        self.is_closed = True
         self._arrived.notify()
 
     def write(self, data: bytes) -> bool:

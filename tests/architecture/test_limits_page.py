@@ -44,13 +44,18 @@ from streamlog.partitions import transactions as partition_transactions
 from streamlog.partitions.orders import UNERASED_KEYS_MAX
 from streamlog.partitions.tiering.change import OBJECTS_MAX
 from streamlog.protocols import connections
-from streamlog.protocols.amqp import connection as amqp_connection
 from streamlog.protocols.amqp import fields as amqp_fields
 from streamlog.protocols.amqp import handshake as amqp_handshake
 from streamlog.protocols.amqp import methods as amqp_methods
 from streamlog.protocols.amqp import shared as amqp_shared
 from streamlog.protocols.kafka import connection as kafka_connection
 from streamlog.protocols.kafka import service as kafka_service
+from streamlog.protocols.messaging import (
+    connection as messaging_connection,
+)
+from streamlog.protocols.messaging import (
+    resources as messaging_resources,
+)
 from streamlog.protocols.native import access as access_service
 from streamlog.protocols.native.log import fetch
 from streamlog.protocols.native.records import subscribe
@@ -206,10 +211,10 @@ CONSTANTS = {
     "AMQP connections that have not logged in": connections.BEFORE_LOGIN_MAX,
     "Channels per connection": amqp_handshake.CHANNELS_MAX,
     "Channels per node": amqp_shared.NODE_CHANNELS_MAX,
-    "Partly received messages and open transactions per connection": amqp_shared.HELD_BYTES_MAX,
-    "Partly received messages and open transactions per node": amqp_shared.NODE_HELD_BYTES_MAX,
-    "Unread output per connection": amqp_connection.UNREAD_BYTES_MAX,
-    "Unread output per node": amqp_connection.NODE_UNREAD_BYTES_MAX,
+    "Partly received messages and open transactions per connection": messaging_resources.HELD_BYTES_MAX,
+    "Partly received messages and open transactions per node": messaging_resources.NODE_HELD_BYTES_MAX,
+    "Unread output per connection": messaging_connection.UNREAD_BYTES_MAX,
+    "Unread output per node": messaging_connection.NODE_UNREAD_BYTES_MAX,
     "Large Kafka responses": kafka_service.ANSWER_BYTES_MAX,
     "Partitions that a node copies from": group_members.COPIES_MAX,
     "Partitions that drains move": drain.MOVING_MAX,

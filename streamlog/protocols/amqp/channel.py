@@ -180,7 +180,7 @@ class Channel:
 
     def _send(self, method: str, *arguments: object) -> None:
         if not self.is_closing:
-            self._client.output.method(self._number, method, *arguments)
+            self._client.send(self._number, method, *arguments)
 
     def refuse(self, error: AmqpError, method_id: int) -> None:
         """Close the channel for an error, and ignore its frames until the client has answered."""

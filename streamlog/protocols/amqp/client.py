@@ -6,8 +6,10 @@ from dataclasses import dataclass
 
 from streamlog.messaging.session import Session
 from streamlog.protocols.amqp.handshake import Terms
-from streamlog.protocols.amqp.output import Output
-from streamlog.protocols.amqp.shared import Holding, Shared
+from streamlog.protocols.amqp.methods import method_frame
+from streamlog.protocols.amqp.shared import Shared
+from streamlog.protocols.messaging.output import Output
+from streamlog.protocols.messaging.resources import Holding
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,3 +23,7 @@ class Client:
     holding: Holding
     user: str
     """The name that the property `user_id` must have."""
+
+    def send(self, channel: int, name: str, *arguments: object) -> None:
+        """Send a method."""
+        self.output.add(method_frame(channel, name, *arguments))

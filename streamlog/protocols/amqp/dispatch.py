@@ -14,8 +14,7 @@ from streamlog.model.errors import StreamlogError
 from streamlog.protocols.amqp.channel import Channel
 from streamlog.protocols.amqp.client import Client
 from streamlog.protocols.amqp.errors import AmqpError, Code
-from streamlog.protocols.amqp.handshake import HangUp
-from streamlog.protocols.amqp.login import Login
+from streamlog.protocols.amqp.login import update_secret
 from streamlog.protocols.amqp.methods import (
     BODY,
     FRAME_END,
@@ -28,6 +27,8 @@ from streamlog.protocols.amqp.methods import (
     METHODS,
     decode_method,
 )
+from streamlog.protocols.messaging.errors import HangUp
+from streamlog.protocols.messaging.login import Login
 
 WORK_PER_TURN: Final = 64 << 10
 """A connection yields to the event loop after this much work, which is about 250 small messages.
@@ -43,26 +44,15 @@ class Dispatcher:
     def __init__(self, stream: ByteStream, client: Client, login: Login) -> None:
         self._stream, self.client, self._login = stream, client, login
         self._channels: dict[int, Channel] = {}
-        self.is_busy = False
-        """Whether frames are being handled, in which case the socket may not be read."""
         self._blocked_sweeps: int | None = None
         """How many sweeps a publish has waited for, or None if none is waiting."""
         self._has_told_blocked = False
         self.failed_method_id = 0
 
-    async def run(self) -> None:
-        """Handle frames until the client leaves. Raises AmqpError and HangUp."""
-        wanted = FRAME_START.size
-        while await self._stream.fill(wanted):
-            self.is_busy = True
-            wanted = await self._take_all(bytes(self._stream.buffer))
-            self.is_busy = False
-
     def release(self) -> None:
-        """Release all channels and the session."""
+        """Release all channels."""
         for number in list(self._channels):
             self._remove(number)
-        self.client.session.close()
 
     def tell_if_blocked(self) -> None:
         """Send `connection.blocked` if a publish has waited for about a second. Sweeps call this."""
@@ -71,9 +61,9 @@ class Dispatcher:
             if self._blocked_sweeps == 3 and self.client.terms.takes_blocked:
                 self._has_told_blocked = True
                 why = self.client.session.flow.why_blocked()
-                self.client.output.method(0, "connection.blocked", why)
+                self.client.send(0, "connection.blocked", why)
 
-    async def _take_all(self, data: bytes) -> int:
+    async def take_all(self, data: bytes) -> int:
         """Consume the whole frames of the data, and return how many bytes the next one needs."""
         channels, size_max = self._channels, self.client.terms.frame_bytes_max
         unpack, end, wanted = FRAME_START.unpack_from, len(data), FRAME_START.size
@@ -116,7 +106,7 @@ class Dispatcher:
         self._blocked_sweeps = 0
         await self.client.session.flow.until_may_publish()
         if self._has_told_blocked:
-            self.client.output.method(0, "connection.unblocked")
+            self.client.send(0, "connection.unblocked")
         self._blocked_sweeps, self._has_told_blocked = None, False
 
     async def _handle(self, kind: int, number: int, payload: bytes) -> None:
@@ -131,7 +121,7 @@ class Dispatcher:
             self._open(number, method)
         elif method == "channel.close":
             await channel.finish()
-            self.client.output.method(number, "channel.close-ok")
+            self.client.send(number, "channel.close-ok")
             self._remove(number)
         elif method == "channel.open":
             raise AmqpError(Code.CHANNEL_ERROR, f"second 'channel.open' seen on channel {number}")
@@ -146,13 +136,13 @@ class Dispatcher:
             for channel in self._channels.values():
                 await channel.finish()
             await self.client.session.close_and_wait()
-            self.client.output.method(0, "connection.close-ok")
+            self.client.send(0, "connection.close-ok")
             raise HangUp
         if method != "connection.update-secret":
             code = Code.COMMAND_INVALID if method.startswith("connection.") else Code.CHANNEL_ERROR
             raise AmqpError(code, f"channel 0 of an open connection does not accept {method}")
-        await self._login.update_secret(given["new_secret"])
-        self.client.output.method(0, "connection.update-secret-ok")
+        await update_secret(self._login, given["new_secret"])
+        self.client.send(0, "connection.update-secret-ok")
 
     def _open(self, number: int, method: str) -> None:
         if method == "channel.close-ok":  # Both sides have closed the channel at the same time.
@@ -167,7 +157,7 @@ class Dispatcher:
             raise AmqpError(Code.NOT_ALLOWED, why + shares.explain(user))
         self._channels[number] = Channel(number, self.client)
         shares.take(user)
-        self.client.output.method(number, "channel.open-ok")
+        self.client.send(number, "channel.open-ok")
 
     def _remove(self, number: int) -> None:
         self.client.shared.channels.give(self._login.session.user)

@@ -7,6 +7,7 @@ from typing import Final
 
 from streamlog.model import errors
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.protocols.messaging.errors import MemoryExceeded, Refusal, TooManyConnections
 
 
 class Code(IntEnum):
@@ -28,6 +29,10 @@ class Code(IntEnum):
     INTERNAL_ERROR = 541
 
 
+_BY_TYPE: Final[dict[type, Code]] = {
+    MemoryExceeded: Code.RESOURCE_ERROR,
+    TooManyConnections: Code.NOT_ALLOWED,
+}
 _BY_REASON: Final = {
     Reason.UNKNOWN_VIRTUAL_HOST: Code.NOT_ALLOWED,
     Reason.UNSUPPORTED_VERSION: Code.NOT_ALLOWED,
@@ -42,8 +47,10 @@ _BY_STATUS: Final = {
 }
 
 
-class AmqpError(Exception):
+class AmqpError(Refusal):
     """A reason to close a channel or a connection."""
+
+    code: Code
 
     def __init__(self, code: Code, text: str) -> None:
         super().__init__(f"{code.name} - {text}")
@@ -58,6 +65,8 @@ class AmqpError(Exception):
         """
         if isinstance(error, AmqpError):
             return error
+        if code := _BY_TYPE.get(type(error)):
+            return cls(code, error.message)
         info = error.reason.info
         other = (
             Code.CONNECTION_FORCED

@@ -9,7 +9,7 @@ from replication.ports import ByteStream
 from streamlog.model.messaging.values import Table
 from streamlog.model.version import VERSION
 from streamlog.protocols.amqp.errors import AmqpError, Code
-from streamlog.protocols.amqp.login import Login
+from streamlog.protocols.amqp.login import log_in, mechanisms_of
 from streamlog.protocols.amqp.methods import (
     FRAME_BYTES_MAX,
     FRAME_END,
@@ -21,6 +21,8 @@ from streamlog.protocols.amqp.methods import (
     decode_method,
     method_frame,
 )
+from streamlog.protocols.messaging.errors import HangUp
+from streamlog.protocols.messaging.login import Login
 
 CHANNELS_MAX: Final = 2_047
 FRAME_BYTES_MIN: Final = 4 << 10
@@ -52,10 +54,6 @@ _OTHER_PROTOCOLS: Final = {
 }
 
 
-class HangUp(Exception):
-    """Ends a connection without `connection.close`. Its text, if it has any, is logged."""
-
-
 @dataclass(frozen=True, slots=True)
 class Terms:
     """The limits that the client has chosen, and its description of itself."""
@@ -79,10 +77,10 @@ async def shake_hands(stream: ByteStream, login: Login) -> Terms:
         other = _OTHER_PROTOCOLS.get(bytes(stream.buffer[:2]), "another protocol")
         raise HangUp(f"the client speaks {other}, and this listener speaks AMQP 0-9-1")
     del stream.buffer[: len(PROTOCOL_HEADER)]
-    mechanisms = " ".join(login.mechanisms).encode()
+    mechanisms = " ".join(mechanisms_of(stream.call)).encode()
     stream.write(method_frame(0, "connection.start", 0, 9, _SERVER, mechanisms, b"en_US"))
     start = await _expect(stream, "connection.start-ok")
-    await login.start(start["mechanism"], start["response"])
+    await log_in(login, stream.call, start["mechanism"], start["response"])
     stream.write(method_frame(0, "connection.tune", CHANNELS_MAX, FRAME_BYTES_MAX, HEARTBEAT_S))
     tune = await _expect(stream, "connection.tune-ok")
     client = start["client_properties"]

@@ -134,7 +134,7 @@ class Publishing:
             answer = (
                 ("basic.nack", tag, multiple, False) if refusal else ("basic.ack", tag, multiple)
             )
-            self._client.output.method(self._number, *answer)
+            self._client.send(self._number, *answer)
 
     async def commit(self) -> None:
         """Publish the messages of the transaction, and wait until they are stored."""

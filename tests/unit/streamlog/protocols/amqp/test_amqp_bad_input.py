@@ -21,6 +21,7 @@ from tests.support.simulated.amqp_world import message, method
 from tests.support.tiers import tiered
 
 AMQP = "streamlog.protocols.amqp"
+MESSAGING = "streamlog.protocols.messaging"
 
 
 def header(size, class_id=60, flags=b"\0\0", channel=1):
@@ -127,8 +128,8 @@ def test_heartbeats_keep_a_connection_and_silence_ends_it(world):
 
 
 def test_unfinished_bodies_and_transactions_are_bounded(start, monkeypatch):
-    monkeypatch.setattr(f"{AMQP}.shared.HELD_BYTES_MAX", 100_000)
-    monkeypatch.setattr(f"{AMQP}.shared.NODE_HELD_BYTES_MAX", 150_000)
+    monkeypatch.setattr(f"{MESSAGING}.resources.HELD_BYTES_MAX", 100_000)
+    monkeypatch.setattr(f"{MESSAGING}.resources.NODE_HELD_BYTES_MAX", 150_000)
     world, piece = start(), frame(BODY, 1, bytes(90_000))
     first, second, third = world.amqp(), world.amqp(), world.amqp()
     for each in (first, second):
@@ -157,7 +158,7 @@ def test_a_consumer_that_does_not_read_leaves_messages_in_the_queue(world, clien
 
 
 def test_a_client_that_never_reads_its_answers_is_closed(world, monkeypatch):
-    monkeypatch.setattr(f"{AMQP}.connection.UNREAD_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr(f"{MESSAGING}.connection.UNREAD_BYTES_MAX", 1 << 20)
     (slow := world.amqp()).may_read.clear()
     slow.send(*[message("nowhere", bytes(500_000), mandatory=True)] * 30)
     slow.may_read.set()
@@ -165,7 +166,7 @@ def test_a_client_that_never_reads_its_answers_is_closed(world, monkeypatch):
 
 
 def test_a_client_that_stays_behind_is_closed_if_the_node_needs_memory(world, monkeypatch):
-    monkeypatch.setattr(f"{AMQP}.connection.NODE_UNREAD_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr(f"{MESSAGING}.connection.NODE_UNREAD_BYTES_MAX", 1 << 20)
     (slow := world.amqp()).may_read.clear()
     slow.send(*[message("nowhere", bytes(500_000), mandatory=True)] * 30)
     world.run(12)

@@ -1,0 +1,8 @@
+"""Provides what every adapter on `streamlog.messaging` needs, whatever its protocol.
+
+- `service` serves a protocol's listeners, and `resources` has what all connections of a node share.
+- `connection` runs a connection from its first byte to its end. An adapter subclasses it.
+- `login` checks a password, a token or a certificate.
+- `output` gathers and writes what a client is sent.
+- `errors` has the reasons to end a connection.
+"""

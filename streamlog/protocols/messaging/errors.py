@@ -1,0 +1,32 @@
+"""Defines the reasons to end a connection that all messaging protocols have."""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from streamlog.model.errors import Reason, StreamlogError
+
+
+class HangUp(Exception):
+    """Ends a connection without a word to the client. Its text, if it has any, is logged."""
+
+
+class Refusal(Exception):
+    """The base of each protocol's own error, which the client is told about."""
+
+    code: Enum
+    """The protocol's code. Its name is the reason in the metric of refusals."""
+
+
+class MemoryExceeded(StreamlogError):
+    """A connection holds too much unread output or partly received input."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(Reason.QUOTA_EXCEEDED, why)
+
+
+class TooManyConnections(StreamlogError):
+    """A user has used up its share of a listener's connections."""
+
+    def __init__(self, user: str) -> None:
+        super().__init__(Reason.QUOTA_EXCEEDED, f"{user} has used up its share of open.connections")

@@ -1,0 +1,89 @@
+"""Checks the password, token or certificate of a connection.
+
+The password may be an API key or a JWT, and then the user's name is ignored. Many clients cannot
+connect without a login. So where authentication is optional, `guest` stands for no login.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Final
+
+from replication.ports import Call
+from streamlog.access.access import Access
+from streamlog.model.access.entries import API_KEY
+from streamlog.model.access.rules import Rule
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.hosts import is_loopback
+from streamlog.model.settings.address import CLEAR_TEXT, host_of
+from streamlog.model.settings.node import NodeConfig
+
+GUEST: Final = "guest"
+_NO_RULE: Final = Rule()
+_JWT: Final = re.compile(r"e[wy][\w-]{14,}\.[\w-]{16,}\.[\w-]{16,}", re.ASCII)
+
+
+class Login:
+    """The login of one connection.
+
+    Wrong credentials raise a StreamlogError with the status UNAUTHENTICATED. Any other error is
+    temporary, and an adapter must not report it as a refused login, after which clients give up.
+    """
+
+    def __init__(self, protocol: str, access: Access, config: NodeConfig, call: Call) -> None:
+        self.session = access.session(call)
+        self.user = ""
+        """The verified user, or else the name that the client gave."""
+        self.can_expire = False
+        self.roles: tuple[str, ...] = ()
+        """The roles that a token gives, sorted."""
+        self._protocol, self._logins, self._config, self._call = (
+            protocol,
+            access.logins,
+            config,
+            call,
+        )
+
+    async def start(self, user: str, secret: str | None) -> None:
+        """Log in as far as the node requires it. Without a secret, the certificate is used."""
+        self.user, authentication = user, self._config.authentication
+        if authentication == "required" or (authentication == "optional" and user != GUEST):
+            await self.prove(secret)
+
+    async def prove(self, secret: str | None) -> None:
+        """Check a secret or the certificate. A later secret must belong to the same user."""
+        call = replace(self._call, method=f"/{self._protocol}/Login")
+        if secret is None:
+            await self.session.admit(call.method)
+        else:
+            await self._prove_secret(call, secret)
+        self.user = self.session.user
+
+    def session_call(self, client_id: str) -> Call:
+        """Return the connection with its user's permit, with which the core checks each use."""
+        return self.session.call(self._call.method, _NO_RULE, client_id)
+
+    async def _prove_secret(self, call: Call, secret: str) -> None:
+        logins = self._logins
+        is_token = secret.startswith(API_KEY) or _JWT.fullmatch(secret) is not None
+        if not is_token and not self._takes_passwords():
+            raise StreamlogError(
+                Reason.AUTHENTICATION_REQUIRED,
+                "a password needs TLS. Connect to a listener with TLS, or set loopback.passwords"
+                " for a listener on loopback",
+            )
+        await logins.room_for(call)
+        with logins.limited(call):
+            if is_token:
+                identity = await logins.by_token(call, secret)
+            else:
+                identity = await logins.by_password(call, self.user, secret)
+        self.session.logged_in(call, identity)
+        self.can_expire, self.roles = is_token, tuple(sorted(identity.given_roles))
+
+    def _takes_passwords(self) -> bool:
+        config = self._config
+        listener = next(each for each in config.listeners if each.name == self._call.listener)
+        is_local = config.loopback_passwords and is_loopback(host_of(listener.bind))
+        return is_local or listener.protocol not in CLEAR_TEXT

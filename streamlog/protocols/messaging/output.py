@@ -1,0 +1,162 @@
+"""Gathers the frames for each client, and writes them at the end of a turn of the event loop.
+
+The connections of a node take turns, so a message for thousands of clients does not block the loop.
+A large body that many clients get is not copied for each, but written in slices as they read it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import Callable
+from typing import Final
+
+from replication.ports import ByteStream
+
+WRITE_BYTES: Final = 256 << 10
+"""Frames are written before the end of the turn once they have this size together."""
+SLICE_BYTES: Final = 16 << 10
+WORK_PER_TURN: Final = 4 << 20
+"""The writer yields after this many bytes. Each connection's turn counts as one more slice."""
+
+
+class Writer:
+    """Writes the outputs of all connections of a node."""
+
+    def __init__(self) -> None:
+        self._call_soon = asyncio.get_running_loop().call_soon
+        self._due: deque[Output] = deque()
+        self._readers: Counter[int] = Counter()
+        self.unread_bytes = 0
+        """The memory of the output that waits for all clients together."""
+
+    def schedule(self, output: Output) -> None:
+        """Give an output a turn. It must not be waiting for one already."""
+        if not self._due:
+            self._call_soon(self._write)
+        self._due.append(output)
+        output.is_due = True
+
+    def count_reader(self, body: bytes, change: int) -> None:
+        """Add 1 or -1 to the clients that a body is being sent to. Its memory counts only once."""
+        before = self._readers.pop(id(body), 0)
+        if after := before + change:
+            self._readers[id(body)] = after
+        self.unread_bytes += len(body) * (bool(after) - bool(before))
+
+    def _write(self) -> None:
+        due, work = self._due, 0
+        try:
+            while due and work < WORK_PER_TURN:
+                try:
+                    work += SLICE_BYTES + due[0].take_turn()
+                finally:
+                    del due[0]  # Until now, it has kept `schedule` from starting a second writer.
+        finally:
+            if due:
+                self._call_soon(self._write)
+
+
+class Output:
+    """The outgoing frames of a connection."""
+
+    def __init__(self, stream: ByteStream, writer: Writer, on_change: Callable[[], None]) -> None:
+        """`on_change` is called after each write that must wait, and when the client catches up."""
+        self._stream, self._writer = stream, writer
+        self._on_change: Callable[[], None] | None = on_change
+        """None once the output has ended."""
+        self._source: Callable[[], None] | None = None
+        self._frames: list[bytes] = []
+        self._body, self._body_at, self._after_body = b"", 0, bytearray()
+        self._size = self.written_bytes = 0
+        self.is_due = False
+        self.is_full = False
+        """Whether the client has fallen behind, so that deliveries must pause."""
+        stream.on_writable = self._caught_up
+
+    @property
+    def unread_bytes(self) -> int:
+        """The memory that waits for this client alone."""
+        return self._stream.unsent_bytes + len(self._after_body)
+
+    def add(self, frames: bytes) -> None:
+        """Send whole frames, after all that were added before."""
+        if not self.is_due:
+            self._writer.schedule(self)
+        self._frames.append(frames)
+        self._size += len(frames)
+        if self._size >= WRITE_BYTES:
+            self._write_frames()
+
+    def pull(self, source: Callable[[], None]) -> None:
+        """Call `source` once, as soon as the client has room. Only it may call `add_shared`."""
+        if self._on_change is not None:
+            self._source = source
+            if not (self.is_due or self.is_full):
+                self._writer.schedule(self)
+
+    def add_shared(self, start: bytes, body: bytes) -> bool:
+        """Send a frame whose body other clients get too. Return whether the source may add more."""
+        if len(body) <= SLICE_BYTES:
+            self.add(start + body)
+            return self._size < SLICE_BYTES and not self.is_full
+        self.add(start)
+        self._write_frames()
+        self._body, self._body_at = body, 0
+        self._writer.count_reader(body, 1)
+        return False
+
+    def take_turn(self) -> int:
+        """Write what is waiting, and return its size. The writer calls this."""
+        before = self.written_bytes
+        if self._source is not None and not (self.is_full or self._body):
+            source, self._source = self._source, None
+            source()
+        if self._body:
+            self._write_slices()
+        self.is_due = False
+        self._write_frames()
+        if (self._source or self._body) and not (self.is_full or self.is_due):
+            self._writer.schedule(self)
+        return self.written_bytes - before
+
+    def end(self) -> None:
+        """Write the frames that are waiting, unless a body is under way, and drop all later ones."""
+        self._write_frames()
+        self._on_change = self._source = self._stream.on_writable = None
+        if self._body:
+            self._end_body()
+
+    def _write_slices(self) -> None:
+        stop = min(len(self._body), self._body_at + WRITE_BYTES)
+        while (at := self._body_at) < stop and not self.is_full:
+            self._body_at += SLICE_BYTES
+            self._write(self._body[at : self._body_at])
+        if at >= len(self._body):
+            self._end_body()
+
+    def _end_body(self) -> None:
+        self._writer.count_reader(self._body, -1)
+        self._frames.insert(0, bytes(self._after_body))
+        self._body = b""
+        self._after_body.clear()
+
+    def _write_frames(self) -> None:
+        data, self._frames, self._size = b"".join(self._frames), [], 0
+        if self._body:
+            self._after_body += data
+        elif data:
+            self._write(data)
+
+    def _write(self, data: bytes) -> None:
+        self.written_bytes += len(data)
+        if self._on_change is not None and not self._stream.write(data):
+            self.is_full = True
+            self._on_change()
+
+    def _caught_up(self) -> None:
+        if self.is_full and self._on_change is not None:
+            self.is_full = False
+            self._on_change()
+            if not self.is_due:
+                self._writer.schedule(self)

@@ -17,6 +17,8 @@ from streamlog.messaging.destinations import Destinations
 from streamlog.messaging.forwarding import Forwarder
 from streamlog.messaging.hosts.hosts import Hosts, Switchboard
 from streamlog.messaging.hosts.storage import Storage
+from streamlog.messaging.hub.seat import Seat
+from streamlog.messaging.hub.uplink import Uplink
 from streamlog.messaging.wires import Wires
 from streamlog.model.cluster_version import MESSAGING, version_needed
 from streamlog.model.errors import Reason, StreamlogError
@@ -52,8 +54,12 @@ class Core:
         self.storage = storage = Storage(cluster, queues, mirror)
         wires = Wires(node_id, calls, lambda send: Switchboard(self.hosts, send), tasks)
         self.service = wires.service
+        self.uplink = Uplink(self.replicas.topic, calls, mirror, clock, tasks)
         self.destinations = Destinations(
-            cluster, raft, data, queues, mirror, storage, wires, clock, random, tasks
+            cluster, raft, data, queues, mirror, storage, wires, self.uplink, clock, random, tasks
+        )
+        self.seat = Seat(
+            cluster, self.replicas, calls, mirror, self.destinations, clock, ports.worker
         )
         forwarder = Forwarder(cluster.view, mirror, self.destinations, clock)
         self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock)
@@ -63,8 +69,11 @@ class Core:
 
     async def current(self) -> Topology:
         """Return the current catalog, which is created on first use. Raises StreamlogError."""
-        assert self.view.state is not None
-        if (version := self.view.state.cluster_version) < MESSAGING:
-            why = version_needed("exchanges and their queues", MESSAGING, version)
-            raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
+        self.require_version("exchanges and their queues", MESSAGING)
         return await self.mirror.current()
+
+    def require_version(self, what: str, needed: int) -> None:
+        """Raise UNSUPPORTED_VERSION unless the cluster has the version that these things need."""
+        assert self.view.state is not None
+        if (version := self.view.state.cluster_version) < needed:
+            raise StreamlogError(Reason.UNSUPPORTED_VERSION, version_needed(what, needed, version))

@@ -15,6 +15,7 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.topology import unknown_queue
 from streamlog.messaging.hosts.storage import Storage, native_name
+from streamlog.messaging.hub.uplink import Uplink
 from streamlog.messaging.link import Link, Surroundings
 from streamlog.messaging.outlets import (
     SENDING_BYTES_MAX,
@@ -30,7 +31,7 @@ from streamlog.messaging.wires import Wire, Wires
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
 from streamlog.model.messaging import names
-from streamlog.model.messaging.entries import QUEUE, TOPIC, Binding, Entry, Queue
+from streamlog.model.messaging.entries import QUEUE, SUBSCRIBERS, TOPIC, Binding, Entry, Queue
 from streamlog.model.shares import Shares
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.leader_calls import unavailable
@@ -56,13 +57,14 @@ class Destinations:
         mirror: Mirror,
         storage: Storage,
         wires: Wires,
+        uplink: Uplink,
         clock: Clock,
         random: Random,
         tasks: TaskOwner,
     ) -> None:
         self._raft, self._data, self._queues, self._mirror = raft, data, queues, mirror
         self._storage, self._wires, self._clock, self._random = storage, wires, clock, random
-        self.ids = count(1)
+        self.ids, self._uplink = count(1), uplink
         sending = Sending(tasks, ByteBudget(SENDING_BYTES_MAX))
         self._node = Surroundings(sending, Epochs(cluster), self.ids, self._connect)
         self._links: dict[tuple[str, str, int], Link] = {}
@@ -90,10 +92,13 @@ class Destinations:
             if refusals:
                 self.refused(to, len(refusals), next(iter(refusals.values())))
             done(refusals)
-            self.changes.notify()
+            self.changes.notify_soon()
 
         self.unstored.take(user, size_bytes)
-        self._outlet(to).put(records, stored)
+        if to.kind == SUBSCRIBERS:
+            self._uplink.publish(to.vhost, user, records, stored)
+        else:
+            self.outlet(to).put(records, stored)
         return size_bytes
 
     def refused(self, to: Binding, messages: int, error: StreamlogError) -> None:
@@ -105,7 +110,14 @@ class Destinations:
                 extra={"vhost": to.vhost, "destination": to.destination, "reason": error.message},
             )
 
-    def _outlet(self, to: Binding) -> Outlet:
+    async def partition_count(self, to: Binding) -> int:
+        """Return the number of a destination's partitions."""
+        return (
+            await each.partition_count() if isinstance(each := self.outlet(to), TopicOutlet) else 1
+        )
+
+    def outlet(self, to: Binding) -> Outlet:
+        """Return the outlet of a destination. Use it before the next `await`."""
         name, sending = to.destination, self._node.sending
         if to.kind == QUEUE:
             queue = self._mirror.topology.queues.get((to.vhost, name))

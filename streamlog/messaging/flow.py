@@ -90,6 +90,7 @@ class Flow:
             raise StreamlogError(Reason.INVALID_REQUEST, why + consumers.explain(self._guard.user))
 
     def close(self) -> None:
-        """Stop waiting for quotas."""
+        """Stop waiting for quotas, and drop the reference to the session."""
+        self._review_credit = lambda: None
         if self._throttled is not None:
             self._throttled.cancel()

@@ -97,6 +97,7 @@ class Forwarder:
         checked: dict[Binding, None] = {}
         for record, reason in letters:
             message, queues = Envelope.of(record), list[str]()
+            message.properties.pop("retain", None)  # An old message must not replace a newer one.
             if reason == FORWARDED:
                 message = _forwarded(message, queue)
             else:

@@ -28,7 +28,7 @@ from streamlog.model.access.topic_filters import name_of_key, name_of_pattern
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.messaging import names
-from streamlog.model.messaging.entries import EXCHANGE, KINDS, QUEUE, Binding, Entry, Queue
+from streamlog.model.messaging.entries import EXCHANGE, KINDS, QUEUE, TOPIC, Binding, Entry, Queue
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.queues.v1.owner_pb2 import Owner
 
@@ -98,6 +98,13 @@ def check_topic(name: str) -> None:
     if name.startswith(names.STORED_PREFIX):
         why = f"the topic {name} may belong to a queue, so it cannot be connected to an exchange"
         raise StreamlogError(Reason.RESOURCE_RESERVED, why)
+
+
+def check_destination(view: ClusterView, to: Binding) -> None:
+    """Raise StreamlogError if a binding leads to a topic in which it may not store messages."""
+    if to.kind == TOPIC:
+        check_topic(to.destination)
+        check_owner(view, to, "send to", TOPIC, to.destination)
 
 
 class Guard:

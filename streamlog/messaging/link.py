@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, Protocol
 
-from streamlog.messaging.outlets import Epochs, Outlet, Refusals, Sending
+from streamlog.messaging.outlets import Epochs, Outlet, Refusals, Sending, Stamp
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import OPERATION_S, Changes, is_temporary, retrying
 from streamlog.messaging.wires import Wire
@@ -108,9 +108,21 @@ class Link(Outlet):
             pass  # The link broke just after the answer.
         self.subscribers[subscriber.told.id] = subscriber
 
-    async def _store(self, records: list[bytes]) -> Refusals:
+    async def store_once(self, records: list[bytes], stamp: Stamp) -> Refusals:
+        if self.options.overflow != "drop-head":
+            return await super().store_once(records, stamp)
+        self._callers += 1
+        try:
+            return await self._store(records, stamp)
+        except StreamlogError as error:
+            return dict.fromkeys(range(len(records)), error)
+        finally:
+            self._callers -= 1
+
+    async def _store(self, records: list[bytes], stamp: Stamp = (0, 0)) -> Refusals:
         request = pb.CarryRequest(publish={"records": records})
         batch = request.publish
+        batch.producer_id, batch.epoch = stamp[:2]
 
         async def attempt() -> pb.CarryResponse:
             # A queue that refuses messages may take another part of a repeated batch. It must

@@ -10,12 +10,14 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
 from replication.ports import Clock, Random
 from replication.tasks import TaskOwner
 from streamlog.cluster.cluster import Cluster
+from streamlog.cluster.metadata.state import Topic
 from streamlog.messaging.catalog.router import delay_ms
 from streamlog.messaging.waiting import is_temporary, retrying
 from streamlog.model.errors import Reason, StreamlogError
@@ -40,13 +42,15 @@ SMALL_BATCH_BYTES: Final = 16 << 10
 
 Refusals = Mapping[int, StreamlogError]
 """The reason for each record that was not stored, by its index."""
+Stamp = tuple[int, ...]
+"""A producer id, an epoch and a topic's partition count, which together fix where a batch goes."""
 
 
 class Epochs:
     """Issues the producer id and the rising epochs of one node's batches."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._cluster, self._renewal = cluster, asyncio.Lock()
+        self.cluster, self._renewal = cluster, asyncio.Lock()
         self._producer_id, self._epoch = 0, SEQUENCE_MAX
 
     async def next(self) -> tuple[int, int]:
@@ -54,7 +58,7 @@ class Epochs:
         if self._epoch >= SEQUENCE_MAX:
             async with self._renewal:
                 if self._epoch >= SEQUENCE_MAX:
-                    self._producer_id = await retrying(self._cluster.allocate_producer_id, None)
+                    self._producer_id = await retrying(self.cluster.allocate_producer_id, None)
                     self._epoch = 0
         self._epoch += 1
         return self._producer_id, self._epoch
@@ -85,6 +89,16 @@ class Outlet(ABC):
         if not self._is_sending:
             self._is_sending = True
             self._tasks.start(self._send(), "store messages")
+
+    async def store_once(self, records: list[bytes], stamp: Stamp) -> Refusals:
+        """Store a batch that another node may repeat with the same stamp.
+
+        This default is for a destination that cannot recognize the repetition.
+        """
+        del stamp
+        answers: asyncio.Queue[Refusals] = asyncio.Queue()
+        self.put(records, answers.put_nowait)
+        return await answers.get()
 
     @abstractmethod
     async def _store(self, records: list[bytes]) -> Refusals:
@@ -129,10 +143,32 @@ class TopicOutlet(Outlet):
         self._name, self._access, self._appender = name, queues.topic_access, appender
         self._epochs, self._clock, self._batches = epochs, clock, 0
 
-    async def _store(self, records: list[bytes]) -> Refusals:
+    async def partition_count(self) -> int:
+        """Return the last part of a stamp, which is 1 if the topic does not exist."""
+        with suppress(StreamlogError):
+            return len((await self._topic()).partitions)
+        return 1
+
+    async def store_once(self, records: list[bytes], stamp: Stamp) -> Refusals:
+        try:
+            return await self._store(records, stamp)
+        except StreamlogError as error:
+            return dict.fromkeys(range(len(records)), error)
+
+    async def _topic(self) -> Topic:
         await require_topics(self._access.view, [self._name])
         topic = self._access.view.topic(self._name)
         assert topic is not None
+        return topic
+
+    async def _store(self, records: list[bytes], stamp: Stamp = ()) -> Refusals:
+        topic = await self._topic()
+        producer_id, epoch, count = stamp or (*await self._epochs.next(), len(topic.partitions))
+        if count > len(topic.partitions):  # This node's metadata lags, or the topic was recreated.
+            topic = (
+                await retrying(self._epochs.cluster.operations.current_metadata, None)
+            ).topics.get(topic.topic_id, topic)
+            count = min(count, len(topic.partitions))
         parsed, config = list(map(Record.FromString, records)), topic.config
 
         async def validate() -> dict[int, StreamlogError]:
@@ -155,8 +191,7 @@ class TopicOutlet(Outlet):
             elif index not in refusals:
                 record.timestamp_delta_ms = now_ms
                 choice = default_partitioner(record.key) if record.key else self._batches
-                by_partition.setdefault(choice % len(topic.partitions), []).append(index)
-        producer_id, epoch = await self._epochs.next()
+                by_partition.setdefault(choice % count, []).append(index)
 
         async def append(number: int) -> None:
             to = Outbox(

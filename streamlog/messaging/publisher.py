@@ -14,13 +14,13 @@ from itertools import groupby
 from streamlog.messaging.catalog.router import COPIES_MAX, route
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.flow import Flow
-from streamlog.messaging.guard import check_owner, check_topic
+from streamlog.messaging.guard import check_destination
 from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import TTL_MS_MAX
-from streamlog.model.messaging.entries import TOPIC, Binding
+from streamlog.model.messaging.entries import Binding
 from streamlog.model.messaging.envelope import Envelope
 
 
@@ -61,7 +61,10 @@ class Publisher:
         only after this call has returned, even if it has no destination.
         """
         if message is not self._last or self._version != self._core.mirror.version:
-            self._destinations, self._stored_as = self._routed(message), self._prepared(message)
+            self._destinations, self._stored_as = (
+                self.destinations_of(message),
+                self._prepared(message),
+            )
             self._last, self._version = message, self._core.mirror.version
         parcel = self._parcel
         if (
@@ -71,7 +74,7 @@ class Publisher:
             or len(parcel.records) >= BATCH_RECORDS
         ):
             if parcel is None:
-                self._loop.call_soon(self._end_turn)
+                self._loop.call_soon(self.send_now)
             else:
                 self._send(parcel)
             parcel = self._parcel = _Parcel(self.published + 1, self._destinations)
@@ -85,7 +88,8 @@ class Publisher:
         """Wait until all messages so far are confirmed or refused."""
         await self._core.destinations.changes.until(lambda: not self._unstored)
 
-    def _routed(self, message: Envelope) -> list[Binding]:
+    def destinations_of(self, message: Envelope) -> list[Binding]:
+        """Route a message. Raises StreamlogError unless the client may publish it."""
         topology, vhost, guard = (
             self._core.mirror.topology,
             self._session.vhost,
@@ -125,10 +129,11 @@ class Publisher:
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         return replace(message, properties={**properties, "reply_to": self.reply_queue})
 
-    def _end_turn(self) -> None:
+    def send_now(self) -> None:
+        """Send the messages so far, which otherwise happens at the end of the event loop's turn."""
         parcel, self._parcel, self._last = self._parcel, None, None
-        assert parcel is not None
-        self._send(parcel)
+        if parcel is not None:
+            self._send(parcel)
 
     def _send(self, parcel: _Parcel) -> None:
         destinations, guard, count = (
@@ -142,9 +147,7 @@ class Publisher:
         parcel.size_bytes, done = 0, partial(self._stored, parcel)
         for to in parcel.destinations:
             try:
-                if to.kind == TOPIC:
-                    check_topic(to.destination)
-                    check_owner(self._core.view, to, "send to", TOPIC, to.destination)
+                check_destination(self._core.view, to)
             except StreamlogError as error:
                 parcel.refusals = dict.fromkeys(range(count), error)
                 destinations.refused(to, count, error)

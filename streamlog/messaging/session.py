@@ -22,13 +22,18 @@ from streamlog.messaging.channel import Channel, Got, Listener, Subscription
 from streamlog.messaging.core import Core
 from streamlog.messaging.definitions import Definitions, QueueCounts
 from streamlog.messaging.flow import Flow
+from streamlog.messaging.hub.client import Client, ClientListener, Filter, Terms, Will
+from streamlog.messaging.hub.inbox import Delivery
+from streamlog.messaging.hub.uplink import Message
 from streamlog.messaging.link import Outcome
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
+from streamlog.model.cluster_version import DEVICES
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import Queue
 
 __all__ = [
-    "Channel", "Got", "Listener", "Outcome", "QueueCounts", "Session", "Sessions", "Subscription"
+    "Channel", "Client", "ClientListener", "Delivery", "Filter", "Got", "Listener", "Message",
+    "Outcome", "QueueCounts", "Session", "Sessions", "Subscription", "Terms", "Will",
 ]  # fmt: skip
 
 
@@ -69,6 +74,7 @@ class Session(Definitions):
         self.id, self.details, self._on_end = core.random.getrandbits(63) + 1, details, on_end
         self.opened_at_ms = core.clock.wall_ms()
         self.channels: dict[Channel, None] = {}
+        self.client: Client | None = None
         self._sessions, self.flow = sessions, Flow(core, self.guard, self._review_credit)
 
     def channel(self, listener: Listener) -> Channel:
@@ -76,17 +82,33 @@ class Session(Definitions):
         self.channels[channel := Channel(self, self.flow, self.channels, listener)] = None
         return channel
 
+    async def connect(self, client_id: str, listener: ClientListener, terms: Terms) -> Client:
+        """Begin or resume a client's session at the hub, once for each connection."""
+        self.core.require_version("MQTT clients", DEVICES)
+        client = self.client = Client(self, self.flow, listener, self.end)
+        try:
+            await client.connect(client_id, terms)
+        except BaseException:
+            client.leave()
+            raise
+        return client
+
     def _review_credit(self) -> None:
+        if self.client is not None:
+            self.client.wake()
         for each in list(self.channels):
             each.review_credit()
 
     # The end.
 
     def close(self) -> None:
-        """Close the channels, and have the exclusive queues deleted. This may be repeated."""
+        """Close the channels, send the will, and delete the exclusive queues. This may be repeated."""
         if self._sessions.pop(self.id, None) is None:
             return
         self.flow.close()
+        client, self.client = self.client, None
+        if client is not None:
+            client.leave(send_will=True)
         for channel in list(self.channels):
             channel.close()
         for queue in self._exclusive_queues():

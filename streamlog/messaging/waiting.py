@@ -20,13 +20,21 @@ ResultT = TypeVar("ResultT")
 class Changes:
     """Wakes each waiting task when its own condition has become true."""
 
-    __slots__ = ("_waiting",)
+    __slots__ = ("_is_due", "_waiting")
 
     def __init__(self) -> None:
         self._waiting: dict[asyncio.Future[None], Callable[[], object]] = {}
+        self._is_due = False
+
+    def notify_soon(self) -> None:
+        """Check the conditions once after this turn of the event loop, however much changes in it."""
+        if self._waiting and not self._is_due:
+            self._is_due = True
+            next(iter(self._waiting)).get_loop().call_soon(self.notify)
 
     def notify(self) -> None:
         """Check the conditions, because something has changed."""
+        self._is_due = False
         for woken, is_met in self._waiting.items():
             if not woken.done() and is_met():
                 woken.set_result(None)

@@ -567,6 +567,17 @@ class Reason(Enum):
         "The cluster has reached its limit on exchanges, queues and bindings.",
         "Delete those that are no longer used.",
     )
+    HUB_FULL = ReasonInfo(
+        FAILED_PRECONDITION,
+        "The cluster has reached a limit on MQTT's sessions, subscriptions, retained messages or"
+        " unfinished QoS 2 messages.",
+        "Delete the sessions or retained messages that are no longer used.",
+    )
+    SESSION_TAKEN_OVER = ReasonInfo(
+        FAILED_PRECONDITION,
+        "Another connection of the same user has connected with this MQTT client id.",
+        "Give each client its own id.",
+    )
     SCHEDULE_FULL = ReasonInfo(
         FAILED_PRECONDITION,
         "The topic's coordinator has reached its limit on the number or the total size of"

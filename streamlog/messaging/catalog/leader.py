@@ -33,7 +33,7 @@ from streamlog.messaging.v1 import catalog_pb2 as pb
 from streamlog.messaging.waiting import Changes
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import MESSAGING
-from streamlog.model.messaging.entries import Entry, Member, key_of
+from streamlog.model.messaging.entries import Entry, Member
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
 from streamlog.serving.error_mapping import to_streamlog_error
@@ -53,6 +53,8 @@ RECENT_BYTES: Final = 1 << 20
 VERSIONS_PER_RECOVERY: Final = 1 << 48
 
 _LOG = logging.getLogger(__name__)
+_Result = pb.Outcome | StreamlogError
+Duty = Callable[["CatalogReplica"], Coroutine[Any, Any, None]]
 
 
 def log_failure(error: BaseException) -> None:
@@ -74,7 +76,7 @@ class _Follower:
 class _Submitted:
     action: pb.Action
     entry: Entry | None
-    outcome: pb.Outcome | StreamlogError | None = None
+    outcome: _Result | None = None
 
 
 class Leader:
@@ -92,7 +94,8 @@ class Leader:
         self._changes, self._has_ended = Changes(), False
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
-        return [self._decide_commands(), self._remove_silent_members()]
+        others = [each(self._replica) for each in self._replica.duties]
+        return [self._decide_commands(), self._remove_silent_members(), *others]
 
     def end(self, reason: Exception) -> None:
         self._has_ended = True
@@ -114,15 +117,14 @@ class Leader:
         if is_known := version == replica.state.version or version in self._recent:
             follower.version = max(follower.version, version)
             self._changes.notify()
-        key = key_of(member := Member(caller.member, caller.node))
-        if key not in replica.state.buckets[key[0]]:
+        if not replica.state.has(member := Member(caller.member, caller.node)):
             await self._submit(pb.ACTION_DECLARE, member)
         if (now_s := self._now_s()) >= self._confirmed_s + CONFIRMED_S or not is_known:
             await replica.read(bool)
             self._confirmed_s = max(self._confirmed_s, now_s)
         if request.waits:
             await self._until(lambda: replica.state.version != version, POLL_S)
-        if key not in replica.state.buckets[key[0]]:  # The next leader would not wait for it.
+        if not replica.state.has(member):  # The next leader would not wait for it.
             raise unavailable("the node was removed from the messaging catalog")
         response = pb.FollowResponse()
         while version in self._recent:
@@ -130,7 +132,8 @@ class Leader:
             version = response.changes[-1].version
         if version == replica.state.version:
             return response
-        snapshot = await self._worker.run(partial(CatalogMachine().snapshot, replica.state))
+        entries = Stored(replica.state.version, replica.state.buckets)
+        snapshot = await self._worker.run(partial(CatalogMachine().snapshot, entries))
         return pb.FollowResponse(snapshot=snapshot)
 
     async def execute(self, command: pb.Command) -> pb.Outcome:
@@ -143,10 +146,19 @@ class Leader:
             self._followers.pop(entry.member, None)
             self._changes.notify()
         elif entry is not None:
-            for member, heard_s in [(id_, each.heard_s) for id_, each in self._followers.items()]:
-                has_applied = partial(self._has_applied, member, outcome.version)
-                await self._until(has_applied, heard_s + LAPSED_S - self._now_s())
+            await self._until_applied(outcome.version)
         return outcome
+
+    async def apply(self, commands: Sequence[tuple[pb.Action, Entry]]) -> list[_Result]:
+        """Do what `execute` does for commands that are valid only in this term, in order."""
+        results = await self._submit_all(commands)
+        await self._until_applied(self._replica.state.version)
+        return results
+
+    async def _until_applied(self, version: int) -> None:
+        for member, heard_s in [(id_, each.heard_s) for id_, each in self._followers.items()]:
+            has_applied = partial(self._has_applied, member, version)
+            await self._until(has_applied, heard_s + LAPSED_S - self._now_s())
 
     def _has_applied(self, member: int, version: int) -> bool:
         return member not in self._followers or self._followers[member].version >= version
@@ -162,15 +174,20 @@ class Leader:
             raise StreamlogError(Reason.LEADERSHIP_LOST, "the messaging catalog has a new leader")
 
     async def _submit(self, action: pb.Action, entry: Entry | None) -> pb.Outcome:
+        (result,) = await self._submit_all([(action, entry)])
+        if isinstance(result, StreamlogError):
+            raise result
+        return result
+
+    async def _submit_all(
+        self, commands: Sequence[tuple[pb.Action, Entry | None]]
+    ) -> list[_Result]:
         if len(self._commands) >= COMMANDS_MAX:
             raise StreamlogError(Reason.OVERLOADED, f"{COMMANDS_MAX:,} declarations are waiting")
-        self._commands.append(submitted := _Submitted(action, entry))
+        self._commands += (submitted := [_Submitted(*each) for each in commands])
         self._changes.notify()
-        await self._until(lambda: submitted.outcome is not None)
-        if isinstance(submitted.outcome, StreamlogError):
-            raise submitted.outcome
-        assert submitted.outcome is not None
-        return submitted.outcome
+        await self._until(lambda: submitted[-1].outcome is not None)
+        return [each.outcome for each in submitted if each.outcome is not None]
 
     async def _decide_commands(self) -> None:
         while True:
@@ -192,7 +209,7 @@ class Leader:
                 results.append(each.entry is not None and draft.decide(each.action, each.entry))
             except StreamlogError as refusal:
                 results.append(refusal)
-        change = draft.take_change(recovery_epoch_of(self._replica.term) * VERSIONS_PER_RECOVERY)
+        change = draft.take_change(self._replica.version_min)
         try:
             is_accepted = await self._replica.execute(change)
             failure = (
@@ -229,16 +246,23 @@ class CatalogReplica(Coordinator[Stored, pb.Change, pb.Change, Leader]):
         clock: Clock,
         settings: LiveSettings,
         worker: Worker,
+        duties: Sequence[Duty],
     ) -> None:
         super().__init__(group, CatalogMachine(), codec, clock, settings, worker)
-        self._worker = worker
+        self._worker, self.duties = worker, duties
+
+    @property
+    def version_min(self) -> int:
+        """A version that is higher than any that a forced recovery may have lost."""
+        return recovery_epoch_of(self.term) * VERSIONS_PER_RECOVERY
 
     def begin(self) -> Leader:
         return Leader(self, self._worker)
 
     def follow(self, leading: Leader, records: Sequence[pb.Change], state: Stored) -> None:
         for each in records:
-            leading.committed(each)
+            if each.version:
+                leading.committed(each)
 
     def machine_failed(self, failure: StateMachineFailed) -> None:
         log_failure(failure)
@@ -261,7 +285,9 @@ class CatalogReplicas(Coordinators[CatalogReplica]):
         calls: LeaderCalls,
     ) -> None:
         super().__init__(InternalTopic(MESSAGING, settings, cluster, 1), cluster, host)
-        self._parts = codec, clock, settings, worker
+        self.duties: list[Duty] = []
+        """Further work that runs for as long as this node leads."""
+        self._parts = codec, clock, settings, worker, self.duties
         on = self.on
         calls.register("FollowCatalog", pb.FollowRequest, lambda at, r: on(at).leading().follow(r))
         calls.register("ChangeCatalog", pb.Command, lambda at, r: on(at).leading().execute(r))

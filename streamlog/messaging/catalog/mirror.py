@@ -61,10 +61,14 @@ class Mirror:
 
         async def attempt() -> bool:
             outcome = await self._send(action, data)
-            await self.changes.until(lambda: self.version >= outcome.version)
+            await self.reach(outcome.version)
             return outcome.changed
 
         return await retrying(attempt)
+
+    async def reach(self, version: int) -> None:
+        """Wait until the copy has at least this version."""
+        await self.changes.until(lambda: self.version >= version)
 
     async def _send(self, action: pb.Action, entry: bytes) -> pb.Outcome:
         to = (await self._topic.ensured()).topic_id, 0

@@ -9,7 +9,7 @@ from typing import Final
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import DELAY_HEADER, DELAYED_TYPE, exchange_options
-from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding
+from streamlog.model.messaging.entries import EXCHANGE, QUEUE, SUBSCRIBERS, TOPIC, Binding
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.values import Table, plain
 
@@ -51,6 +51,8 @@ def route(
             elif each.destination not in visited:
                 visited[each.destination] = None
                 waiting.append(each.destination)
+    if start == names.TOPIC_EXCHANGE and message.properties.get("retain"):
+        found.setdefault((SUBSCRIBERS, ""), Binding(vhost, start, SUBSCRIBERS, ""))
     if passed is not None:
         passed += waiting
     return list(found.values())

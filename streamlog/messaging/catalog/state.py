@@ -1,7 +1,7 @@
-"""The state machine of `__messaging`, which is a versioned map of serialized entries.
+"""The state machine of `__messaging`, which has two versioned maps: entries and the hub's rows.
 
-The rules are in `decisions`. The machine only makes sure that each change applies to the version
-on which it was decided.
+The rules are in `decisions` and in the hub. The machine only makes sure that each change applies to
+the version on which it was decided.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from replication.types import Position
 from streamlog.messaging.v1 import catalog_pb2 as pb
 from streamlog.model.messaging.entries import KINDS, Entry, key_of
 
+ROW_BUCKETS: Final = 1_024
 _CLASSES: Final[dict[str | None, Any]] = {name: kind for kind, (name, _) in KINDS.items()}
 
 
@@ -37,6 +38,16 @@ class Stored(NamedTuple):
 
     version: int = 0
     buckets: tuple[dict[bytes, bytes], ...] = ({},) * 256
+    rows_version: int = 0
+    rows: tuple[dict[int, bytes], ...] = ({},) * ROW_BUCKETS
+
+    def has(self, entry: Entry) -> bool:
+        """Return whether an entry with the same key exists."""
+        return (key := key_of(entry)) in self.buckets[key[0]]
+
+    def sorted_rows(self) -> list[tuple[int, bytes]]:
+        """Return the serialized rows with their numbers, in order."""
+        return sorted([each for bucket in self.rows for each in bucket.items()])
 
     def entries(self) -> list[Entry]:
         """Parse all entries."""
@@ -50,10 +61,18 @@ class CatalogMachine(StateMachine[Stored, pb.Change, pb.Change]):
         return Stored()
 
     def decide(self, state: Stored, command: pb.Change) -> Decision[pb.Change]:
+        if command.HasField("rows"):  # The hub repeats a change whose outcome it does not know.
+            rows = command.rows
+            is_new = rows.previous == state.rows_version < rows.version
+            return Decision((command,) * is_new, is_new or rows.version == state.rows_version)
         follows = command.previous == state.version
         return Decision((command,) if follows and command.version > state.version else (), follows)
 
     def replay(self, state: Stored, record: pb.Change, offset: Position) -> Stored:
+        if record.HasField("rows"):
+            state = _with_rows(state, record.rows)
+        if not record.version:
+            return state
         put = {key_of(decode_entry(each)): each for each in record.put}
         buckets = list(state.buckets)
         for number in dict.fromkeys(key[0] for key in (*record.removed, *put)):
@@ -62,7 +81,7 @@ class CatalogMachine(StateMachine[Stored, pb.Change, pb.Change]):
             buckets[key[0]].pop(key, None)
         for key, data in put.items():
             buckets[key[0]][key] = data
-        return Stored(record.version, tuple(buckets))
+        return state._replace(version=record.version, buckets=tuple(buckets))
 
     def encode(self, record: pb.Change) -> bytes:
         return record.SerializeToString()
@@ -72,7 +91,28 @@ class CatalogMachine(StateMachine[Stored, pb.Change, pb.Change]):
 
     def snapshot(self, state: Stored) -> bytes:
         put = [each for bucket in state.buckets for each in bucket.values()]
-        return pb.Change(version=state.version, put=put).SerializeToString()
+        # Serialized messages can be joined, and small steps let other threads run.
+        pieces = [pb.Change(version=state.version, put=put).SerializeToString()]
+        for index, bucket in enumerate(state.rows if state.rows_version else ()):
+            if bucket or not index:
+                rows = pb.RowsChange(
+                    version=state.rows_version, numbers=bucket, values=bucket.values()
+                )
+                pieces.append(pb.Change(rows=rows).SerializeToString())
+        return b"".join(pieces)
 
     def restore(self, data: bytes) -> Stored:
         return self.replay(Stored(), self.decode(data), Position(0))
+
+
+def _with_rows(state: Stored, change: pb.RowsChange) -> Stored:
+    buckets = list(state.rows)
+    for number, value in zip(change.numbers, change.values, strict=True):
+        index = (number >> 6) % ROW_BUCKETS  # Rows of the same age tend to change together.
+        if buckets[index] is state.rows[index]:
+            buckets[index] = dict(buckets[index])
+        if value:
+            buckets[index][number] = value
+        else:
+            buckets[index].pop(number, None)
+    return state._replace(rows_version=change.version, rows=tuple(buckets))

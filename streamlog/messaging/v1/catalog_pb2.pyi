@@ -138,16 +138,30 @@ class Entry(_message.Message):
     def __init__(self, vhost: _Optional[_Union[VirtualHost, _Mapping]] = ..., exchange: _Optional[_Union[Exchange, _Mapping]] = ..., queue: _Optional[_Union[Queue, _Mapping]] = ..., binding: _Optional[_Union[Binding, _Mapping]] = ..., member: _Optional[_Union[Member, _Mapping]] = ..., leftover: _Optional[_Union[Leftover, _Mapping]] = ...) -> None: ...
 
 class Change(_message.Message):
-    __slots__ = ("previous", "version", "removed", "put")
+    __slots__ = ("previous", "version", "removed", "put", "rows")
     PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     PUT_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
     previous: int
     version: int
     removed: _containers.RepeatedScalarFieldContainer[bytes]
     put: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, previous: _Optional[int] = ..., version: _Optional[int] = ..., removed: _Optional[_Iterable[bytes]] = ..., put: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    rows: RowsChange
+    def __init__(self, previous: _Optional[int] = ..., version: _Optional[int] = ..., removed: _Optional[_Iterable[bytes]] = ..., put: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Union[RowsChange, _Mapping]] = ...) -> None: ...
+
+class RowsChange(_message.Message):
+    __slots__ = ("previous", "version", "numbers", "values")
+    PREVIOUS_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    VALUES_FIELD_NUMBER: _ClassVar[int]
+    previous: int
+    version: int
+    numbers: _containers.RepeatedScalarFieldContainer[int]
+    values: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, previous: _Optional[int] = ..., version: _Optional[int] = ..., numbers: _Optional[_Iterable[int]] = ..., values: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Caller(_message.Message):
     __slots__ = ("member", "node", "epoch")

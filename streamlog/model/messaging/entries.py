@@ -16,7 +16,8 @@ from streamlog.model.messaging.names import stored_name
 QUEUE: Final = "queue"
 EXCHANGE: Final = "exchange"
 TOPIC: Final = "topic"
-"""These are the kinds of destination that a binding can have."""
+SUBSCRIBERS: Final = "subscribers"
+"""These are the kinds of destination of a binding. Only the hub makes the last kind (ADR 67)."""
 
 
 class VirtualHost(NamedTuple):

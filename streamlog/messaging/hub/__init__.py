@@ -1,0 +1,14 @@
+"""Keeps the sessions of publish/subscribe clients, and delivers their messages (ADR 67).
+
+The *hub* runs at the leader of `__messaging`. It decides in memory, commits the *rows* that have
+changed, and only then tells anybody.
+
+- `client` is the interface for a protocol adapter, and `uplink` connects a node's clients to the hub.
+  `inbox` holds one connection's deliveries.
+- `seat` starts the hub on a node, and `leader` runs its rounds. The following modules do no I/O.
+- `sessions` applies the operations of clients, and `rows` defines what is stored.
+- `subscriptions` finds a message's subscribers, and `routes` has the catalog send it to the hub.
+- `mailboxes` holds QoS 1 and 2 messages for subscribers, and `retained` holds retained messages.
+- `forwards` takes QoS 2 messages and wills to topics and queues exactly once.
+- `audiences` collects the notices for each node.
+"""

@@ -1,0 +1,173 @@
+"""Publishes QoS 2 messages and wills exactly once, to subscribers as well as to topics and queues.
+
+One commit stores a message's receipt, its copies, and a *forward* for each other destination. The
+forwards of a destination are sent in batches, each with a *stamp* that identifies a repetition.
+
+Invariant: a batch's stamp is committed before the batch is sent, so the next hub repeats exactly
+the same batch.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import deque
+from itertools import takewhile
+from typing import Final
+
+from streamlog.messaging.catalog.router import route
+from streamlog.messaging.hub.audiences import Audiences
+from streamlog.messaging.hub.rows import ROW_BYTES, Forward, Message, Receipt, Rows, Session, Work
+from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
+from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals, Stamp
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import SUBSCRIBERS, TOPIC, Binding
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.shares import Shares
+from streamlog.serving.error_mapping import to_proto
+from streamlog.v1.error_pb2 import Error
+from streamlog.v1.record_pb2 import Record
+
+FORWARDS_BYTES_MAX: Final = 64 << 20
+"""The limit for the forwards and the receipts together."""
+REFUSED_MS: Final = 300_000
+"""How long the receipt of a refused message is kept, because its client will not release it."""
+
+
+class Forwards:
+    """The receipts and the forwards of all sessions."""
+
+    def __init__(
+        self, rows: Rows, audiences: Audiences, subscriptions: Subscriptions, node: Surroundings
+    ) -> None:
+        self._rows, self._audiences, self._subscriptions = rows, audiences, subscriptions
+        self._node, self.memory = node, Shares(FORWARDS_BYTES_MAX)
+        self.waiting: dict[Binding, deque[Forward]] = {}
+        self.unserved: list[Binding] = []
+        """The destinations in `waiting` for which nobody sends batches yet."""
+
+    def index(self, row: Receipt | Forward) -> None:
+        """Make a saved receipt or forward take effect."""
+        if isinstance(row, Receipt):
+            row.session.receipts[row.packet_id] = row
+            self.memory.take(row.session.user, ROW_BYTES)
+            self._rows.remind(row, self._rows.now_ms + REFUSED_MS if row.refused else 0)
+            return
+        # A topic must have one batch at a time, even if several virtual hosts are bound to it.
+        vhost = "" if row.kind == TOPIC else row.vhost
+        if (to := Binding(vhost, "", row.kind, row.destination)) not in self.waiting:
+            self.waiting[to] = deque()
+            self.unserved.append(to)
+        self.waiting[to].append(row)
+        self.memory.take(row.user, row.message.size_bytes)
+        if isinstance(receipt := self._rows.all.get(row.receipt), Receipt):
+            receipt.forwards += 1
+
+    def accept(self, session: Session, told: pb.Accept) -> Work[None]:
+        """Publish a QoS 2 message, unless its packet id is known. Raises HUB_FULL.
+
+        After a refusal, a client may repeat the message or use its packet id for another one. A
+        repetition goes only to the destinations that have refused it.
+        """
+        receipt, checksum = session.receipts.get(told.packet_id), zlib.crc32(told.record)
+        if receipt is None or (receipt.refused and not receipt.forwards):
+            self._check_room(session.user, len(told.record))
+            only = receipt.refused if receipt and receipt.checksum == checksum else ()
+            if receipt:
+                self.release(receipt)
+            self._rows.save(receipt := Receipt(session, told.packet_id, checksum))
+            self.index(receipt)
+            yield from self.publish(session, told.record, receipt, only)
+        receipt.token = told.token
+        self._answer_if_done(receipt)
+
+    def release(self, receipt: Receipt) -> None:
+        """Delete a receipt. Its message still goes to all its destinations."""
+        del receipt.session.receipts[receipt.packet_id]
+        self.memory.give(receipt.session.user, ROW_BYTES)
+        self._rows.delete(receipt)
+
+    def publish(
+        self, session: Session, record: bytes, receipt: Receipt | None, only: tuple[str, ...] = ()
+    ) -> Work[None]:
+        """Route a session's message. Without a receipt it is a will."""
+        envelope, message = Envelope.of(Record.FromString(record)), Message(record)
+        vhost, user = session.vhost, session.user
+        for to in route(self._node.topology, vhost, envelope, envelope.exchange):
+            yield
+            if only and _label(to) not in only:
+                continue
+            try:
+                if receipt is None:
+                    self._node.check_sender(session, envelope.routing_key)
+                if to.kind == SUBSCRIBERS:
+                    yield from self._subscriptions.publish(vhost, user, record)
+                    continue
+                self._node.check_destination(to)
+                self._check_room(user, message.size_bytes)
+            except StreamlogError as error:
+                self._refused(to, receipt, error)
+            else:
+                row = Forward(vhost, *to[2:4], user, message, receipt.number if receipt else 0)
+                self._rows.save(row)
+                self.index(row)
+
+    def next_batch(self, to: Binding, stamp: Stamp) -> Work[list[Forward]]:
+        """Return the batch that a former hub has left, or else a new one with this stamp."""
+        if (waiting := self.waiting[to])[0].stamp:
+            return list(takewhile(lambda each: each.stamp, waiting))
+        batch, room = [], BATCH_BYTES
+        for each in waiting:
+            each.stamp = stamp
+            self._rows.save(each)
+            batch.append(each)
+            yield
+            if (room := room - len(each.message.record)) <= 0 or len(batch) == BATCH_RECORDS:
+                break
+        return batch
+
+    def finish_batch(self, to: Binding, count: int, refusals: Refusals) -> Work[bool]:
+        """Delete the forwards of a batch, and return whether the destination has more."""
+        for index in range(count):
+            self._rows.delete(row := self.waiting[to].popleft())
+            self.memory.give(row.user, row.message.size_bytes)
+            found = self._rows.all.get(row.receipt)
+            receipt = found if isinstance(found, Receipt) else None
+            if index in refusals:
+                self._refused(to, receipt, refusals[index])
+            if receipt:
+                receipt.forwards -= 1
+                self._answer_if_done(receipt)
+            yield
+        if not self.waiting[to]:
+            del self.waiting[to]
+        return to in self.waiting
+
+    def _check_room(self, user: str, size_bytes: int) -> None:
+        if not self.memory.fits(user, size_bytes):
+            why = (
+                f"unfinished QoS 2 messages have reached their limit of {self.memory.limit:,} bytes"
+            )
+            raise StreamlogError(Reason.HUB_FULL, why + self.memory.explain(user))
+
+    def _refused(self, to: Binding, receipt: Receipt | None, error: StreamlogError) -> None:
+        self._node.refused(to, error)
+        if receipt:
+            receipt.refused += (_label(to),)
+            receipt.refusal = to_proto(error).SerializeToString(deterministic=True)
+            self._rows.save(receipt)
+            self._rows.remind(receipt, self._rows.now_ms + REFUSED_MS)
+
+    def _answer_if_done(self, receipt: Receipt) -> None:
+        if receipt.token and not receipt.forwards:
+            self._audiences[receipt.session.member].add(
+                None,
+                connection=receipt.session.connection,
+                packet_id=receipt.packet_id,
+                token=receipt.token,
+                error=Error.FromString(receipt.refusal) if receipt.refused else None,
+            )
+
+
+def _label(to: Binding) -> str:
+    return f"{to.kind}:{to.destination}"

@@ -1,0 +1,67 @@
+"""Holds the deliveries that have reached a client's node, until its connection can take them."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, NamedTuple
+
+from streamlog.messaging.hub.uplink import Message, Uplink
+from streamlog.messaging.v1 import hub_pb2 as pb
+
+INBOX_BYTES_MAX: Final = 32 << 20
+NODE_BYTES_MAX: Final = 128 << 20
+"""Above either limit, a client that is behind loses QoS 0 messages. The hub bounds the others."""
+BEHIND_BYTES: Final = 64 << 10
+DELIVERY_BYTES: Final = 150
+MESSAGE_BYTES: Final = 1_000
+"""The memory that a delivery and a message count as, in addition to the message's record."""
+
+
+class Delivery(NamedTuple):
+    """A message for one client. Without a message, the client has yet to complete this packet id."""
+
+    message: Message | None
+    qos: int
+    packet_id: int
+    retain: bool
+    is_repeated: bool
+    identifiers: tuple[int, ...]
+
+
+class Inbox:
+    """The deliveries of one connection, in order."""
+
+    __slots__ = ("_last_copy", "_size_bytes", "_uplink", "deliveries")
+
+    def __init__(self, uplink: Uplink) -> None:
+        self._uplink, self._last_copy, self._size_bytes = uplink, 0, 0
+        self.deliveries: deque[Delivery] = deque()
+
+    def put(self, notice: pb.Notice, message: Message | None) -> bool:
+        """Add a delivery unless it has come before. Return False if it was dropped for lack of room."""
+        if copy := notice.copy:
+            if copy <= self._last_copy:
+                return True
+            self._last_copy = copy
+        elif self._size_bytes > BEHIND_BYTES and (
+            self._size_bytes > INBOX_BYTES_MAX or self._uplink.untaken_bytes > NODE_BYTES_MAX
+        ):
+            return False
+        flags = notice.retain, notice.is_repeated, tuple(notice.identifiers[:])
+        self.deliveries.append(Delivery(message, notice.qos, notice.packet_id, *flags))
+        self._count(message, 1)
+        return True
+
+    def take(self) -> Delivery:
+        """Remove the oldest delivery, which must exist."""
+        delivery = self.deliveries.popleft()
+        self._count(delivery.message, -1)
+        return delivery
+
+    def _count(self, message: Message | None, sign: int) -> None:
+        if message:
+            self._size_bytes += sign * (DELIVERY_BYTES + message.size_bytes)
+            message.holders += sign
+            is_first_or_last = message.holders == (sign > 0)
+            shared_bytes = MESSAGE_BYTES + message.size_bytes if is_first_or_last else 0
+            self._uplink.untaken_bytes += sign * (DELIVERY_BYTES + shared_bytes)

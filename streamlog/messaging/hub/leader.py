@@ -1,0 +1,213 @@
+"""Runs the hub in rounds, for as long as this node leads `__messaging`.
+
+A round does the waiting work, commits the changed rows as one record, and then releases the answers
+and the notices. Work that arrives meanwhile shares the next round.
+
+Invariant: only the task of the rounds changes rows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from contextlib import suppress
+from typing import Any, Final
+
+from replication.errors import ReplicationError, invariant
+from replication.ports import Clock
+from replication.tasks import TaskOwner
+from streamlog.messaging.catalog.leader import CatalogReplica, log_failure
+from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.destinations import Destinations
+from streamlog.messaging.hub.rows import ResultT, Work
+from streamlog.messaging.hub.sessions import Sessions
+from streamlog.messaging.outlets import Epochs
+from streamlog.messaging.v1 import catalog_pb2
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.messaging.waiting import Changes
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import SUBSCRIBERS, Binding, Member
+from streamlog.partitions.leader_calls import unavailable
+
+TURN_STEPS: Final = 500
+"""The event loop gets a turn after this many steps of work."""
+ROUND_STEPS: Final = 10_000
+ROUND_BYTES: Final = 1 << 20
+"""A round begins no further operation once it has reached either amount."""
+TIDY_S: Final = 0.25
+POLL_S: Final = 2.0
+RETRY_S: Final = 0.1
+
+
+class Hub:
+    """The hub during one term. Its coroutines raise StreamlogError."""
+
+    def __init__(
+        self,
+        state: Sessions,
+        replica: CatalogReplica,
+        mirror: Mirror,
+        destinations: Destinations,
+        epochs: Epochs,
+        clock: Clock,
+    ) -> None:
+        self.state, self._replica, self._catalog = state, replica, replica.leading()
+        self._mirror, self._destinations = mirror, destinations
+        self._epochs, self._clock = epochs, clock
+        self._routes, self._tasks = state.subscriptions.routes, TaskOwner(log_failure)
+        self._jobs: deque[tuple[Work[Any], int, asyncio.Future[Any]]] = deque()
+        self._changes, self._steps, self._has_ended = Changes(), 0, False
+        self.deleted_vhosts: dict[str, None] = {}
+
+    async def do(self, work: Work[ResultT], size_bytes: int = 0) -> ResultT:
+        """Do work on `state` in the next round, and return its result once that is committed.
+
+        The work must not raise. It is skipped if the caller is cancelled before it begins.
+        """
+        self._check_running()
+        self._jobs.append((work, size_bytes, done := asyncio.get_running_loop().create_future()))
+        self._changes.notify()
+        result: ResultT = await done
+        self._check_running()
+        return result
+
+    async def tell(self, request: pb.TellRequest) -> pb.TellResponse:
+        """Apply a node's batch of operations."""
+        self._check_member(request.member)
+        return await self.do(self.state.tell(request, self._is_full), request.ByteSize())
+
+    async def listen(self, request: pb.ListenRequest) -> pb.ListenResponse:
+        """Return a node's next notices, or none after POLL_S."""
+        self._check_member(request.member)
+        audience = self.state.audiences[request.member]
+        if request.generation > audience.generation:
+            audience.generation = request.generation
+            await self.do(self.state.send_again(audience))
+            return pb.ListenResponse(begins_again=True)
+        await self._changes.until(lambda: audience.ready or self._has_ended, POLL_S)
+        if request.generation < audience.generation:
+            raise unavailable("the node has given up on this call")
+        return audience.take()
+
+    def _check_member(self, member: int) -> None:
+        if not self._replica.state.has(Member(member)):
+            raise unavailable("the node is not a member of the messaging catalog")
+
+    def _check_running(self) -> None:
+        if self._has_ended:
+            raise StreamlogError(Reason.LEADERSHIP_LOST, "the messaging hub has a new leader")
+
+    # The rounds.
+
+    async def run(self) -> None:
+        """Run rounds until this is cancelled. The mirror must be current."""
+        self._take_over_routes()
+        self._tasks.start(self._change_routes(), "routes of the hub")
+        try:
+            while True:
+                is_idle = not (
+                    self.state.rows.all or self.state.audiences or self._routes.is_waiting
+                )
+                await self._changes.until(lambda: self._jobs, None if is_idle else TIDY_S)
+                await self._mirror.changes.until(lambda: self._mirror.is_current)
+                await self._round()
+        finally:
+            self._has_ended = True
+            self._changes.notify()
+            self._answer([None] * len(self._jobs))
+            await self._tasks.stop()
+
+    async def _round(self) -> None:
+        state, results, room = self.state, list[object](), ROUND_BYTES
+        state.rows.now_ms, state.has_promised, self._steps = self._clock.wall_ms(), False, 0
+        await self._drive(self._tidy())
+        self._steps = 0
+        while len(results) < len(self._jobs) and room > 0 and not self._is_full():
+            work, size_bytes, done = self._jobs[len(results)]
+            results.append(None if done.done() else await self._drive(work))
+            room -= size_bytes
+        change = await self._drive(state.rows.take_change())
+        if change.rows.numbers or state.has_promised:
+            await self._commit(change)
+        for audience in state.audiences.values():
+            audience.committed()
+        self._answer(results)
+        while state.forwards.unserved:
+            self._tasks.start(self._forward(state.forwards.unserved.pop()), "forwards of the hub")
+        self._changes.notify()
+
+    def _is_full(self) -> bool:
+        return self._steps >= ROUND_STEPS
+
+    async def _drive(self, work: Work[ResultT]) -> ResultT:
+        try:
+            while True:
+                next(work)
+                self._steps += 1
+                if not self._steps % TURN_STEPS:
+                    await asyncio.sleep(0)
+        except StopIteration as end:
+            result: ResultT = end.value
+            return result
+
+    async def _commit(self, change: catalog_pb2.Change) -> None:
+        """Insist on a change. An empty one makes a majority confirm that this node still leads."""
+        while True:
+            with suppress(StreamlogError, ReplicationError):
+                is_accepted = await self._replica.execute(change)
+                invariant(bool(is_accepted), "the hub's rows have another writer")
+                return
+            await asyncio.sleep(RETRY_S)
+
+    def _answer(self, results: list[Any]) -> None:
+        for result in results:
+            if not (done := self._jobs.popleft()[2]).done():
+                done.set_result(result)
+
+    def _tidy(self) -> Work[None]:
+        state, vhosts = self.state, self._mirror.topology.vhosts
+        self._routes.tidy(state.rows.now_ms)
+        gone = [each for each in (*state.by_vhost, *state.retained.by_vhost) if each not in vhosts]
+        gone, self.deleted_vhosts = [*gone, *self.deleted_vhosts], {}
+        for vhost in gone:
+            yield from state.remove_vhost(vhost)
+        for member in list(state.audiences):
+            if not self._replica.state.has(Member(member)):
+                yield from state.remove_member(member, self._is_full)
+        while not self._is_full() and (row := state.rows.take_due()):
+            yield from state.expire(row)
+
+    # The work beside the rounds.
+
+    def _take_over_routes(self) -> None:
+        topology, used = self._mirror.topology, self.state.subscriptions.by_route
+        keys = [
+            key for vhost in topology.vhosts for key in topology.children(SUBSCRIBERS, vhost, "")
+        ]
+        entries = map(topology.entries.get, keys)
+        known = {(each.vhost, each.key): None for each in entries if isinstance(each, Binding)}
+        self._routes.review([each for each in known if each not in used], self._clock.wall_ms())
+        self._routes.wanted |= {each: "" for each in used if each not in known}
+
+    async def _change_routes(self) -> None:
+        while True:
+            await self._changes.until(lambda: self._routes.has_commands)
+            try:
+                outcomes = await self._catalog.apply(commands := self._routes.commands())
+            except StreamlogError:
+                await asyncio.sleep(RETRY_S)
+                continue
+            await self._mirror.reach(self._replica.state.version)
+            for command, outcome in zip(commands, outcomes, strict=True):
+                error = outcome if isinstance(outcome, StreamlogError) else None
+                self._routes.report(*command, error, self._clock.wall_ms())
+
+    async def _forward(self, to: Binding) -> None:
+        forwards, destinations, has_more = self.state.forwards, self._destinations, True
+        with suppress(StreamlogError):  # The hub has ended.
+            while has_more:
+                stamp = *await self._epochs.next(), await destinations.partition_count(to)
+                batch = await self.do(forwards.next_batch(to, stamp))
+                records = [each.message.record for each in batch]
+                refusals = await destinations.outlet(to).store_once(records, batch[0].stamp)
+                has_more = await self.do(forwards.finish_batch(to, len(batch), refusals))

@@ -1,0 +1,85 @@
+"""Keeps the retained message of each routing key, and finds those that match a pattern."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sortedcontainers import SortedDict
+
+from streamlog.messaging.hub.rows import Retained, Rows
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.shares import Shares
+
+RETAINED_BYTES_MAX: Final = 64 << 20
+
+
+class RetainedMessages:
+    """The retained messages of all virtual hosts.
+
+    A key is indexed with a dot on both sides. The keys below any level are then one range of the
+    sorted index, which ends where the last dot is replaced by the next character, a slash.
+    """
+
+    def __init__(self, rows: Rows) -> None:
+        self._rows, self.memory = rows, Shares(RETAINED_BYTES_MAX)
+        self.by_vhost: dict[str, SortedDict[str, Retained]] = {}
+
+    def get(self, vhost: str, key: str) -> Retained | None:
+        """Return the retained message of a routing key."""
+        return index.get(f".{key}.") if (index := self.by_vhost.get(vhost)) else None
+
+    def put(self, new: Retained) -> None:
+        """Replace a key's retained message. Raises HUB_FULL, and then changes nothing."""
+        old = self.get(new.vhost, new.key)
+        growth = new.message.size_bytes - (old.message.size_bytes if old else 0)
+        if growth > 0 and not self.memory.fits(new.user, growth):
+            why = f"the retained messages have reached their limit of {self.memory.limit:,} bytes"
+            raise StreamlogError(Reason.HUB_FULL, why + self.memory.explain(new.user))
+        if old:
+            self.delete(old)
+        self._rows.save(new)
+        self.index(new)
+
+    def index(self, row: Retained) -> None:
+        """Make a saved message available to subscribers."""
+        if row.vhost not in self.by_vhost:
+            self.by_vhost[row.vhost] = SortedDict()
+        self.by_vhost[row.vhost][f".{row.key}."] = row
+        self.memory.take(row.user, row.message.size_bytes)
+        self._rows.remind(row, row.message.expires_at_ms)
+
+    def delete(self, row: Retained) -> None:
+        """Delete a retained message."""
+        del self.by_vhost[row.vhost][f".{row.key}."]
+        if not self.by_vhost[row.vhost]:
+            del self.by_vhost[row.vhost]
+        self.memory.give(row.user, row.message.size_bytes)
+        self._rows.delete(row)
+
+    def matching(self, vhost: str, pattern: str) -> Iterator[Retained | None]:
+        """Yield the messages that match, and None for each step that finds nothing.
+
+        Only the last word of the pattern may be `#`.
+        """
+        if index := self.by_vhost.get(vhost):
+            yield from _below(index, ".", pattern.split("."))
+
+
+def _below(
+    index: SortedDict[str, Retained], prefix: str, words: list[str]
+) -> Iterator[Retained | None]:
+    end = prefix[:-1] + "/"
+    if not words:
+        yield index.get(prefix)
+    elif words[0] == "#":
+        yield from map(index.get, index.irange(prefix, end, (True, False)))
+    elif words[0] != "*":
+        yield from _below(index, f"{prefix}{words[0]}.", words[1:])
+    else:
+        start = prefix
+        while key := next(index.irange(start, end, (False, False)), None):
+            level = key[: key.index(".", len(prefix))]
+            yield from _below(index, level + ".", words[1:])
+            yield None
+            start = level + "/"

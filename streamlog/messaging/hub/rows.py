@@ -1,0 +1,269 @@
+"""Defines the hub's rows, and collects the changes to them.
+
+`proto/streamlog/messaging/v1/rows.proto` explains the stored fields. The other fields are derived
+when a hub begins. A row's number is never used again, and is higher than those of the rows that it
+refers to.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Generator
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
+
+from sortedcontainers import SortedList
+
+from streamlog.messaging.catalog.state import Stored
+from streamlog.messaging.v1 import catalog_pb2, rows_pb2
+
+ROW_BYTES: Final = 400
+"""The memory that a row counts as, in addition to its message."""
+
+ResultT = TypeVar("ResultT")
+Work = Generator[None, None, ResultT]
+"""A change that yields after each small step, so that the event loop can run other things."""
+
+
+@dataclass(slots=True, eq=False, kw_only=True)
+class Row:
+    """An element of the hub's state. Its number is 0 until it is saved."""
+
+    number: int = 0
+    due_ms: int = 0
+
+
+@dataclass(slots=True, eq=False)
+class Message(Row):
+    """A message, which is stored for as long as another row holds it."""
+
+    record: bytes
+    expires_at_ms: int = 0
+    holders: int = 0
+    copies: int = 0
+    payer: str = ""
+    """The user whose share of the mailboxes' memory it uses while it has copies."""
+
+    @property
+    def size_bytes(self) -> int:
+        """The memory that the message counts as."""
+        return len(self.record) + ROW_BYTES
+
+
+@dataclass(slots=True, eq=False)
+class Mailbox(Row):
+    """A session or a group, with the copies that it has yet to send."""
+
+    vhost: str
+    user: str
+    dropped: int = 0
+    size_bytes: int = 0
+    waiting: OrderedDict[Copy, None] = field(default_factory=OrderedDict)
+
+
+@dataclass(slots=True, eq=False)
+class Session(Mailbox):
+    """Everything that the cluster knows about one client."""
+
+    client_id: str = ""
+    roles: tuple[str, ...] = ()
+    member: int = 0
+    connection: int = 0
+    connected_at_ms: int = 0
+    left_at_ms: int = 0
+    expiry_s: int = 0
+    receive_max: int = 0
+    will: bytes = b""
+    will_delay_s: int = 0
+    subscriptions: dict[tuple[str, str], Subscription] = field(default_factory=dict)
+    groups: dict[Group, Subscription] = field(default_factory=dict)
+    receipts: dict[int, Receipt] = field(default_factory=dict)
+    by_packet_id: dict[int, Copy] = field(default_factory=dict)
+    sent: dict[Copy, None] = field(default_factory=dict)
+    """The copies that are in flight on this connection. All others are in `waiting`."""
+    sent_bytes: int = 0
+
+
+@dataclass(slots=True, eq=False)
+class Group(Mailbox):
+    """A shared subscription. Its members take turns."""
+
+    name: str = ""
+    pattern: str = ""
+    members: OrderedDict[Subscription, None] = field(default_factory=OrderedDict)
+
+
+@dataclass(slots=True, eq=False)
+class Subscription(Row):
+    """A session's interest in the routing keys that match a pattern."""
+
+    session: Session
+    pattern: str
+    group: str
+    qos: int
+    no_local: bool
+    retain_as_published: bool
+    identifier: int
+
+    @property
+    def identifiers(self) -> tuple[int, ...]:
+        """The identifier, if there is one."""
+        return (self.identifier,) if self.identifier else ()
+
+
+@dataclass(slots=True, eq=False)
+class Copy(Row):
+    """A message for one mailbox. A copy with QoS 0 is never saved."""
+
+    mailbox: Mailbox
+    message: Message
+    qos: int
+    retain: bool
+    identifiers: tuple[int, ...] = ()
+    origin: int = 0
+    packet_id: int = 0
+    is_released: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class Retained(Row):
+    """The message that new subscribers of a routing key get."""
+
+    vhost: str
+    key: str
+    user: str
+    message: Message
+    qos: int
+
+
+@dataclass(slots=True, eq=False)
+class Receipt(Row):
+    """The packet id of a QoS 2 message that its publisher may still repeat."""
+
+    session: Session
+    packet_id: int
+    checksum: int
+    refused: tuple[str, ...] = ()
+    refusal: bytes = b""
+    forwards: int = 0
+    token: int = 0
+
+
+@dataclass(slots=True, eq=False)
+class Forward(Row):
+    """A message that a topic or a queue has yet to store."""
+
+    vhost: str
+    kind: str
+    destination: str
+    user: str
+    message: Message
+    receipt: int
+    stamp: tuple[int, ...] = ()
+
+
+@dataclass(slots=True, eq=False)
+class Sender(Row):
+    """A node's last batch, and the response to it."""
+
+    member: int
+    batch: int = 0
+    response: bytes = b""
+
+
+_KINDS: Final = (Message, Session, Group, Subscription, Copy, Retained, Receipt, Forward, Sender)
+_CLASSES: Final[dict[str, Any]] = {each.__name__.lower(): each for each in _KINDS}
+_FIELDS: Final = {
+    _CLASSES[kind.name]: (kind.name, [each.name for each in kind.message_type.fields])
+    for kind in rows_pb2.Row.DESCRIPTOR.fields
+    if kind.message_type
+}
+_REFERENCES: Final = ("session", "mailbox", "message")
+
+
+class Rows:
+    """All rows by their numbers, in order, with the changes that are not committed yet."""
+
+    def __init__(self, stored: Stored, number_min: int = 0, now_ms: int = 0) -> None:
+        self.all: dict[int, Row] = {}
+        for number, data in stored.sorted_rows():
+            self.all[number] = self._decoded(number, data)
+        self._version, self._last_number = stored.rows_version, max(stored.rows_version, number_min)
+        self._changed: dict[int, None] = {}
+        self._reminders: SortedList[tuple[int, int]] = SortedList()
+        self.edits = 0
+        self.now_ms = now_ms
+        """The time of the current round."""
+
+    def save(self, row: Row) -> None:
+        """Store a new or changed row, as it will be at the end of the round."""
+        if row.number not in self.all:
+            if isinstance(row, Copy | Retained | Forward):
+                if not row.message.holders:
+                    self.save(row.message)
+                row.message.holders += 1
+            row.number = self._last_number = self._last_number + 1
+            self.all[row.number] = row
+        self._changed[row.number] = None
+        self.edits += 1
+
+    def delete(self, row: Row) -> None:
+        """Delete a row, and its message if no other row holds that."""
+        self.remind(row, 0)
+        del self.all[row.number]
+        self._changed[row.number] = None
+        self.edits += 1
+        if isinstance(row, Copy | Retained | Forward):
+            row.message.holders -= 1
+            if not row.message.holders:
+                self.delete(row.message)
+
+    def remind(self, row: Row, due_ms: int) -> None:
+        """Have `take_due` return a saved row at this time, or with 0 never."""
+        if row.due_ms:
+            self._reminders.remove((row.due_ms, row.number))
+        if due_ms:
+            self._reminders.add((due_ms, row.number))
+        row.due_ms = due_ms
+
+    def take_due(self) -> Row | None:
+        """Return the next row whose time has come."""
+        if not self._reminders or self._reminders[0][0] > self.now_ms:
+            return None
+        self.remind(row := self.all[self._reminders[0][1]], 0)
+        return row
+
+    def take_change(self) -> Work[catalog_pb2.Change]:
+        """Return the changes since the last call. The version rises only if there were any."""
+        change, changed, self._changed = catalog_pb2.Change(), self._changed, {}
+        change.rows.previous = self._version
+        if changed:
+            self._version = self._last_number = self._last_number + 1
+        change.rows.version = self._version
+        change.rows.numbers.extend(changed)
+        for row in map(self.all.get, changed):
+            change.rows.values.append(b"" if row is None else _encoded(row))
+            yield
+        return change
+
+    def _decoded(self, number: int, data: bytes) -> Row:
+        parsed = rows_pb2.Row.FromString(data)
+        if (kind := parsed.WhichOneof("kind")) is None:
+            raise ValueError("the messaging hub has a row that only a newer release knows")
+        fields, values = getattr(parsed, kind), dict[str, Any]()
+        for name in _FIELDS[_CLASSES[kind]][1]:
+            value = getattr(fields, name)
+            if name in _REFERENCES:
+                values[name] = self.all[value]
+            else:
+                values[name] = value if isinstance(value, int | str | bytes) else tuple(value)
+        if "message" in values:
+            values["message"].holders += 1
+        row: Row = _CLASSES[kind](**values, number=number)
+        return row
+
+
+def _encoded(row: Row) -> bytes:
+    kind, names = _FIELDS[type(row)]
+    values = {n: v.number if n in _REFERENCES else v for n in names if (v := getattr(row, n))}
+    return rows_pb2.Row(**{kind: values}).SerializeToString()

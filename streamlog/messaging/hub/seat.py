@@ -1,0 +1,115 @@
+"""Starts the hub when this node begins to lead `__messaging`, and gives it the node's services."""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from replication.ports import Clock, Worker
+from streamlog.cluster.cluster import Cluster
+from streamlog.messaging.catalog.leader import CatalogReplica, CatalogReplicas
+from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.catalog.topology import Topology
+from streamlog.messaging.destinations import Destinations
+from streamlog.messaging.guard import PATTERN, check_destination, check_owner, check_owner_key
+from streamlog.messaging.hub.leader import Hub
+from streamlog.messaging.hub.rows import Copy, Group, Rows, Session, Subscription
+from streamlog.messaging.hub.sessions import Sessions
+from streamlog.messaging.outlets import Epochs
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.model.errors import StreamlogError
+from streamlog.model.log_limit import LogLimit
+from streamlog.model.messaging.entries import Binding, Entry, Queue, VirtualHost
+from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+
+DECISIONS_MAX: Final = 200_000
+
+_LOG = logging.getLogger(__name__)
+
+
+class Seat:
+    """The place of the hub on one node. It implements `subscriptions.Surroundings`."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        replicas: CatalogReplicas,
+        calls: LeaderCalls,
+        mirror: Mirror,
+        destinations: Destinations,
+        clock: Clock,
+        worker: Worker,
+    ) -> None:
+        self._cluster, self._view, self._mirror = cluster, cluster.view, mirror
+        self._destinations, self._clock, self._worker = destinations, clock, worker
+        self.hub: Hub | None = None
+        self._decisions: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
+        self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
+        cluster.view.on_policy_changed(self._decisions.clear)
+        replicas.duties.append(self._lead)
+        mirror.watchers.append(self._follow)
+        calls.register("TellHub", pb.TellRequest, lambda _, r: self.running().tell(r))
+        calls.register("ListenToHub", pb.ListenRequest, lambda _, r: self.running().listen(r))
+
+    def running(self) -> Hub:
+        """Return the hub. Raises LEADER_NOT_AVAILABLE unless it runs on this node."""
+        if self.hub is None:
+            raise unavailable("the messaging hub is starting")
+        return self.hub
+
+    async def _lead(self, replica: CatalogReplica) -> None:
+        mirror, stored = self._mirror, replica.state
+        parts = stored, replica.version_min, self._clock.wall_ms()
+        state = await self._worker.run(lambda: Sessions(Rows(*parts), self))
+        await mirror.changes.until(lambda: mirror.is_current and mirror.version >= stored.version)
+        epochs = Epochs(self._cluster)  # The node's own epochs would overtake those of the hub.
+        hub = self.hub = Hub(state, replica, mirror, self._destinations, epochs, self._clock)
+        try:
+            await hub.run()
+        finally:
+            if self.hub is hub:
+                self.hub = None
+
+    def _follow(self, old: Entry | None, new: Entry | None) -> None:
+        if self.hub and self.hub.state.audiences and isinstance(old, VirtualHost) and new is None:
+            self.hub.deleted_vhosts[old.name] = None
+
+    # The services for the hub.
+
+    @property
+    def topology(self) -> Topology:
+        return self._mirror.topology
+
+    def may_take(self, subscription: Subscription) -> bool:
+        if not (session := subscription.session).user:
+            return True
+        key = session.vhost, session.user, session.roles, subscription.pattern
+        if key not in self._decisions:
+            if len(self._decisions) >= DECISIONS_MAX:
+                self._decisions.clear()
+            owned = Queue(session.vhost, "", owner=session.user, owner_roles=session.roles)
+            try:
+                check_owner(self._view, owned, "take from", PATTERN, subscription.pattern)
+            except StreamlogError:
+                self._decisions[key] = False
+        return self._decisions.setdefault(key, True)
+
+    def check_sender(self, session: Session, key: str) -> None:
+        check_owner_key(self._view, session.vhost, session.user, session.roles, key)
+
+    def check_destination(self, to: Binding) -> None:
+        check_destination(self._view, to)
+
+    def refused(self, to: Binding, error: StreamlogError) -> None:
+        self._destinations.refused(to, 1, error)
+
+    def dropped(self, copy: Copy) -> None:
+        self._destinations.counters["dropped" if copy.qos else "skipped"] += 1
+        mailbox = copy.mailbox
+        if copy.qos and self._log_limit.allows(mailbox.vhost, mailbox.user):
+            assert isinstance(mailbox, Session | Group)
+            name = f"$share/{mailbox.name}" if isinstance(mailbox, Group) else mailbox.client_id
+            _LOG.warning(
+                "subscriber_messages_dropped",
+                extra={"vhost": mailbox.vhost, "user": mailbox.user, "subscriber": name},
+            )

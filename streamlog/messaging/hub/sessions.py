@@ -1,0 +1,294 @@
+"""Applies the operations of clients to their sessions, and ends connections, wills and sessions.
+
+Invariant: a session has at most one connection, and the operations of any other have no effect.
+Invariant: an operation that raises StreamlogError has changed nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from streamlog.messaging.hub.audiences import Audience, Audiences
+from streamlog.messaging.hub.forwards import Forwards
+from streamlog.messaging.hub.rows import (
+    ROW_BYTES,
+    Copy,
+    Forward,
+    Group,
+    Receipt,
+    Retained,
+    Row,
+    Rows,
+    Sender,
+    Session,
+    Subscription,
+    Work,
+)
+from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.shares import Shares
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.serving.error_mapping import to_proto
+
+SESSIONS_MAX: Final = 100_000
+WILL_BYTES: Final = 2 * ROW_BYTES
+"""A session counts once more for each WILL_BYTES of its will."""
+NEVER: Final = 0xFFFF_FFFF
+"""The expiry interval of a session that does not expire."""
+
+
+class Sessions:
+    """The whole state of the hub."""
+
+    def __init__(self, rows: Rows, node: Surroundings) -> None:
+        self.rows, self.audiences, self.shares = rows, Audiences(), Shares(SESSIONS_MAX)
+        self.subscriptions = Subscriptions(rows, self.audiences, node)
+        self.mailboxes, self.retained = self.subscriptions.mailboxes, self.subscriptions.retained
+        self.forwards = Forwards(rows, self.audiences, self.subscriptions, node)
+        self.by_vhost: dict[str, dict[tuple[str, str], Session]] = {}
+        """The sessions of each virtual host, by their user and client id."""
+        self.has_promised = False
+        """Whether the round did more than pass on QoS 0 messages, which a deposed hub may do."""
+        for each in rows.all.values():
+            self.index(each)
+
+    def index(self, row: Row) -> None:
+        """Make a saved row take effect, after the rows that it refers to."""
+        match row:
+            case Copy():
+                self.mailboxes.index(row)
+            case Subscription() | Group():
+                self.subscriptions.index(row)
+            case Retained():
+                self.retained.index(row)
+            case Receipt() | Forward():
+                self.forwards.index(row)
+            case Sender():
+                self.audiences[row.member].sender = row
+            case Session():
+                self.by_vhost.setdefault(row.vhost, {})[row.user, row.client_id] = row
+                self.shares.take(row.user, 1 + len(row.will) // WILL_BYTES)
+                if row.member:
+                    self.audiences[row.member].sessions[row.connection] = row
+                else:
+                    self.rows.remind(row, _next_event_ms(row))
+
+    # The operations.
+
+    def tell(self, request: pb.TellRequest, is_full: Callable[[], bool]) -> Work[pb.TellResponse]:
+        """Apply a node's batch once, up to the operation after which the round is full."""
+        audience, response, edits = (
+            self.audiences[request.member],
+            pb.TellResponse(),
+            self.rows.edits,
+        )
+        if request.batch <= (sender := audience.sender).batch:
+            return pb.TellResponse.FromString(sender.response)
+        for index, operation in enumerate(request.operations):
+            try:
+                result = yield from self._apply(audience, operation)
+            except StreamlogError as error:
+                response.results.add(index=index, error=to_proto(error))
+            else:
+                if result is not False:
+                    response.results.add(index=index, existed=result, is_stale=result is None)
+            response.taken += 1
+            yield
+            if is_full():
+                break
+        sender.batch, sender.response = (
+            request.batch,
+            response.SerializeToString(deterministic=True),
+        )
+        if self.rows.edits != edits:
+            self.rows.save(sender)
+        return response
+
+    def _apply(self, audience: Audience, told: pb.Operation) -> Work[bool | None]:
+        """Return whether the thing that the operation names existed, or None if it is stale."""
+        if (action := told.WhichOneof("action")) == "publish":
+            parts = told.vhost, told.user, told.publish
+            if (yield from self.subscriptions.publish(*parts, is_repeated=told.is_repeated)):
+                self.has_promised = True
+            return False
+        self.has_promised = True
+        if action == "connect":
+            return (yield from self._connect(audience, told.connection, told.connect))
+        if (session := audience.sessions.get(told.connection)) is not None:
+            return (yield from self._apply_to(session, action, told))
+        if action == "check":
+            lost = unavailable("the connection lost its session while this node was cut off")
+            audience.add(None, connection=told.connection, error=to_proto(lost))
+        return None
+
+    def _apply_to(self, session: Session, action: str | None, told: pb.Operation) -> Work[bool]:
+        match action:
+            case "finish" if copy := session.by_packet_id.get(told.finish):
+                self.mailboxes.delete(copy)
+                yield from self.mailboxes.serve(session)
+            case "received" if copy := session.by_packet_id.get(told.received):
+                copy.is_released = True
+                self.rows.save(copy)
+                return True
+            case "accept":
+                yield from self.forwards.accept(session, told.accept)
+            case "release" if receipt := session.receipts.get(told.release):
+                self.forwards.release(receipt)
+                return True
+            case "subscribe":
+                given = told.subscribe.subscription
+                options = given.qos, given.no_local, given.retain_as_published, given.identifier
+                new = Subscription(session, given.pattern, given.group, *options)
+                yield from self.subscriptions.add(new, told.subscribe.retain_handling)
+            case "unsubscribe" if known := session.subscriptions.get(
+                (told.unsubscribe.pattern, told.unsubscribe.group)
+            ):
+                yield from self.subscriptions.delete(known)
+                return True
+            case "leave":
+                self._set_will(session, session.will if told.leave.send_will else b"")
+                if told.leave.HasField("expiry_s"):
+                    session.expiry_s = told.leave.expiry_s
+                yield from self.disconnect(session, None)
+        return False
+
+    def _connect(self, audience: Audience, connection: int, told: pb.Connect) -> Work[bool]:
+        terms, rows = told.session, self.rows
+        session = self.by_vhost.get(terms.vhost, {}).get((terms.user, terms.client_id))
+        why = f"another connection has taken over the client id {terms.client_id!r}"
+        taken_over, asked_ms = (
+            StreamlogError(Reason.SESSION_TAKEN_OVER, why),
+            rows.now_ms - told.waited_ms,
+        )
+        if (
+            session
+            and session.member != audience.sender.member
+            and asked_ms < session.connected_at_ms <= rows.now_ms
+        ):
+            raise taken_over  # The client gave up on this attempt, and has connected elsewhere.
+        growth = len(terms.will) // WILL_BYTES - (
+            len(session.will) // WILL_BYTES if session else -1
+        )
+        if growth > 0 and not self.shares.fits(terms.user, growth):
+            why = f"the cluster has reached its limit of {self.shares.limit:,} client sessions"
+            raise StreamlogError(Reason.HUB_FULL, why + self.shares.explain(terms.user))
+        if session:
+            yield from (self.end if told.clean_start else self.disconnect)(session, taken_over)
+        is_resumed = session is not None and session.number in rows.all
+        if session is None or not is_resumed:
+            rows.save(session := Session(terms.vhost, terms.user, client_id=terms.client_id))
+            self.index(session)
+        session.member, session.connection = audience.sender.member, connection
+        session.connected_at_ms, session.roles = asked_ms, tuple(terms.roles)
+        session.expiry_s, session.receive_max = terms.expiry_s, terms.receive_max
+        session.will_delay_s, audience.sessions[connection] = terms.will_delay_s, session
+        self._set_will(session, terms.will)
+        rows.remind(session, 0)
+        yield from self.mailboxes.serve(session)
+        return is_resumed
+
+    def _set_will(self, session: Session, will: bytes) -> None:
+        self.shares.take(session.user, len(will) // WILL_BYTES - len(session.will) // WILL_BYTES)
+        session.will = will
+        self.rows.save(session)
+
+    def send_again(self, audience: Audience) -> Work[None]:
+        """Repeat the deliveries in flight, because their node may have missed some."""
+        audience.drop_copies()
+        for session in audience.sessions.values():
+            self.mailboxes.take_back(session)
+            yield from self.mailboxes.serve(session)
+            yield
+
+    # The ends of things.
+
+    def disconnect(self, session: Session, why: StreamlogError | None) -> Work[None]:
+        """End a session's connection if it has one, and carry out its will and expiry if they are due."""
+        self._detach(session, why)
+        away_ms = max(0, self.rows.now_ms - session.left_at_ms)
+        if away_ms >= 1_000 * session.expiry_s:
+            yield from self.end(session, why)
+            return
+        if away_ms >= 1_000 * session.will_delay_s:
+            yield from self._publish_will(session)
+        self.rows.remind(session, _next_event_ms(session))
+        yield
+
+    def end(self, session: Session, why: StreamlogError | None) -> Work[None]:
+        """Delete a session with all that it holds, and publish its will."""
+        self._detach(session, why)
+        for subscription in list(session.subscriptions.values()):
+            yield from self.subscriptions.delete(subscription)
+        yield from self.mailboxes.empty(session)
+        for receipt in list(session.receipts.values()):
+            self.forwards.release(receipt)
+            yield
+        yield from self._publish_will(session)
+        del self.by_vhost[session.vhost][session.user, session.client_id]
+        if not self.by_vhost[session.vhost]:
+            del self.by_vhost[session.vhost]
+        self.shares.give(session.user)
+        self.rows.delete(session)
+        yield
+
+    def _detach(self, session: Session, why: StreamlogError | None) -> None:
+        if not session.member:
+            return
+        audience = self.audiences[session.member]
+        del audience.sessions[session.connection]
+        if why:
+            audience.add(None, connection=session.connection, error=to_proto(why))
+        for receipt in session.receipts.values():
+            receipt.token = 0
+        session.member, session.connection, session.left_at_ms = 0, 0, self.rows.now_ms
+        self.mailboxes.take_back(session)
+        self.rows.save(session)
+
+    def _publish_will(self, session: Session) -> Work[None]:
+        if will := session.will:
+            self._set_will(session, b"")
+            yield from self.forwards.publish(session, will, None)
+
+    def expire(self, row: Row) -> Work[None]:
+        """Handle a row whose time has come."""
+        match row:
+            case Session():
+                yield from self.disconnect(row, None)
+            case Copy():
+                self.mailboxes.delete(row)
+            case Retained():
+                self.retained.delete(row)
+            case Receipt() if row.forwards:
+                self.rows.remind(row, self.rows.now_ms + 1_000)
+            case Receipt():
+                self.forwards.release(row)
+        yield
+
+    def remove_member(self, member: int, is_full: Callable[[], bool]) -> Work[None]:
+        """End the connections of a process that has left the catalog, until the round is full."""
+        lost = unavailable("this node was cut off from the cluster")
+        for session in list(self.audiences[member].sessions.values()):
+            if is_full():
+                return
+            yield from self.disconnect(session, lost)
+        if (sender := self.audiences.pop(member).sender).number:
+            self.rows.delete(sender)
+
+    def remove_vhost(self, vhost: str) -> Work[None]:
+        """Delete the sessions and the retained messages of a deleted virtual host."""
+        deleted = StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {vhost!r} was deleted")
+        self.subscriptions.routes.forget(vhost)
+        for session in list(self.by_vhost.get(vhost, {}).values()):
+            self._set_will(session, b"")
+            yield from self.end(session, deleted)
+        for retained in list(filter(None, self.retained.matching(vhost, "#"))):
+            self.retained.delete(retained)
+            yield
+
+
+def _next_event_ms(session: Session) -> int:
+    """Return when the will of a session without a connection is due, or else its end, or else 0."""
+    after_s = min(session.expiry_s, session.will_delay_s if session.will else NEVER)
+    return 0 if after_s == NEVER else session.left_at_ms + 1_000 * after_s

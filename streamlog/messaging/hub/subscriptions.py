@@ -1,0 +1,190 @@
+"""Keeps the subscriptions of all sessions, and gives each message to those that match it.
+
+The catalog's own index finds the matching patterns, because each pattern has a route there.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+from streamlog.messaging.catalog.topology import Topology
+from streamlog.messaging.hub.audiences import Audiences
+from streamlog.messaging.hub.mailboxes import Mailboxes
+from streamlog.messaging.hub.retained import RetainedMessages
+from streamlog.messaging.hub.routes import Route, Routes
+from streamlog.messaging.hub.rows import (
+    Copy,
+    Group,
+    Message,
+    Retained,
+    Rows,
+    Session,
+    Subscription,
+    Work,
+)
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
+from streamlog.model.messaging.envelope import Envelope, expiration_ms
+from streamlog.model.messaging.names import TOPIC_EXCHANGE
+from streamlog.model.shares import Shares
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.v1.record_pb2 import Record
+
+SUBSCRIPTIONS_MAX: Final = 200_000
+SESSION_SUBSCRIPTIONS_MAX: Final = 10_000
+_TIME_MS_MAX: Final = 1 << 62
+
+
+class Surroundings(Protocol):
+    """The services that a node gives its hub."""
+
+    @property
+    def topology(self) -> Topology: ...
+
+    def may_take(self, subscription: Subscription) -> bool: ...
+
+    def check_sender(self, session: Session, key: str) -> None: ...
+
+    def check_destination(self, to: Binding) -> None: ...
+
+    def refused(self, to: Binding, error: StreamlogError) -> None: ...
+
+    def dropped(self, copy: Copy) -> None: ...
+
+
+class Subscriptions:
+    """The subscriptions, with the mailboxes and the retained messages that serve them."""
+
+    def __init__(self, rows: Rows, audiences: Audiences, node: Surroundings) -> None:
+        self._rows, self._node = rows, node
+        self.mailboxes = Mailboxes(rows, audiences, node.may_take, node.dropped)
+        self.retained, self.shares = RetainedMessages(rows), Shares(SUBSCRIPTIONS_MAX)
+        self.by_route: dict[Route, dict[Subscription | Group, None]] = {}
+        self.groups: dict[tuple[str, str, str], Group] = {}
+        """The groups by their virtual host, pattern and name."""
+        self.routes = Routes(self.by_route)
+
+    def index(self, row: Subscription | Group) -> None:
+        """Make a saved subscription or group take effect."""
+        if isinstance(row, Group):
+            self.groups[row.vhost, row.pattern, row.name] = row
+            self.by_route.setdefault((row.vhost, row.pattern), {})[row] = None
+            return
+        session = row.session
+        session.subscriptions[row.pattern, row.group] = row
+        self.shares.take(session.user)
+        if row.group:
+            group = self.groups[session.vhost, row.pattern, row.group]
+            group.members[row], session.groups[group] = None, row
+        else:
+            self.by_route.setdefault((session.vhost, row.pattern), {})[row] = None
+
+    def add(self, new: Subscription, retain_handling: int) -> Work[None]:
+        """Add a subscription, or replace its options. Raises StreamlogError before any change."""
+        session = new.session
+        if known := session.subscriptions.get((new.pattern, new.group)):
+            known.qos, known.no_local, known.identifier = new.qos, new.no_local, new.identifier
+            known.retain_as_published = new.retain_as_published
+            self._rows.save(known)
+        else:
+            self._check_new(new)
+            if new.group and (session.vhost, new.pattern, new.group) not in self.groups:
+                group = Group(session.vhost, session.user, name=new.group, pattern=new.pattern)
+                self._rows.save(group)
+                self.index(group)
+            self._rows.save(new)
+            self.index(new)
+        if new.group:
+            yield from self.mailboxes.serve(session)
+        elif retain_handling == 0 or (retain_handling == 1 and not known):
+            yield from self._send_retained(new)
+
+    def _check_new(self, new: Subscription) -> None:
+        session = new.session
+        if len(session.subscriptions) >= SESSION_SUBSCRIPTIONS_MAX:
+            why = f"a session can have at most {SESSION_SUBSCRIPTIONS_MAX:,} subscriptions"
+            raise StreamlogError(Reason.HUB_FULL, why)
+        if not self.shares.fits(session.user):
+            why = f"the cluster has reached its limit of {self.shares.limit:,} subscriptions"
+            raise StreamlogError(Reason.HUB_FULL, why + self.shares.explain(session.user))
+        if not self._node.may_take(new):
+            raise unavailable("the nodes do not agree on the user's permissions yet")
+        self.routes.require((session.vhost, new.pattern), session.user)
+
+    def _send_retained(self, to: Subscription) -> Work[None]:
+        for each in self.retained.matching(to.session.vhost, to.pattern):
+            if not each or _hides(to.pattern, each.key) or 0 < each.due_ms < self._rows.now_ms:
+                yield
+            else:
+                copy = Copy(to.session, each.message, min(each.qos, to.qos), True, to.identifiers)
+                yield from self.mailboxes.put(copy)
+
+    def delete(self, row: Subscription) -> Work[None]:
+        """Delete a subscription. A group ends with its last member, and loses its messages."""
+        session, route = row.session, (row.session.vhost, row.pattern)
+        del session.subscriptions[row.pattern, row.group]
+        self.shares.give(session.user)
+        self._rows.delete(row)
+        yield
+        if group := self.groups.get((*route, row.group)):
+            del group.members[row], session.groups[group]
+            if group.members:
+                return
+            yield from self.mailboxes.empty(group)
+            self._rows.delete(self.groups.pop((*route, row.group)))
+        del self.by_route[route][group or row]
+        if not self.by_route[route]:
+            del self.by_route[route]
+            self.routes.review([route], self._rows.now_ms)
+
+    def publish(
+        self, vhost: str, user: str, data: bytes, *, is_repeated: bool = False
+    ) -> Work[int]:
+        """Give a serialized record to its subscribers, and return its QoS. Raises HUB_FULL.
+
+        A repeated message is not sent with QoS 0, because that must never arrive twice.
+        """
+        envelope, message = Envelope.of(record := Record.FromString(data)), Message(data)
+        key, properties = envelope.routing_key, envelope.properties
+        qos, retain = int(properties.get("qos", 1)), bool(properties.get("retain"))
+        if (ttl_ms := expiration_ms(record)) is not None:
+            message.expires_at_ms = min(self._rows.now_ms + ttl_ms, _TIME_MS_MAX)
+        if retain and record.value:
+            self.retained.put(Retained(vhost, key, user, message, qos))
+        elif retain and (old := self.retained.get(vhost, key)):
+            self.retained.delete(old)
+        copies: dict[Session | Group, Copy] = {}
+        for each in self._matching(vhost, key):
+            yield
+            if isinstance(each, Group):
+                copies[each] = Copy(each, message, qos, retain)
+                continue
+            to = each.session
+            is_own = each.no_local and (to.user, to.client_id) == (
+                user,
+                properties.get("client_id"),
+            )
+            if not is_own and self._node.may_take(each):
+                # Overlapping subscriptions get one copy, with the highest of their QoS.
+                copy = copies.setdefault(to, Copy(to, message, 0, False))
+                copy.qos = max(copy.qos, min(qos, each.qos))
+                copy.retain |= retain and each.retain_as_published
+                copy.identifiers += each.identifiers
+        for copy in copies.values():
+            if copy.qos or not is_repeated:
+                yield from self.mailboxes.put(copy)
+        return qos
+
+    def _matching(self, vhost: str, key: str) -> list[Subscription | Group]:
+        matcher = self._node.topology.matchers.get((vhost, TOPIC_EXCHANGE))
+        return [
+            each
+            for route in (matcher.match(key, {}) if matcher else ())
+            if route.kind == SUBSCRIBERS and not _hides(route.key, key)
+            for each in self.by_route.get((vhost, route.key), ())
+        ]
+
+
+def _hides(pattern: str, key: str) -> bool:
+    """Return whether the key begins with `$`, which a leading wildcard does not match."""
+    return key.startswith("$") and not pattern.startswith("$")

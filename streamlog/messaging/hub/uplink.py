@@ -1,0 +1,179 @@
+"""Connects one node to the hub, across the hub's failovers.
+
+The operations of all clients travel in order, in one batch at a time, which the hub applies once.
+A second call waits for the hub's notices.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import islice
+from typing import Any, Final, Protocol
+
+from replication.ports import Clock
+from replication.tasks import TaskOwner
+from streamlog.coordinators.internal_topic import InternalTopic
+from streamlog.messaging.catalog.leader import SILENCE_S
+from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.messaging.v1.rows_pb2 import MessageRow
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.partitions.leader_calls import LeaderCalls, ResponseT, unavailable
+from streamlog.serving.error_mapping import from_proto
+from streamlog.v1.record_pb2 import Record
+
+RETRY_S: Final = 0.05
+_EMPTY: Final = pb.Result()
+
+Done = Callable[[pb.Result], object]
+
+
+class Message:
+    """A message that all its recipients on a node share."""
+
+    __slots__ = ("_clock", "_expires_at_ms", "body", "encoded", "envelope", "holders", "size_bytes")
+
+    def __init__(self, row: MessageRow, clock: Clock) -> None:
+        record = Record.FromString(data := row.record)
+        self.envelope, self.body, self.size_bytes = Envelope.of(record), record.value, len(data)
+        self._expires_at_ms, self._clock, self.holders = row.expires_at_ms, clock, 0
+        self.encoded: dict[Any, Any] = {}
+        """A place where adapters may keep their encodings of the message."""
+
+    def remaining_s(self) -> int | None:
+        """Return the seconds until the message expires, rounded up, or None if it does not."""
+        if not self._expires_at_ms:
+            return None
+        return min(max(0, -((self._clock.wall_ms() - self._expires_at_ms) // 1_000)), 0xFFFF_FFFF)
+
+
+class Recipient(Protocol):
+    """A client, as the uplink sees it."""
+
+    def notice(self, notice: pb.Notice, message: Message | None) -> None: ...
+
+    def wake(self) -> None: ...
+
+    def ask_again(self) -> None: ...
+
+    def end(self, error: StreamlogError) -> None: ...
+
+
+class Uplink:
+    """One node's way to the hub."""
+
+    def __init__(
+        self,
+        topic: InternalTopic,
+        calls: LeaderCalls,
+        mirror: Mirror,
+        clock: Clock,
+        tasks: TaskOwner,
+    ) -> None:
+        self._topic, self._calls, self._caller = topic, calls, mirror.caller
+        self._clock, self._tasks = clock, tasks
+        self.clients: dict[int, Recipient] = {}
+        self.operations: deque[tuple[pb.Operation, Done | None, float]] = deque()
+        """The operations that are not answered, each with its callback and its time."""
+        self._batch, self._is_sending, self._is_listening = 0, False, False
+        self.untaken_bytes = 0
+        """The memory of the deliveries that the adapters have yet to take."""
+
+    def add(self, connection: int, client: Recipient) -> None:
+        """Pass the notices of a connection to its client, until that is removed from `clients`."""
+        self.clients[connection] = client
+        if not self._is_listening:
+            self._is_listening = True
+            self._tasks.start(self._listen(), "listen to the hub")
+
+    def tell(self, operation: pb.Operation, done: Done | None = None) -> None:
+        """Have an operation committed after all earlier ones, and then call `done`."""
+        self.operations.append((operation, done, self._clock.monotonic_ms()))
+        if not self._is_sending:
+            self._is_sending = True
+            self._tasks.start(self._send(), "send operations to the hub")
+
+    def publish(
+        self, vhost: str, user: str, records: Sequence[bytes], done: Callable[[Refusals], None]
+    ) -> None:
+        """Give serialized records to their subscribers, and then call `done`."""
+        refusals: dict[int, StreamlogError] = {}
+
+        def answered(index: int, result: pb.Result) -> None:
+            if result is not _EMPTY:
+                refusals[index] = from_proto(result.error)
+            if index == len(records) - 1:
+                done(refusals)
+
+        for index, each in enumerate(records):
+            self.tell(pb.Operation(vhost=vhost, user=user, publish=each), partial(answered, index))
+
+    async def _send(self) -> None:
+        while self.operations:
+            batch, room = [], BATCH_BYTES
+            for operation, _, since_ms in islice(self.operations, BATCH_RECORDS):
+                batch.append((operation, since_ms))
+                if (room := room - operation.ByteSize()) <= 0:
+                    break
+            self._batch += 1
+            response = await self._insist(batch)
+            results = {each.index: each for each in response.results}
+            for index in range(response.taken):
+                if done := self.operations.popleft()[1]:
+                    done(results.get(index, _EMPTY))
+        self._is_sending = False
+
+    async def _insist(self, batch: list[tuple[pb.Operation, float]]) -> pb.TellResponse:
+        operations = [operation for operation, _ in batch]
+        while True:
+            for operation, since_ms in batch:
+                if operation.HasField("connect"):
+                    operation.connect.waited_ms = int(self._clock.monotonic_ms() - since_ms)
+            request = pb.TellRequest(
+                member=self._caller.member, batch=self._batch, operations=operations
+            )
+            try:
+                return await self._call("TellHub", request, pb.TellResponse)
+            except StreamlogError as error:
+                for operation in operations if error.reason.info.indefinite else ():
+                    operation.is_repeated = True
+            await asyncio.sleep(RETRY_S)
+
+    async def _listen(self) -> None:
+        generation, heard_ms = 1, self._clock.monotonic_ms()
+        while True:
+            request = pb.ListenRequest(member=self._caller.member, generation=generation)
+            try:
+                response = await self._call("ListenToHub", request, pb.ListenResponse)
+            except StreamlogError:
+                generation += 1
+                if self._clock.monotonic_ms() > heard_ms + 1_000 * SILENCE_S:
+                    heard_ms = self._clock.monotonic_ms()
+                    for each in list(self.clients.values()):  # Another node may serve them.
+                        each.end(unavailable("this node cannot reach a majority of the cluster"))
+                await asyncio.sleep(RETRY_S)
+                continue
+            heard_ms = self._clock.monotonic_ms()
+            self._hand_out(response)
+            await asyncio.sleep(0)  # A hub on this node may answer without waiting.
+
+    def _hand_out(self, response: pb.ListenResponse) -> None:
+        for each in self.clients.values() if response.begins_again else ():
+            each.ask_again()
+        messages = [None, *[Message(each, self._clock) for each in response.messages]]
+        reached: dict[Recipient, None] = {}
+        for notice in response.notices:
+            if client := self.clients.get(notice.connection):
+                client.notice(notice, messages[notice.message])
+                reached[client] = None
+        for each in reached:
+            each.wake()
+
+    async def _call(self, method: str, request: Any, answer: type[ResponseT]) -> ResponseT:
+        to = (await self._topic.ensured()).topic_id, 0
+        return await self._calls.call(to, method, request, answer)

@@ -1,0 +1,148 @@
+from streamlog.messaging.v1 import rows_pb2 as _rows_pb2
+from streamlog.v1 import error_pb2 as _error_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class TellRequest(_message.Message):
+    __slots__ = ("member", "batch", "operations")
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    BATCH_FIELD_NUMBER: _ClassVar[int]
+    OPERATIONS_FIELD_NUMBER: _ClassVar[int]
+    member: int
+    batch: int
+    operations: _containers.RepeatedCompositeFieldContainer[Operation]
+    def __init__(self, member: _Optional[int] = ..., batch: _Optional[int] = ..., operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ...) -> None: ...
+
+class Operation(_message.Message):
+    __slots__ = ("connection", "vhost", "user", "is_repeated", "publish", "connect", "leave", "subscribe", "unsubscribe", "accept", "release", "received", "finish", "check")
+    CONNECTION_FIELD_NUMBER: _ClassVar[int]
+    VHOST_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
+    IS_REPEATED_FIELD_NUMBER: _ClassVar[int]
+    PUBLISH_FIELD_NUMBER: _ClassVar[int]
+    CONNECT_FIELD_NUMBER: _ClassVar[int]
+    LEAVE_FIELD_NUMBER: _ClassVar[int]
+    SUBSCRIBE_FIELD_NUMBER: _ClassVar[int]
+    UNSUBSCRIBE_FIELD_NUMBER: _ClassVar[int]
+    ACCEPT_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
+    RECEIVED_FIELD_NUMBER: _ClassVar[int]
+    FINISH_FIELD_NUMBER: _ClassVar[int]
+    CHECK_FIELD_NUMBER: _ClassVar[int]
+    connection: int
+    vhost: str
+    user: str
+    is_repeated: bool
+    publish: bytes
+    connect: Connect
+    leave: Leave
+    subscribe: Subscribe
+    unsubscribe: _rows_pb2.SubscriptionRow
+    accept: Accept
+    release: int
+    received: int
+    finish: int
+    check: bool
+    def __init__(self, connection: _Optional[int] = ..., vhost: _Optional[str] = ..., user: _Optional[str] = ..., is_repeated: bool = ..., publish: _Optional[bytes] = ..., connect: _Optional[_Union[Connect, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., subscribe: _Optional[_Union[Subscribe, _Mapping]] = ..., unsubscribe: _Optional[_Union[_rows_pb2.SubscriptionRow, _Mapping]] = ..., accept: _Optional[_Union[Accept, _Mapping]] = ..., release: _Optional[int] = ..., received: _Optional[int] = ..., finish: _Optional[int] = ..., check: bool = ...) -> None: ...
+
+class Connect(_message.Message):
+    __slots__ = ("session", "clean_start", "waited_ms")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    CLEAN_START_FIELD_NUMBER: _ClassVar[int]
+    WAITED_MS_FIELD_NUMBER: _ClassVar[int]
+    session: _rows_pb2.SessionRow
+    clean_start: bool
+    waited_ms: int
+    def __init__(self, session: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., clean_start: bool = ..., waited_ms: _Optional[int] = ...) -> None: ...
+
+class Leave(_message.Message):
+    __slots__ = ("send_will", "expiry_s")
+    SEND_WILL_FIELD_NUMBER: _ClassVar[int]
+    EXPIRY_S_FIELD_NUMBER: _ClassVar[int]
+    send_will: bool
+    expiry_s: int
+    def __init__(self, send_will: bool = ..., expiry_s: _Optional[int] = ...) -> None: ...
+
+class Subscribe(_message.Message):
+    __slots__ = ("subscription", "retain_handling")
+    SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    RETAIN_HANDLING_FIELD_NUMBER: _ClassVar[int]
+    subscription: _rows_pb2.SubscriptionRow
+    retain_handling: int
+    def __init__(self, subscription: _Optional[_Union[_rows_pb2.SubscriptionRow, _Mapping]] = ..., retain_handling: _Optional[int] = ...) -> None: ...
+
+class Accept(_message.Message):
+    __slots__ = ("packet_id", "token", "record")
+    PACKET_ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    packet_id: int
+    token: int
+    record: bytes
+    def __init__(self, packet_id: _Optional[int] = ..., token: _Optional[int] = ..., record: _Optional[bytes] = ...) -> None: ...
+
+class TellResponse(_message.Message):
+    __slots__ = ("taken", "results")
+    TAKEN_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    taken: int
+    results: _containers.RepeatedCompositeFieldContainer[Result]
+    def __init__(self, taken: _Optional[int] = ..., results: _Optional[_Iterable[_Union[Result, _Mapping]]] = ...) -> None: ...
+
+class Result(_message.Message):
+    __slots__ = ("index", "existed", "is_stale", "error")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    EXISTED_FIELD_NUMBER: _ClassVar[int]
+    IS_STALE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    existed: bool
+    is_stale: bool
+    error: _error_pb2.Error
+    def __init__(self, index: _Optional[int] = ..., existed: bool = ..., is_stale: bool = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...
+
+class ListenRequest(_message.Message):
+    __slots__ = ("member", "generation")
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    member: int
+    generation: int
+    def __init__(self, member: _Optional[int] = ..., generation: _Optional[int] = ...) -> None: ...
+
+class ListenResponse(_message.Message):
+    __slots__ = ("begins_again", "messages", "notices")
+    BEGINS_AGAIN_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    NOTICES_FIELD_NUMBER: _ClassVar[int]
+    begins_again: bool
+    messages: _containers.RepeatedCompositeFieldContainer[_rows_pb2.MessageRow]
+    notices: _containers.RepeatedCompositeFieldContainer[Notice]
+    def __init__(self, begins_again: bool = ..., messages: _Optional[_Iterable[_Union[_rows_pb2.MessageRow, _Mapping]]] = ..., notices: _Optional[_Iterable[_Union[Notice, _Mapping]]] = ...) -> None: ...
+
+class Notice(_message.Message):
+    __slots__ = ("connection", "message", "copy", "qos", "packet_id", "retain", "is_repeated", "identifiers", "token", "error")
+    CONNECTION_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    COPY_FIELD_NUMBER: _ClassVar[int]
+    QOS_FIELD_NUMBER: _ClassVar[int]
+    PACKET_ID_FIELD_NUMBER: _ClassVar[int]
+    RETAIN_FIELD_NUMBER: _ClassVar[int]
+    IS_REPEATED_FIELD_NUMBER: _ClassVar[int]
+    IDENTIFIERS_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    connection: int
+    message: int
+    copy: int
+    qos: int
+    packet_id: int
+    retain: bool
+    is_repeated: bool
+    identifiers: _containers.RepeatedScalarFieldContainer[int]
+    token: int
+    error: _error_pb2.Error
+    def __init__(self, connection: _Optional[int] = ..., message: _Optional[int] = ..., copy: _Optional[int] = ..., qos: _Optional[int] = ..., packet_id: _Optional[int] = ..., retain: bool = ..., is_repeated: bool = ..., identifiers: _Optional[_Iterable[int]] = ..., token: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...

@@ -1,0 +1,100 @@
+"""Drives the hub of a MessagingWorld, as MQTT's adapter would."""
+
+from functools import partial
+
+from streamlog.messaging.session import Filter, Terms, Will
+from streamlog.model.messaging.envelope import Envelope
+
+
+def envelope(key, qos=1, **properties):
+    return Envelope("amq.topic", key, {"qos": qos, **properties})
+
+
+def will(key="status", delay_s=0, **properties):
+    return Will(envelope(key, **properties), b"gone", delay_s)
+
+
+def hub_node(world):
+    """Return the number of the node that runs the hub."""
+
+    def leading():
+        alive = [n for n in range(1, len(world.cluster.addresses) + 1) if world.node(n).life]
+        return [n for n in alive if world.parts(n).messaging.core.seat.hub]
+
+    world.wait(lambda: len(leading()) == 1)
+    return leading()[0]
+
+
+def hub_state(world):
+    return world.parts(hub_node(world)).messaging.core.seat.hub.state
+
+
+class Device:
+    """A connected client. Its session is persistent unless `expiry_s` is 0."""
+
+    def __init__(self, world, name="d", node=1, user="admin", vhost="/", **terms):
+        self.world, self.do, self.outcomes, self.ended = world, partial(world.on, node), [], []
+        core, call = world.parts(node).messaging, world.caller(node, user)
+        self.session = self.do(
+            core.open, call, vhost, {}, lambda e: self.ended.append(e.reason.name)
+        )
+        wishes = Terms(clean_start=False, expiry_s=1_000)._replace(**terms)
+        self.client = self.do(self.session.connect, name, self, wishes)
+
+    def subscribe(self, pattern="a", qos=1, **options):
+        (refusal,) = self.do(self.client.subscribe, [Filter(pattern, qos=qos, **options)])
+        return refusal.reason.name if refusal else "OK"
+
+    def send(self, *bodies, key="a", qos=1, first_id=1, **properties):
+        """Publish without waiting. Messages with QoS 2 get consecutive packet ids."""
+        sent = envelope(key, qos, **properties)
+
+        async def work():
+            await self.session.flow.until_may_publish()
+            for packet_id, body in enumerate(bodies, first_id):
+                if qos == 2:
+                    self.client.publish_once(packet_id, sent, body, partial(self.confirmed, [0]))
+                else:
+                    self.client.publisher.publish(sent, body)
+
+        self.outcomes = []
+        self.do(work)
+
+    def publish(self, *bodies, **options):
+        """Publish, and return "OK" or the reason of the refusal for each message."""
+        self.send(*bodies, **options)
+        self.world.wait(lambda: len(self.outcomes) == len(bodies))
+        return self.outcomes
+
+    def step(self, method, packet_id):
+        """Call `release` or `received`, and return its answer."""
+        answers = list[bool]()
+        self.do(getattr(self.client, method), packet_id, answers.append)
+        self.world.wait(lambda: bool(answers))
+        return answers[0]
+
+    def take(self, seconds=0.2):
+        """Let time pass, and return the deliveries without acknowledging them."""
+        self.world.run(seconds)
+        return self.do(lambda: list(iter(self.client.take, None)))
+
+    def drain(self, seconds=0.2):
+        """Acknowledge all deliveries, and return their bodies."""
+        bodies = []
+        while taken := self.take(seconds):
+            for each in taken:
+                bodies += [each.message.body] if each.message else []
+                if each.qos == 2:
+                    self.step("received", each.packet_id)
+                self.do(self.client.acknowledge, each.packet_id, each.qos)
+        return bodies
+
+    def drop(self):
+        self.do(self.session.close)
+        self.world.run(0.1)
+
+    def confirmed(self, numbers, refusal):
+        self.outcomes += [refusal.reason.name if refusal else "OK"] * len(numbers)
+
+    def ready(self):
+        pass

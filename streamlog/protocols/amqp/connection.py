@@ -50,7 +50,7 @@ class AmqpConnection(Connection[AmqpError]):
         client = Client(self._shared, session, terms, self._output, holding, login.user)
         client.send(0, "connection.open-ok")
         self._dispatcher, wanted = Dispatcher(stream, client, login), FRAME_START.size
-        while await self.fill(wanted):
+        while await self._fill(wanted):
             wanted = await self._dispatcher.take_all(bytes(stream.buffer))
 
     def _refusal_of(self, error: StreamlogError) -> AmqpError:

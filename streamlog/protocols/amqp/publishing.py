@@ -17,6 +17,7 @@ from streamlog.protocols.amqp.content import BASIC, HEADER_START, content_frames
 from streamlog.protocols.amqp.errors import AmqpError, Code
 from streamlog.protocols.amqp.methods import BODY, HEADER, METHOD, decode_method, method_frame
 from streamlog.protocols.amqp.shared import Target
+from streamlog.protocols.messaging.replies import reply_target
 
 MESSAGE_OVERHEAD_BYTES: Final = 600
 """The estimated memory for a message in a transaction, besides its properties and its body."""
@@ -98,7 +99,8 @@ class Publishing:
 
     def _envelope(self, target: Target, properties: bytes) -> Envelope:
         if (envelope := self._shared.envelopes.get((target, properties))) is None:
-            envelope = decode_envelope(target[0], target[1], properties)
+            exchange, key = target[:2] if target[0] else reply_target(target[1])
+            envelope = decode_envelope(exchange, key, properties)
             self._shared.envelopes.keep((target, properties), envelope, len(properties))
         user = self._client.user
         if (claimed := envelope.properties.get("user_id", user)) != user:

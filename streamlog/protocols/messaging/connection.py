@@ -20,13 +20,14 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.protocols.messaging.errors import HangUp, MemoryExceeded, Refusal, TooManyConnections
 from streamlog.protocols.messaging.login import Login
 from streamlog.protocols.messaging.output import Output
-from streamlog.protocols.messaging.resources import Resources
+from streamlog.protocols.messaging.resources import Holding, Resources
 from streamlog.serving.error_mapping import to_streamlog_error
 
 SWEEP_MS: Final = 500
 """How often to call `check_time`. It is half of the shortest timeout that a client can choose."""
 LINGER_S: Final = 3.0
 QUIET_S: Final = 0.05
+HOLD_STEP_BYTES: Final = 128 << 10
 UNREAD_BYTES_MAX: Final = 128 << 20
 NODE_UNREAD_BYTES_MAX: Final = 256 << 20
 """Above this total, a client is disconnected if it has not caught up for BEHIND_MS."""
@@ -57,7 +58,7 @@ class Connection(ABC, Generic[RefusalT]):
 
     @abstractmethod
     async def _serve(self) -> None:
-        """Log in, call `_open_session`, and handle what `fill` reads until the client leaves."""
+        """Log in, call `_open_session`, and handle what `_fill` reads until the client leaves."""
 
     @abstractmethod
     def _refusal_of(self, error: StreamlogError) -> RefusalT:
@@ -90,12 +91,25 @@ class Connection(ABC, Generic[RefusalT]):
         self._session = await self._resources.sessions.open(call, vhost, details, self.close)
         return self._session
 
-    async def fill(self, size: int) -> bool:
+    async def _fill(self, size: int) -> bool:
         """Wait as `ByteStream.fill` does. Only time in here counts as the client's silence."""
         self._is_reading = True
         is_filled = await self._stream.fill(size)
         self._is_reading, self._received_bytes = False, -1
         return is_filled
+
+    async def _fill_frame(self, size: int) -> None:
+        """Wait for a frame that may be large, and count it as held. Raises MemoryExceeded and HangUp."""
+        holding, held = Holding(self._resources.held, self._login.session.user), 0
+        try:
+            while await self._fill(min(size, held + HOLD_STEP_BYTES)):
+                if len(self._stream.buffer) >= size:
+                    return
+                holding.take(HOLD_STEP_BYTES)
+                held += HOLD_STEP_BYTES
+        finally:
+            holding.give(held)
+        raise HangUp
 
     def end(self, why: RefusalT | HangUp) -> None:
         """Interrupt `_serve`. Only the first reason counts."""

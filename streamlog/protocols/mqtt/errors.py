@@ -1,0 +1,94 @@
+"""Defines MQTT's reason codes, and chooses one for each refusal of the core."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final
+
+from streamlog.model import errors
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.protocols.messaging.errors import Refusal
+
+
+class Code(IntEnum):
+    """A reason code of MQTT 5 (section 2.4). Those from 0x80 are failures."""
+
+    SUCCESS = 0x00
+    NO_MATCHING_SUBSCRIBERS = 0x10
+    NO_SUBSCRIPTION_EXISTED = 0x11
+    UNSPECIFIED_ERROR = 0x80
+    MALFORMED_PACKET = 0x81
+    PROTOCOL_ERROR = 0x82
+    IMPLEMENTATION_SPECIFIC_ERROR = 0x83
+    UNSUPPORTED_PROTOCOL_VERSION = 0x84
+    CLIENT_IDENTIFIER_NOT_VALID = 0x85
+    BAD_USER_NAME_OR_PASSWORD = 0x86
+    NOT_AUTHORIZED = 0x87
+    SERVER_UNAVAILABLE = 0x88
+    SERVER_BUSY = 0x89
+    SERVER_SHUTTING_DOWN = 0x8B
+    BAD_AUTHENTICATION_METHOD = 0x8C
+    KEEP_ALIVE_TIMEOUT = 0x8D
+    SESSION_TAKEN_OVER = 0x8E
+    TOPIC_FILTER_INVALID = 0x8F
+    TOPIC_NAME_INVALID = 0x90
+    PACKET_IDENTIFIER_NOT_FOUND = 0x92
+    RECEIVE_MAXIMUM_EXCEEDED = 0x93
+    TOPIC_ALIAS_INVALID = 0x94
+    PACKET_TOO_LARGE = 0x95
+    QUOTA_EXCEEDED = 0x97
+    ADMINISTRATIVE_ACTION = 0x98
+    PAYLOAD_FORMAT_INVALID = 0x99
+    MAXIMUM_CONNECT_TIME = 0xA0
+
+
+_BY_REASON: Final = {
+    Reason.AUTHENTICATION_FAILED: Code.BAD_USER_NAME_OR_PASSWORD,
+    Reason.SESSION_EXPIRED: Code.MAXIMUM_CONNECT_TIME,
+    Reason.SESSION_TAKEN_OVER: Code.SESSION_TAKEN_OVER,
+    Reason.UNKNOWN_VIRTUAL_HOST: Code.NOT_AUTHORIZED,
+    Reason.RESOURCE_RESERVED: Code.NOT_AUTHORIZED,
+    Reason.QUOTA_EXCEEDED: Code.QUOTA_EXCEEDED,
+    Reason.QUEUE_FULL: Code.QUOTA_EXCEEDED,
+    Reason.CATALOG_FULL: Code.QUOTA_EXCEEDED,
+    Reason.SCHEMA_VIOLATION: Code.PAYLOAD_FORMAT_INVALID,
+    Reason.OVERLOADED: Code.SERVER_BUSY,
+    Reason.INTERNAL_ERROR: Code.UNSPECIFIED_ERROR,
+}
+_BY_TEXT: Final = {
+    "the node is stopping": Code.SERVER_SHUTTING_DOWN,
+    "closed by an operator": Code.ADMINISTRATIVE_ACTION,
+}
+"""These temporary failures have no reason of their own in the core."""
+
+
+class MqttError(Refusal):
+    """A reason to refuse a packet, or to close a connection."""
+
+    code: Code
+
+    def __init__(self, code: Code, text: str) -> None:
+        super().__init__(text)
+        self.code = code
+
+    @classmethod
+    def of(cls, error: MqttError | StreamlogError) -> MqttError:
+        """Translate a refusal of the core."""
+        if isinstance(error, MqttError):
+            return error
+        info, other = error.reason.info, Code.IMPLEMENTATION_SPECIFIC_ERROR
+        if info.code in (errors.PERMISSION_DENIED, errors.UNAUTHENTICATED):
+            other = Code.NOT_AUTHORIZED
+        elif info.retriable or info.indefinite:
+            other = _BY_TEXT.get(error.message.partition(":")[0], Code.SERVER_UNAVAILABLE)
+        return cls(_BY_REASON.get(error.reason, other), error.message)
+
+
+def malformed(why: str) -> MqttError:
+    """Return the error for a packet that cannot be parsed."""
+    return MqttError(Code.MALFORMED_PACKET, why)
+
+
+def violation(why: str) -> MqttError:
+    """Return the error for a packet that can be parsed, but that the protocol does not allow."""
+    return MqttError(Code.PROTOCOL_ERROR, why)

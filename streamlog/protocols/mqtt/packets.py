@@ -1,0 +1,171 @@
+"""Encodes and decodes the fields and properties of MQTT's packets.
+
+A packet has one byte with its type and flags, its remaining length as a "varint", and its fields.
+
+| kind of field | bytes |
+|---|---|
+| 1, 2, 4 | an unsigned, big-endian integer of this many bytes |
+| varint | one to four bytes with seven bits each, the lowest first. The high bit means "more". |
+| binary, text | a length of two bytes, and the data. Text is UTF-8 without a null character. |
+| properties (MQTT 5) | a varint with their size, and then the id and the value of each |
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from streamlog.protocols.mqtt.errors import Code, MqttError, malformed, violation
+
+WILL, CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = range(8)
+SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, PINGREQ, PINGRESP, DISCONNECT, AUTH = range(8, 16)
+"""The types of packets. WILL is not one, but has properties as they do."""
+FLAGS: Final = {PUBREL: 2, SUBSCRIBE: 2, UNSUBSCRIBE: 2}
+DUP: Final = 8
+ITEMS_MAX: Final = 1_000
+"""The most user properties, and the most topic filters, in one packet."""
+
+Properties = dict[str, Any]
+"""Values by name. A property that occurs several times has a list, as "user" always does."""
+_MESSAGE: Final = (PUBLISH, WILL)
+PROPERTIES: Final[dict[int, tuple[str, int | str, tuple[int, ...]]]] = {
+    0x01: ("payload_format", 1, _MESSAGE),
+    0x02: ("message_expiry", 4, _MESSAGE),
+    0x03: ("content_type", "text", _MESSAGE),
+    0x08: ("response_topic", "text", _MESSAGE),
+    0x09: ("correlation_data", "binary", _MESSAGE),
+    0x0B: ("subscription_identifier", "varint", (PUBLISH, SUBSCRIBE)),
+    0x11: ("session_expiry", 4, (CONNECT, DISCONNECT)),
+    0x12: ("assigned_client_identifier", "text", (CONNACK,)),
+    0x15: ("authentication_method", "text", (CONNECT,)),
+    0x16: ("authentication_data", "binary", (CONNECT,)),
+    0x17: ("request_problem_information", 1, (CONNECT,)),
+    0x18: ("will_delay", 4, (WILL,)),
+    0x19: ("request_response_information", 1, (CONNECT,)),
+    0x1C: ("server_reference", "text", (DISCONNECT,)),
+    0x1F: ("reason_string", "text", (CONNACK, *range(PUBACK, 8), SUBACK, UNSUBACK, DISCONNECT)),
+    0x21: ("receive_maximum", 2, (CONNECT, CONNACK)),
+    0x22: ("topic_alias_maximum", 2, (CONNECT, CONNACK)),
+    0x23: ("topic_alias", 2, (PUBLISH,)),
+    0x26: ("user", "pair", tuple(range(16))),
+    0x27: ("maximum_packet_size", 4, (CONNECT, CONNACK)),
+}
+"""The name and the kind of each property that a node reads or writes, and the packets it is in."""
+_BY_NAME: Final = {name: (bytes([key]), kind) for key, (name, kind, _) in PROPERTIES.items()}
+_NOT_ZERO: Final = ("subscription_identifier", "receive_maximum", "maximum_packet_size")
+
+
+def varint_at(data: bytes | bytearray, at: int) -> tuple[int, int]:
+    """Return a varint and its end, or 0 and an end beyond the data if it is not complete."""
+    value = 0
+    for index, byte in enumerate(data[at : at + 4]):
+        value |= (byte & 0x7F) << 7 * index
+        if byte < 0x80:
+            return value, at + index + 1
+    if len(data) >= at + 4:
+        raise malformed("a variable byte integer is longer than four bytes")
+    return 0, len(data) + 1
+
+
+def decode_text(data: bytes) -> str:
+    """Decode a string without its length. Raises MqttError."""
+    if (text := data.decode(errors="replace")).encode() != data or "\0" in text:
+        raise malformed("a string is not valid UTF-8, or contains a null character")
+    return text
+
+
+class Reader:
+    """Reads the fields of a packet. Its methods raise MqttError."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data, self.left = data, len(data)
+
+    def take(self, size: int) -> bytes:
+        """Read this many bytes."""
+        if size > self.left:
+            raise malformed(f"a field needs {size} bytes, but only {self.left} remain")
+        at = len(self._data) - self.left
+        self.left -= size
+        return self._data[at : at + size]
+
+    def field(self, kind: int | str) -> Any:
+        """Read a field of one of the kinds in the module's table, or a "pair" of texts."""
+        if isinstance(kind, int):
+            return int.from_bytes(self.take(kind))
+        if kind == "pair":
+            return self.field("text"), self.field("text")
+        if kind == "varint":
+            value, end = varint_at(self._data, at := len(self._data) - self.left)
+            if self.take(end - at) != varint(value):
+                raise malformed(f"the variable byte integer {value} has more bytes than it needs")
+            return value
+        data = self.take(int.from_bytes(self.take(2)))
+        return decode_text(data) if kind == "text" else data
+
+    def properties(self, packet_type: int) -> Properties:
+        """Read the size of the properties, and the properties."""
+        reader, found = Reader(self.take(self.field("varint"))), Properties()
+        while reader.left:
+            name, kind, places = PROPERTIES.get(key := reader.field(1), ("", "", ()))
+            if packet_type not in places:
+                raise malformed(f"the property {key:#04x} is not allowed in this packet")
+            value = reader.field(kind)
+            if name == "user":
+                found.setdefault(name, []).append(value)
+                check_count("user properties", len(found[name]))
+            elif name in found:
+                raise violation(f"the property {name} occurs twice")
+            elif (kind == 1 and value > 1) or (not value and name in _NOT_ZERO):
+                raise violation(f"the property {name} must not be {value}")
+            else:
+                found[name] = value
+        return found
+
+    def check_end(self) -> None:
+        """Refuse the packet if it has further bytes."""
+        if self.left:
+            raise malformed(f"a packet has {self.left} bytes after its last field")
+
+
+def check_count(what: str, count: int) -> None:
+    """Raise MqttError if a packet has more than ITEMS_MAX of something."""
+    if count > ITEMS_MAX:
+        raise MqttError(Code.PACKET_TOO_LARGE, f"a packet may have at most {ITEMS_MAX:,} {what}")
+
+
+def varint(value: int) -> bytes:
+    """Encode a variable byte integer."""
+    return value.to_bytes() if value < 0x80 else bytes([value & 0x7F | 0x80]) + varint(value >> 7)
+
+
+def encode_field(kind: int | str, value: Any) -> bytes:
+    """Undo `Reader.field`. Text from other protocols is made valid, and is cut off if necessary."""
+    if isinstance(kind, int):
+        return int.to_bytes(value, kind)
+    if kind == "pair":
+        return encode_field("text", value[0]) + encode_field("text", value[1])
+    if kind == "varint":
+        return varint(value)
+    if kind == "text":
+        value = value.replace("\0", "?").encode(errors="replace")[:0xFFFF]
+        value = value.decode(errors="ignore").encode()
+    return len(value).to_bytes(2) + bytes(value)
+
+
+def encode_properties(properties: Properties) -> bytes:
+    """Encode properties without their size."""
+    parts = []
+    for name, value in properties.items():
+        key, kind = _BY_NAME[name]
+        for each in value if isinstance(value, list) else [value]:
+            parts += [key, encode_field(kind, each)]
+    return b"".join(parts)
+
+
+def sized(data: bytes) -> bytes:
+    """Put a varint with its size before the data."""
+    return varint(len(data)) + data
+
+
+def packet(packet_type: int, fields: bytes) -> bytes:
+    """Return a whole packet, with the flags that its type must have."""
+    return (packet_type << 4 | FLAGS.get(packet_type, 0)).to_bytes() + sized(fields)

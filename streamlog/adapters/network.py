@@ -3,7 +3,7 @@
 | setting | who connects | what it serves |
 |---|---|---|
 | `bind` | clients | gRPC: all client services, and `PeerEndpoint`, which reports the peer port |
-| `listeners` | clients | the same without `PeerEndpoint`, Kafka's protocol, or AMQP |
+| `listeners` | clients | the same without `PeerEndpoint`, Kafka's protocol, AMQP or MQTT |
 | `peer.port` | nodes | every service, with the protocol of docs/internals/peer-streams.md |
 
 Messages pass through as bytes, without serialization or a copy of the payload.
@@ -39,6 +39,7 @@ from streamlog.adapters.peers.frames import VERSION
 from streamlog.adapters.peers.server import NodeListener
 from streamlog.adapters.peers.trust import PeerTrust
 from streamlog.adapters.tcp.listener import TcpListener
+from streamlog.adapters.tcp.pool import ConnectionPool
 from streamlog.adapters.tls.certificates import Certificates
 from streamlog.model.settings.address import CLIENTS, GRPC, KAFKA
 from streamlog.model.settings.node import NodeConfig
@@ -65,15 +66,15 @@ class NodeNetwork:
             config: The settings for peer.port, TLS and the limits before a login. None means the
                 defaults.
             message_bytes_max: The largest message in either direction, from 1 byte to 1 GiB.
-            connections_max: The most client connections per listener. Further ones are closed
-                immediately.
+            connections_max: The most client connections of all listeners together. Further ones are
+                closed immediately.
 
         Raises:
             StreamlogError: INVALID_CONFIG, if a certificate cannot be used.
         """
         self._message_bytes_max = message_bytes_max
         self._config = config = config or NodeConfig()
-        self._connections_max = connections_max
+        self._pool = ConnectionPool(config, connections_max)
         self.certificates = Certificates(config)
         self.trust = PeerTrust(self.certificates, required=config.peer_tls == "required")
         self._endpoints = Endpoints(self.certificates, tls_first=config.bind_protocol != GRPC)
@@ -101,7 +102,7 @@ class NodeNetwork:
         for each in self._config.listeners:
             if each.name == name and each.api != GRPC:
                 tls = self.certificates.for_listeners
-                listener = TcpListener(each, services, self._config, self._connections_max, tls)
+                listener = TcpListener(each, services, self._config, self._pool, tls)
                 await listener.listen(address)
                 if each.api == KAFKA:
                     self._kafka_addresses[name] = each.advertised or listener.address
@@ -117,7 +118,7 @@ class NodeNetwork:
             address,
             [service for service in services if not service.nodes_only],
             self._message_bytes_max,
-            self._connections_max,
+            self._pool.grpc_share,
             name,
             protocol=protocols.get(name, config.bind_protocol),
             tls=self.certificates.for_listeners,

@@ -4,6 +4,7 @@
 - `error_mapping` translates internal errors into the errors that clients receive.
 - `by_listener` binds a service to its caller's listener and permissions.
 - `budget` bounds the memory that is held for clients.
+- `turns` lets the addresses of clients take turns at expensive work.
 - `duplex` runs both halves of a stream, and `results` sends results as they become ready.
 - `call_counters` counts calls for the metrics.
 - `page_tokens` splits lists into pages.

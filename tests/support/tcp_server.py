@@ -21,7 +21,7 @@ class Server:
         self.may_read = asyncio.Event()
         self.may_read.set()
 
-    async def start(self, protocol="kafka", connections_max=3, **settings):
+    async def start(self, protocol="kafka", connections_max=6, **settings):
         listeners = (ListenerConfig("k", protocol, f"{HOST}:1"),)
         settings = {"handshake_timeout_ms": 60_000, "certs_dir": f"{self.root}/node-1", **settings}
         self.network = NodeNetwork(

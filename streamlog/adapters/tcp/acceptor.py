@@ -16,7 +16,6 @@ import logging
 import socket
 import time
 from abc import ABC, abstractmethod
-from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -24,6 +23,7 @@ from typing import Final
 from streamlog.adapters.peers.trust import PeerTrust
 from streamlog.adapters.tls.certificates import PeerTls, reason_of
 from streamlog.model.log_limit import LogLimit
+from streamlog.serving.turns import oldest_of_busiest
 
 HANDSHAKES_MAX: Final = 256
 HANDSHAKES_PER_ADDRESS_MAX: Final = 128
@@ -32,7 +32,8 @@ _ACCEPTS_PER_TURN: Final = 8
 _ACCEPT_PAUSE_S: Final = 0.1
 TLS_HANDSHAKE: Final = b"\x16"
 """The first byte of a TLS handshake (RFC 8446 §5.1)."""
-_BACKLOG: Final = 1_024
+_BACKLOG: Final = 16_384
+"""The kernel lowers this to net.core.somaxconn."""
 _PORT_ATTEMPTS: Final = 16
 
 _HUNG_UP: Final = "it hung up in the handshake; it may not trust this node's CA, or have timed out"
@@ -88,7 +89,11 @@ class Acceptor(ABC):
         """Log that a connection from this host was refused."""
 
     @abstractmethod
-    async def _connect(self, accepted: socket.socket, host: str) -> None:
+    def _is_full(self, host: str) -> bool:
+        """Return whether a new connection from this host must evict a handshake."""
+
+    @abstractmethod
+    async def _connect(self, accepted: socket.socket, host: str, deadline: asyncio.Timeout) -> None:
         """Detach the socket and pass it to a transport, or leave it to be closed. Raises OSError."""
 
     def _watch(self, bound: socket.socket) -> None:
@@ -113,15 +118,10 @@ class Acceptor(ABC):
             task.add_done_callback(partial(self._handshake_ended, accepted))
 
     def _make_room(self, host: str) -> None:
-        counts = Counter(self._handshakes.values())
-        if counts[host] < HANDSHAKES_PER_ADDRESS_MAX:
-            if len(self._handshakes) < HANDSHAKES_MAX:
-                return
-            ((host, _),) = counts.most_common(1)
-        oldest = next(task for task, each in self._handshakes.items() if each == host)
-        del self._handshakes[oldest]
-        oldest.cancel()
-        self.refused(host, "too many handshakes are under way")
+        if self._is_full(host):
+            oldest = oldest_of_busiest(self._handshakes)
+            oldest.cancel()
+            self.refused(self._handshakes.pop(oldest), "too many handshakes are under way")
 
     def _handshake_ended(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
@@ -130,8 +130,8 @@ class Acceptor(ABC):
 
     async def _shake_hands(self, accepted: socket.socket, host: str) -> None:
         try:
-            async with asyncio.timeout(self._timeout_ms / 1_000):
-                await self._connect(accepted, host)
+            async with asyncio.timeout(self._timeout_ms / 1_000) as deadline:
+                await self._connect(accepted, host, deadline)
         except TimeoutError:
             self.refused(host, f"no handshake within {self._timeout_ms} ms (handshake.timeout.ms)")
         except ConnectionError:
@@ -169,7 +169,12 @@ class PeerAcceptor(Acceptor):
         if self._log_limit.allows(host, reason):
             _LOG.warning("peer_tls_refused", extra={"peer": host, "reason": reason})
 
-    async def _connect(self, accepted: socket.socket, host: str) -> None:
+    def _is_full(self, host: str) -> bool:
+        hosts = list(self._handshakes.values())
+        return len(hosts) >= HANDSHAKES_MAX or hosts.count(host) >= HANDSHAKES_PER_ADDRESS_MAX
+
+    async def _connect(self, accepted: socket.socket, host: str, deadline: asyncio.Timeout) -> None:
+        del deadline  # A node never waits for a turn.
         first = None if self._trust.tls is None else await self._first_byte(accepted)
         if first == b"":
             return  # a probe of the port

@@ -1,6 +1,7 @@
 """Serves a listener whose protocol runs on TCP, TLS or WebSocket, such as Kafka's, AMQP or MQTT.
 
-Each connection becomes one stream of the protocol's service, and has one task.
+Each connection becomes one stream of the protocol's service, and has one task. When thousands of
+clients connect at once, all are accepted, and they then wait their turn for the TLS handshake.
 """
 
 from __future__ import annotations
@@ -8,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+import ssl
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from replication.ports import (
     ANONYMOUS,
@@ -24,15 +26,21 @@ from replication.ports import (
 from replication.tasks import TaskOwner
 from streamlog.adapters.grpc.server import split_address
 from streamlog.adapters.tcp.acceptor import TLS_HANDSHAKE, Acceptor
-from streamlog.adapters.tcp.streams import LengthPrefixedStream, SocketStream
+from streamlog.adapters.tcp.pool import LARGE_BEFORE_LOGIN_MAX, ConnectionPool
+from streamlog.adapters.tcp.streams import SMALL_BYTES, LengthPrefixedStream, SocketStream
 from streamlog.adapters.tls.certificates import ListenerTls
-from streamlog.model.settings.address import KAFKA, ListenerConfig
+from streamlog.model.settings.address import KAFKA, MQTT, ListenerConfig
 from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.model.settings.node import NodeConfig
-from streamlog.model.shares import Shares, limit_within
+from streamlog.serving.turns import oldest_of_busiest
 
 if TYPE_CHECKING:
     from streamlog.adapters.tcp.websocket import WebSocket
+
+MQTT_UNSENT_BYTES_MAX: Final = 16 << 10
+"""The output above which an MQTT client counts as behind. One message may go to thousands."""
+_ESTABLISHED: Final = b"\1"
+"""The first byte of TCP_INFO while neither side has closed the connection."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -45,16 +53,16 @@ class TcpListener(Acceptor):
         listener: ListenerConfig,
         services: Sequence[Service],
         config: NodeConfig,
-        connections_max: int,
+        pool: ConnectionPool,
         tls: Callable[[], ListenerTls],
     ) -> None:
         """Prepare the listener. `tls` is called at each handshake to get the current certificates."""
         super().__init__(config.handshake_timeout_ms)
         self._listener, self._services, self._tls = listener, services, tls
-        self._connections_max = connections_max
-        self._per_address_max = config.open_connections_per_address or connections_max
+        self._pool, self._handshakes = pool, pool.opening
+        self._needs_login = config.authentication == "required"
+        self._per_address_max = config.open_connections_per_address or pool.size
         self._hosts: Counter[str] = Counter()
-        self._users = Shares(limit_within(connections_max))
         self._serving = TaskOwner(
             lambda error: _LOG.error("defect", exc_info=error), handles_defects=True
         )
@@ -82,16 +90,41 @@ class TcpListener(Acceptor):
                 extra={"listener": self._listener.name, "peer": host, "reason": reason},
             )
 
-    async def _connect(self, accepted: socket.socket, host: str) -> None:
+    def _is_full(self, host: str) -> bool:
+        del host
+        return len(self._handshakes) >= self._pool.opening_max
+
+    async def _connect(self, accepted: socket.socket, host: str, deadline: asyncio.Timeout) -> None:
         if not self._services or not self._has_room(host):
             return
-        context, protocol = None, self._protocol
-        if protocol.has_tls:
-            if (first := await self._first_byte(accepted)) != TLS_HANDSHAKE:
-                if first:
-                    self.refused(host, f"it speaks clear text: {self._tls_advice()}")
-                return
-            context = self._tls().mutual if protocol.is_mutual else self._tls().context
+        if not self._protocol.has_tls:
+            await self._open(accepted, host, None)
+        elif (first := await self._first_byte(accepted)) == TLS_HANDSHAKE:
+            await self._open_with_tls(accepted, host, deadline)
+        elif first:
+            self.refused(host, f"it speaks clear text: {self._tls_advice()}")
+
+    async def _open_with_tls(
+        self, accepted: socket.socket, host: str, deadline: asyncio.Timeout
+    ) -> None:
+        deadline.reschedule(None)  # The wait is not the client's fault.
+        await self._pool.tls_turns.take(host)
+        try:
+            async with self._pool.tls_starts:
+                await asyncio.sleep(0)
+            deadline.reschedule(self._loop.time() + self._timeout_ms / 1_000)
+            if accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != _ESTABLISHED:
+                raise ConnectionAbortedError
+            tls = self._tls()
+            await self._open(
+                accepted, host, tls.mutual if self._protocol.is_mutual else tls.context
+            )
+        finally:
+            self._pool.tls_turns.give(host)
+
+    async def _open(
+        self, accepted: socket.socket, host: str, context: ssl.SSLContext | None
+    ) -> None:
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         peer = f"{_grpc_peer_name(host)}:{accepted.getpeername()[1]}"
         # The stream is made first, because with TLS uvloop returns a protocol of its own.
@@ -107,6 +140,8 @@ class TcpListener(Acceptor):
         with ExitStack() as undo:
             undo.callback(transport.abort)
             principal = _certified(transport)
+            if self._listener.api == MQTT and not transport.is_closing():
+                transport.set_write_buffer_limits(MQTT_UNSENT_BYTES_MAX)
             # Other connections may have arrived meanwhile.
             if (layer and not await layer.opened) or not self._has_room(host):
                 return
@@ -114,11 +149,27 @@ class TcpListener(Acceptor):
         (service,) = self._services
         ((method, handler),) = service.streams.items()
         stream.call = Call(f"/{service.name}/{method}", principal, self._listener.name, peer)
-        stream.users = self._users
+        stream.users = self._pool.users
         task = self._serving.start(stream.serve(handler), peer)
         assert task is not None  # `close` ends the handshakes first.
         self._hosts[host] += 1
-        task.add_done_callback(partial(self._ended, transport, host))
+        self._pool.open[self._listener.name] += 1
+        task.add_done_callback(partial(self._ended, transport, stream, host))
+        if self._needs_login and stream.received_bytes > SMALL_BYTES:
+            self._count_large(host, stream)
+        elif self._needs_login:
+            stream.on_large = partial(self._count_large, host)
+
+    def _count_large(self, host: str, stream: SocketStream) -> None:
+        """Bound the memory of the many connections that may wait for a check of their password."""
+        pool = self._pool
+        if len(pool.large) >= LARGE_BEFORE_LOGIN_MAX:
+            pool.large = {each: at for each, at in pool.large.items() if not each.user}
+        if len(pool.large) >= LARGE_BEFORE_LOGIN_MAX:
+            oldest = oldest_of_busiest(pool.large)
+            self.refused(pool.large.pop(oldest), "too many bytes before a login")
+            oldest.abort()
+        pool.large[stream] = host
 
     def _tls_advice(self) -> str:
         if self._listener.api == KAFKA:
@@ -126,9 +177,10 @@ class TcpListener(Acceptor):
         return f"its URL must begin with {self._protocol.scheme}://"
 
     def _has_room(self, host: str) -> bool:
-        if len(self._serving) >= self._connections_max:
+        if not self._pool.has_room(self._listener.name):
             self.refused(
-                host, f"the listener has {self._connections_max} connections (open.connections)"
+                host,
+                f"the listeners have used up their {self._pool.size} connections (open.connections)",
             )
         elif (count := self._hosts[host]) >= self._per_address_max:
             self.refused(host, f"it has {count} connections (open.connections.per.address)")
@@ -136,7 +188,12 @@ class TcpListener(Acceptor):
             return True
         return False
 
-    def _ended(self, transport: asyncio.Transport, host: str, _: object) -> None:
+    def _ended(
+        self, transport: asyncio.Transport, stream: SocketStream, host: str, _: object
+    ) -> None:
+        stream.on_large = None
+        self._pool.large.pop(stream, None)
+        self._pool.open[self._listener.name] -= 1
         transport.abort()
         self._hosts[host] -= 1
         if not self._hosts[host]:

@@ -15,6 +15,8 @@ from replication.wakeup import Wakeup
 from streamlog.model.shares import Shares
 
 READ_AHEAD_BYTES: Final = 64 << 10
+SMALL_BYTES: Final = 4 << 10
+"""An ordinary login fits into this many bytes."""
 LINGER_S: Final = 5.0
 """How long to continue after one side has closed, to handle earlier requests (acks=0) or to send
 the last response.
@@ -29,16 +31,18 @@ class SocketStream(asyncio.Protocol):
 
     call: Call
     users: Shares
-    """The listener's connections, by user."""
+    """The node's connections, by user."""
 
     def __init__(self) -> None:
         self.buffer, self._wanted = bytearray(), 0
         self._arrived, self._writable = Wakeup(), asyncio.Event()
         self._writable.set()
         self._is_paused = False
-        self._user = ""
+        self.user = ""
         self.is_closed, self.received_bytes = False, 0
         self.on_writable: Callable[[], None] | None = None
+        self.on_large: Callable[[SocketStream], None] | None = None
+        """Is called once if more than SMALL_BYTES arrive before `claim`."""
         self._serving: asyncio.Timeout | None = None
 
     async def serve(self, handler: StreamHandler) -> None:
@@ -56,20 +60,26 @@ class SocketStream(asyncio.Protocol):
                 raise
         finally:
             self._serving = self.on_writable = None
-            if self._user:
-                self.users.give(self._user)
+            if self.user:
+                self.users.give(self.user)
 
     def _linger(self) -> None:
         if self._serving is not None and self._serving.when() is None:
             self._serving.reschedule(asyncio.get_running_loop().time() + LINGER_S)
 
+    def abort(self) -> None:
+        """Disconnect the client, and cancel the handler without letting it finish."""
+        self._transport.abort()
+        if self._serving is not None and not self._serving.expired():
+            self._serving.reschedule(asyncio.get_running_loop().time())
+
     def claim(self, user: str) -> bool:
         if self.is_closed:  # The last requests may still be handled.
             return True
         if self.users.fits(user):
-            self._user = user
+            self.user = user
             self.users.take(user)
-        return bool(self._user)
+        return bool(self.user)
 
     @property
     def unsent_bytes(self) -> int:
@@ -105,6 +115,10 @@ class SocketStream(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self.buffer += data
         self.received_bytes += len(data)
+        if self.on_large is not None and self.received_bytes > SMALL_BYTES:
+            on_large, self.on_large = self.on_large, None
+            if not self.user:
+                on_large(self)
         if len(self.buffer) >= self._wanted:
             self._arrived.notify()
         if len(self.buffer) >= self._wanted + READ_AHEAD_BYTES and not self._is_paused:

@@ -97,6 +97,9 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
     def close(self) -> None:
         self._close(CloseConnection(CloseReason.NORMAL_CLOSURE))
 
+    def abort(self) -> None:
+        self._socket.abort()
+
     def _upgrade(self, request: bytearray) -> None:
         try:
             response = self._upgrades.answer(request)

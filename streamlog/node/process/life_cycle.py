@@ -103,7 +103,7 @@ async def _serve(
         network = NodeNetwork(
             config,
             message_bytes_max=max(MESSAGE_BYTES_MAX, config.message_bytes),
-            connections_max=connections_max // len(config.client_listeners),
+            connections_max=connections_max,
         )
         certificates = network.certificates
         # Nonces and keys are drawn from it, too.

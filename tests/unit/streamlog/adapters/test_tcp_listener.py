@@ -85,7 +85,7 @@ async def test_one_user_cannot_take_all_connections(server):
         return await reader.read(5) != b""
 
     config = NodeConfig(listeners=(ListenerConfig("k", "kafka", f"{HOST}:1"),))
-    network = NodeNetwork(config, connections_max=10)
+    network = NodeNetwork(config, connections_max=20)
     server.listener = await network.listen(f"{HOST}:0", [Service("S", {}, {"M": log_in})], "k")
     assert [await ask(b"ann") for _ in range(9)] == [True] * 8 + [False]
     assert await ask(b"bob")

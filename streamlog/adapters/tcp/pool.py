@@ -1,0 +1,64 @@
+"""Divides a node's limit on connections among its listeners.
+
+gRPC takes its limit once, at its start, so each gRPC listener gets a fixed share. All other
+listeners draw on one pool, because typically one of them has nearly all the clients.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from streamlog.adapters.tcp.streams import SocketStream
+from streamlog.model.settings.address import GRPC, MQTT
+from streamlog.model.settings.node import NodeConfig
+from streamlog.model.shares import Shares, limit_within
+from streamlog.serving.turns import Turns
+
+GRPC_DIVISOR: Final = 4
+"""On a node that serves MQTT, the gRPC listeners together get at most one in this many connections."""
+RESERVE_DIVISOR: Final = 10
+"""One in this many of the pool's connections is divided equally, so no listener can be shut out."""
+OPENING_MAX: Final = 16_384
+"""The most sockets whose handshake has not ended. Until its turn, each needs only a task."""
+OPENING_MIN: Final = 16
+TLS_HANDSHAKES_MAX: Final = 512
+TLS_HANDSHAKES_PER_ADDRESS_MAX: Final = 128
+TLS_STARTS_PER_TURN: Final = 8
+"""The most handshakes that begin in one turn of the event loop, which Raft needs too."""
+LARGE_BEFORE_LOGIN_MAX: Final = 1_000
+"""The most connections that have sent more than `streams.SMALL_BYTES` and have not logged in."""
+
+
+class ConnectionPool:
+    """Holds the limits that the TCP listeners of a node share."""
+
+    def __init__(self, config: NodeConfig, connections_max: int) -> None:
+        """Divide `connections_max`, which is the limit of the whole node."""
+        apis = [each.api for each in config.client_listeners]
+        shares = max(len(apis), GRPC_DIVISOR * apis.count(GRPC) if MQTT in apis else 0)
+        self.grpc_share = max(1, connections_max // shares)
+        """The most connections of each gRPC listener."""
+        self.size = connections_max - self.grpc_share * apis.count(GRPC)
+        self.open = {each.name: 0 for each in config.listeners if each.api != GRPC}
+        """The number of connections of each listener."""
+        self._reserve = self.size // (RESERVE_DIVISOR * max(1, len(self.open)))
+        self.users = Shares(limit_within(self.size))
+        self.opening: dict[asyncio.Task[None], str] = {}
+        """The client's host for each socket whose handshake has not ended, oldest first."""
+        self.large: dict[SocketStream, str] = {}
+        """The client's host for each connection that has sent much without a login, oldest first."""
+        self.tls_turns = Turns(TLS_HANDSHAKES_MAX, TLS_HANDSHAKES_PER_ADDRESS_MAX)
+        self.tls_starts = asyncio.Semaphore(TLS_STARTS_PER_TURN)
+
+    def has_room(self, listener: str) -> bool:
+        """Return whether the listener may have one more connection."""
+        others = (
+            max(count, self._reserve) for name, count in self.open.items() if name != listener
+        )
+        return self.open[listener] + sum(others) < self.size
+
+    @property
+    def opening_max(self) -> int:
+        """The most sockets that may be in `opening` now. They need descriptors too."""
+        return min(OPENING_MAX, max(OPENING_MIN, self.size - sum(self.open.values())))

@@ -1,0 +1,40 @@
+"""The order and the limits of `Turns`."""
+
+import asyncio
+
+import pytest
+
+from streamlog.serving.turns import Turns
+
+
+async def test_addresses_take_turns():
+    turns, served = Turns(1, 1), []
+
+    async def client(name):
+        await turns.take(name[0])
+        await asyncio.sleep(0)
+        served.append(name)
+        turns.give(name[0])
+
+    await asyncio.gather(*map(client, ["a1", "a2", "a3", "a4", "b1", "b2"]))
+    assert served == ["a1", "a2", "b1", "a3", "b2", "a4"]
+
+
+async def test_both_limits_hold():
+    turns = Turns(3, 2)
+    tasks = [asyncio.ensure_future(turns.take(address)) for address in "aaabc"]
+    await asyncio.sleep(0)
+    assert [not task.cancel() for task in tasks] == [True, True, False, True, False]
+
+
+@pytest.mark.parametrize("is_granted", [False, True])
+async def test_a_cancelled_waiter_leaves_nothing_behind(is_granted):
+    await (turns := Turns(1, 1)).take("a")
+    waiter = asyncio.ensure_future(turns.take("b"))
+    await asyncio.sleep(0)
+    steps = [waiter.cancel, lambda: turns.give("a")]
+    for step in reversed(steps) if is_granted else steps:
+        step()
+    await asyncio.wait([waiter])
+    assert "b" not in turns
+    await turns.take("c")

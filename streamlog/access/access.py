@@ -15,6 +15,7 @@ from streamlog.access.audit import JOIN_MS, Audit
 from streamlog.access.authenticator import Authenticator
 from streamlog.access.control import AccessControl
 from streamlog.access.login import Logins
+from streamlog.access.passwords import Passwords
 from streamlog.access.ports import AccessPorts
 from streamlog.access.quotas import Quotas
 from streamlog.access.session import Session
@@ -68,7 +69,8 @@ class Access:
         self._authenticator = Authenticator(view, clock, random, ports, self.audit)
         self._tasks = TaskOwner(self._task_failed)
         self.quotas = Quotas(view, clock)
-        self.logins = Logins(settings, view, random, worker, self._authenticator, self.audit)
+        passwords = Passwords(random, worker, self._tasks)
+        self.logins = Logins(settings, view, random, passwords, self._authenticator, self.audit)
         parts = (config.authentication, view, self._authenticator, self.quotas, self.audit)
         self.control = AccessControl(*parts)
         self.session = partial(Session, *parts)

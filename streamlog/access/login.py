@@ -8,16 +8,15 @@ limits how fast one address can guess passwords.
 from __future__ import annotations
 
 import asyncio
-import hmac
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Final, NoReturn
 
-from replication.ports import Call, Random, ServerStream, Worker
+from replication.ports import Call, Random, ServerStream
 from streamlog.access.audit import Audit, address_of
 from streamlog.access.authenticator import Authenticator, Identity
+from streamlog.access.passwords import Passwords
 from streamlog.cluster.calls import decoded, to_call_failed
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import USER
@@ -29,16 +28,21 @@ from streamlog.model.access.scram import (
     ScramFailed,
     ScramServer,
     decoy,
-    derive,
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.shares import Shares
+from streamlog.serving.turns import Turns
 from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
 
 LOGINS_MAX: Final = 1_000
 LOGINS_PER_ADDRESS_MAX: Final = 20
 """The most concurrent logins from one address."""
+TURNS_MAX: Final = 256
+TURNS_PER_ADDRESS_MAX: Final = 16
+"""Queued logins use only a part of the slots, which leaves room for the Login stream."""
+FAILURES_IN_A_ROW_MAX: Final = 20
+"""After this many failures, the waiting logins of an address lose the protection of `is_queued`."""
 TIMEOUT_MS: Final = 5_000
 FAILURE_PAUSE_MS: Final = 100
 NONCE_BYTES: Final = 24
@@ -62,16 +66,18 @@ class Logins:
         settings: LiveSettings,
         view: ClusterView,
         random: Random,
-        worker: Worker,
+        passwords: Passwords,
         authenticator: Authenticator,
         audit: Audit,
     ) -> None:
         self._settings, self._view, self._random = settings, view, random
         self._authenticator, self._audit = authenticator, audit
-        self._worker = worker
-        self._deriving = asyncio.Lock()
-        """Hashes one password at a time, so that unauthenticated callers cannot occupy the worker.
-        """
+        self._passwords = passwords
+        self._turns = Turns(TURNS_MAX, TURNS_PER_ADDRESS_MAX)
+        self._queued: set[tuple[str, str]] = set()
+        """The listener and the peer of each connection that is within `queued`."""
+        self._failures: dict[str, int] = {}
+        """The failures since the last success of each address that has queued logins."""
         self._open = Shares(LOGINS_MAX)
         """The login slots. They are divided among addresses, because the user is not yet known."""
 
@@ -90,10 +96,34 @@ class Logins:
             raise to_call_failed(error) from None
         await stream.send(response.SerializeToString())
 
-    async def room_for(self, call: Call) -> None:
-        """Wait for a free login slot, for clients whose protocol cannot ask them to retry."""
-        while self._is_full(address_of(call)):
-            await asyncio.sleep(FAILURE_PAUSE_MS / 1_000)
+    @asynccontextmanager
+    async def queued(self, call: Call) -> AsyncIterator[None]:
+        """Wait for a login slot and occupy it, for protocols that cannot ask a client to retry."""
+        address, has_turn = address_of(call), False
+        self._queued.add((call.listener, call.peer))
+        try:
+            await self._turns.take(address)
+            has_turn = True
+            while self._is_full(address):
+                await asyncio.sleep(FAILURE_PAUSE_MS / 1_000)
+            with self.limited(call):
+                yield
+            self._failures.pop(address, None)
+        except StreamlogError:
+            self._failures[address] = self._failures.get(address, 0) + 1
+            raise
+        finally:
+            self._queued.discard((call.listener, call.peer))
+            if has_turn:
+                self._turns.give(address)
+            if address not in self._turns:
+                self._failures.pop(address, None)
+
+    def is_queued(self, call: Call) -> bool:
+        """Return whether the connection waits for the node's check, and does not seem to guess."""
+        return (call.listener, call.peer) in self._queued and (
+            self._failures.get(address_of(call), 0) < FAILURES_IN_A_ROW_MAX
+        )
 
     @contextmanager
     def limited(self, call: Call) -> Iterator[None]:
@@ -103,12 +133,14 @@ class Logins:
             self._audit.refusal("login_refused", call, "", why)
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=FAILURE_PAUSE_MS)
         self._open.take(address)
-        held_s = FAILURE_PAUSE_MS / 1_000
         try:
             yield
-            held_s = 0
-        finally:
-            asyncio.get_running_loop().call_later(held_s, self._open.give, address)
+        except BaseException:
+            asyncio.get_running_loop().call_later(
+                FAILURE_PAUSE_MS / 1_000, self._open.give, address
+            )
+            raise
+        self._open.give(address)
 
     def challenge(self, call: Call, mechanism: str, client_first: bytes) -> Challenge:
         """Perform the first step of SCRAM."""
@@ -135,11 +167,9 @@ class Logins:
         """Log in a client that sends the password itself, as with SASL PLAIN."""
         has_short = self._authenticator.credential_of(user, SHA_256) is not None
         stored = self._credential(user, SHA_256 if has_short else SHA_512)
-        work = partial(derive, stored.mechanism, password, stored.salt, stored.iterations)
-        async with self._deriving:
-            answer_at = _pause_end()  # It hides which credential was tried.
-            derived = await self._worker.run(work)
-        if not hmac.compare_digest(derived.stored_key, stored.stored_key):
+        is_right, began_s = await self._passwords.check(stored, password)
+        if not is_right:
+            answer_at = began_s + FAILURE_PAUSE_MS / 1_000  # It hides which credential was tried.
             await self._refuse(call, user, stored, "wrong password", answer_at)
         return self._accepted(call, Identity(user, "PLAIN", stored))
 

@@ -373,7 +373,7 @@ class Node:
         )
         for api, service in ((AMQP, amqp.service), (MQTT, mqtt.service)):
             if listeners := [each for each in self.settings.now.listeners if each.api == api]:
-                connections = Connections(self.settings, parts.clock)
+                connections = Connections(self.settings, parts.clock, parts.access.logins.is_queued)
                 parts.cluster.view.on_policy_changed(connections.close_revoked)
                 self._start_task(connections.watch(SWEEP_MS), f"{api.upper()} connections")
                 await self._listen(listeners, service(resources, connections))

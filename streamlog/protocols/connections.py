@@ -6,8 +6,8 @@ the time limits of all connections in one periodic sweep, so that none needs a t
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator
+import asyncio
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Protocol
 
@@ -17,12 +17,20 @@ from streamlog.access.audit import address_of
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
 from streamlog.model.settings.live import LiveSettings
+from streamlog.serving.turns import oldest_of_busiest
 
 BEFORE_LOGIN_MAX: Final = 1_000
 """The limit on connections that have not logged in.
 
 At the limit, a new connection replaces the oldest one of the address that has the most.
 """
+QUEUED_MAX: Final = 16_384
+"""The further connections that may wait for the node to check the credentials that they have sent.
+
+Their wait does not count toward handshake.timeout.ms.
+"""
+CHECKS_PER_TURN: Final = 500
+"""The most connections that a sweep checks before it lets other tasks run."""
 
 
 class Tracked(Protocol):
@@ -51,9 +59,14 @@ class Tracked(Protocol):
 class Connections:
     """The open connections of one protocol on one node."""
 
-    def __init__(self, settings: LiveSettings, clock: Clock) -> None:
-        self._settings, self._clock = settings, clock
-        self._opened_ms: dict[Tracked, float] = {}
+    def __init__(
+        self, settings: LiveSettings, clock: Clock, is_queued: Callable[[Call], bool]
+    ) -> None:
+        """Take `is_queued`, which says whether a connection's login is waiting for the node."""
+        self._settings, self._clock, self._is_queued = settings, clock, is_queued
+        self._since_ms: dict[Tracked, float] = {}
+        """All connections, with the time at which each was opened or was last seen queued."""
+        self._queued: dict[Tracked, None] = {}
         self._before_login: dict[Tracked, str] = {}
         """Connections and their addresses, oldest first. Some may have logged in since."""
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
@@ -61,14 +74,15 @@ class Connections:
     @contextmanager
     def tracking(self, connection: Tracked) -> Iterator[None]:
         """Apply the limits to a connection until the block ends."""
-        self._opened_ms[connection] = self._clock.monotonic_ms()
+        self._since_ms[connection] = self._clock.monotonic_ms()
         if connection.must_log_in:
             self._make_room()
             self._before_login[connection] = address_of(connection.call)
         try:
             yield
         finally:
-            del self._opened_ms[connection]
+            del self._since_ms[connection]
+            self._queued.pop(connection, None)
             self._before_login.pop(connection, None)
 
     async def watch(self, interval_ms: int) -> None:
@@ -77,7 +91,7 @@ class Connections:
 
     def close_revoked(self) -> None:
         """Close the connections whose login is no longer valid. Call this when users change."""
-        for connection in self._opened_ms:
+        for connection in self._since_ms:
             try:
                 connection.verify()
             except StreamlogError as error:
@@ -87,25 +101,43 @@ class Connections:
         """Return whether to log a client's fault, so that a client that retries fills no log."""
         return self._log_limit.allows(address_of(call), reason)
 
-    def _forget_logged_in(self) -> None:
-        self._before_login = {one: at for one, at in self._before_login.items() if one.must_log_in}
+    def _sort(self, connection: Tracked) -> None:
+        """Stop counting a connection toward BEFORE_LOGIN_MAX if it has logged in or is queued."""
+        if not connection.must_log_in:
+            self._before_login.pop(connection, None)
+            self._queued.pop(connection, None)
+        elif self._is_queued(connection.call) and (
+            connection in self._queued or len(self._queued) < QUEUED_MAX
+        ):
+            self._before_login.pop(connection, None)
+            self._queued[connection] = None
+            self._since_ms[connection] = self._clock.monotonic_ms()
 
     def _make_room(self) -> None:
         if len(self._before_login) >= BEFORE_LOGIN_MAX:
-            self._forget_logged_in()
-        if len(waiting := self._before_login) >= BEFORE_LOGIN_MAX:
-            ((address, _),) = Counter(waiting.values()).most_common(1)
-            oldest = next(each for each, at in waiting.items() if at == address)
-            del waiting[oldest]
+            for connection in list(self._before_login):
+                self._sort(connection)
+        if len(self._before_login) >= BEFORE_LOGIN_MAX:
+            oldest = oldest_of_busiest(self._before_login)
+            del self._before_login[oldest]
             why = f"{BEFORE_LOGIN_MAX} connections have not logged in"
             oldest.close(StreamlogError(Reason.OVERLOADED, why))
 
     async def _sweep(self) -> None:
-        now_ms, login_ms = self._clock.monotonic_ms(), self._settings.now.handshake_timeout_ms
-        self._forget_logged_in()
-        for connection in self._before_login:
-            if now_ms - self._opened_ms[connection] > login_ms:
-                why = f"no login within {login_ms} ms (handshake.timeout.ms)"
-                connection.close(StreamlogError(Reason.AUTHENTICATION_REQUIRED, why))
-        for connection in self._opened_ms:
-            connection.check_time(now_ms)
+        connections = list(self._since_ms)
+        for start in range(0, len(connections), CHECKS_PER_TURN):
+            if start:
+                await asyncio.sleep(0)
+            now_ms = self._clock.monotonic_ms()
+            for connection in connections[start : start + CHECKS_PER_TURN]:
+                if connection in self._before_login or connection in self._queued:
+                    self._check_login(connection, now_ms)
+                if connection in self._since_ms:
+                    connection.check_time(now_ms)
+
+    def _check_login(self, connection: Tracked, now_ms: float) -> None:
+        self._sort(connection)
+        login_ms = self._settings.now.handshake_timeout_ms
+        if connection.must_log_in and now_ms - self._since_ms[connection] > login_ms:
+            why = f"no login within {login_ms} ms (handshake.timeout.ms)"
+            connection.close(StreamlogError(Reason.AUTHENTICATION_REQUIRED, why))

@@ -135,8 +135,7 @@ class Handshake:
             if self.mechanism in scram.MECHANISMS and self._challenge is None:
                 self._challenge = self._logins.challenge(call, self.mechanism, message)
                 return SaslAuthenticateResponse(auth_bytes=self._challenge.message)
-            await self._logins.room_for(call)
-            with self._logins.limited(call):
+            async with self._logins.queued(call):
                 identity, final = await self._proved(call, message)
             self._session.logged_in(call, identity)
         except StreamlogError as error:

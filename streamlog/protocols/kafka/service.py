@@ -67,7 +67,7 @@ class KafkaService:
         self._has_tls = {
             each.name: each.protocol not in CLEAR_TEXT for each in settings.now.listeners
         }
-        self._connections = Connections(settings, parts.clock)
+        self._connections = Connections(settings, parts.clock, access.logins.is_queued)
         settings.on_change(lambda now: requests.set_limit(now.node_inflight_bytes))
         parts.cluster.view.on_policy_changed(self._connections.close_revoked)
 

@@ -73,8 +73,7 @@ class Login:
                 "a password needs TLS. Connect to a listener with TLS, or set loopback.passwords"
                 " for a listener on loopback",
             )
-        await logins.room_for(call)
-        with logins.limited(call):
+        async with logins.queued(call):
             if is_token:
                 identity = await logins.by_token(call, secret)
             else:

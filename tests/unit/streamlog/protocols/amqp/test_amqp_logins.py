@@ -1,11 +1,16 @@
 """Logins to a secured AMQP listener, and their end."""
 
+import asyncio
 from dataclasses import replace
 
+import pytest
+
+from replication.ports import Worker
 from streamlog.access.ports import Claims, KeysUnavailable
 from streamlog.model.access.entries import Quota, User
 from streamlog.protocols.amqp.fields import encode_field
-from tests.support.simulated.amqp_world import SecuredAmqpWorld, message
+from streamlog.protocols.amqp.methods import PROTOCOL_HEADER
+from tests.support.simulated.amqp_world import SecuredAmqpWorld, message, method
 from tests.support.simulated.closed_world import PASSWORD
 
 
@@ -79,3 +84,28 @@ def test_a_publisher_above_its_quota_is_blocked_but_not_taken_for_dead(start):
         world.run(0.1)
     assert "quota" in ann.next().reason
     assert ann.next().name == "connection.unblocked"
+
+
+@pytest.mark.parametrize("is_guessing", [False, True])
+def test_only_a_guessing_address_is_closed_while_it_waits_for_checks(
+    start, monkeypatch, is_guessing
+):
+    async def run_slowly(_, work):
+        await asyncio.sleep(1 if is_guessing else 20)
+        return work()
+
+    world = start(TlsWorld)
+    monkeypatch.setattr(Worker, "run", run_slowly)
+    monkeypatch.setattr("streamlog.protocols.connections.BEFORE_LOGIN_MAX", 3)
+    monkeypatch.setattr("streamlog.access.login.FAILURES_IN_A_ROW_MAX", 1)
+    clients, response = [], f"\0admin\0{PASSWORD}{'x' * is_guessing}".encode()
+    for _ in range(50):
+        clients.append(client := world.socket())
+        client.send(
+            PROTOCOL_HEADER + method("connection.start-ok", 0, mechanism="PLAIN", response=response)
+        )
+        client.next()
+    if is_guessing:
+        assert "handshake.timeout.ms" in clients[-1].closing()
+    else:
+        assert {client.next().name for client in clients} == {"connection.tune"}

@@ -86,7 +86,7 @@ class ReplicationSettings:
     install_chunk_bytes: int = 1 << 20
     install_window_bytes: int = 8 << 20
     """The most unacknowledged bytes of one snapshot install."""
-    install_snapshot_bytes_max: int = 128 << 20
+    install_snapshot_bytes_max: int = 1 << 30
     """The size of the largest snapshot that is accepted from a leader."""
     announced_groups_max: int = 1_000_000
     """The most groups whose announced leaders are remembered. The oldest entry is evicted first."""

@@ -89,7 +89,7 @@ class AppliedState(Generic[State, Record]):
         self._snapshot_wanted = False
         """Whether to save the intact state because the stored snapshot or applied log is damaged.
         """
-        self._bytes_since_snapshot = 0
+        self._bytes_since_snapshot = self._snapshot_size = 0
         self._records_since_snapshot = 0
         self._task: Task[None] | None = None
 
@@ -232,8 +232,9 @@ class AppliedState(Generic[State, Record]):
         self._records_since_snapshot += len(records)
         for listener in self._listeners:
             listener.records_applied(records, self.state, self.end)
+        # A large state is saved less often, or saving it would cost far more than its changes do.
         if (
-            self._bytes_since_snapshot >= self._limits.snapshot_bytes
+            self._bytes_since_snapshot >= max(self._limits.snapshot_bytes, self._snapshot_size)
             or self._records_since_snapshot >= self._limits.snapshot_records
         ):
             await self._save_snapshot()
@@ -254,4 +255,4 @@ class AppliedState(Generic[State, Record]):
             await self._group.log.save_snapshot(position, data)
         except DiskFull:
             return  # Keep the log for now, and retry after another snapshot interval.
-        self._snapshot_end = position.end
+        self._snapshot_end, self._snapshot_size = position.end, len(data)

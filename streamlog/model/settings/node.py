@@ -337,7 +337,7 @@ class NodeConfig:
         IntegerSetting(8 * MIB, 4 * KIB, GIB),
         "How much data an internal log, such as that of the metadata or of committed offsets,"
         " may gain before a snapshot replaces it. A lower value leaves less to replay, and writes"
-        " snapshots more often.",
+        " snapshots more often. If the last snapshot was larger, its size applies instead.",
     )
     snapshot_records: int = setting(
         IntegerSetting(50_000, 10, 10_000_000),

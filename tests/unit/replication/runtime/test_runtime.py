@@ -495,6 +495,19 @@ async def test_a_full_disk_takes_the_snapshot_when_it_is_asked_for_again(
     await bench.runtime.stop()
 
 
+async def test_a_large_state_is_saved_again_only_when_the_log_is_as_large() -> None:
+    bench, starts = await started(RuntimeLimits(snapshot_bytes=1)), []
+    for command in ("+" + "a" * 5_000, "+b", "+" + "c" * 6_000):
+        tasks = bench.send(command)
+        await settle()
+        bench.group.commit()
+        await asyncio.gather(*tasks)
+        await settle()
+        starts.append(bench.group.log.start.end)
+    assert 0 < starts[0] == starts[1] < starts[2]
+    await bench.runtime.stop()
+
+
 async def test_a_copied_log_replaces_the_state() -> None:
     """After an install the state is the snapshot's, and replay goes on behind it."""
     bench = Bench()

@@ -132,7 +132,12 @@ class Client:
     def publish_once(self, packet_id: int, envelope: Envelope, body: bytes, done: Accepted) -> bool:
         """Publish a message unless its packet id is in use, and return whether it has a destination."""
         self._check_present()
-        has_destination = bool(self.publisher.destinations_of(envelope))
+        try:
+            has_destination = bool(self.publisher.destinations_of(envelope))
+        except StreamlogError:
+            if self.is_resumed:  # An earlier attempt may hold the id, which the client will reuse.
+                self.release(packet_id, _ignore)
+            raise
         if packet_id not in self._accepting:
             accept = pb.Accept(packet_id=packet_id, token=1, record=envelope.record(body))
             self._accepting[packet_id] = accept, []

@@ -12,7 +12,6 @@ from typing import Final
 
 from streamlog.messaging.hub.audiences import Audiences
 from streamlog.messaging.hub.rows import (
-    ROW_BYTES,
     Copy,
     Group,
     Mailbox,
@@ -70,7 +69,7 @@ class Mailboxes:
         mailbox, message, memory = copy.mailbox, copy.message, self.memory
         if mailbox.size_bytes + message.size_bytes > MAILBOX_BYTES_MAX:
             return False
-        needed = ROW_BYTES + (0 if message.copies else message.size_bytes)
+        needed = copy.size_bytes + (0 if message.copies else message.size_bytes)
         if needed <= room(memory.limit, memory.used, memory.held(mailbox.user)):
             return True
         is_away = isinstance(mailbox, Session) and not mailbox.member
@@ -88,7 +87,9 @@ class Mailboxes:
         mailbox.size_bytes += message.size_bytes
         if not message.copies:
             message.payer = mailbox.user
-        self.memory.take(mailbox.user, ROW_BYTES + (0 if message.copies else message.size_bytes))
+        self.memory.take(
+            mailbox.user, copy.size_bytes + (0 if message.copies else message.size_bytes)
+        )
         message.copies += 1
         if copy.packet_id and isinstance(mailbox, Session):
             mailbox.by_packet_id[copy.packet_id] = copy
@@ -100,7 +101,7 @@ class Mailboxes:
         mailbox, message = copy.mailbox, copy.message
         mailbox.waiting.pop(copy, None)
         mailbox.size_bytes -= message.size_bytes
-        self.memory.give(mailbox.user, ROW_BYTES)
+        self.memory.give(mailbox.user, copy.size_bytes)
         message.copies -= 1
         if not message.copies:
             self.memory.give(message.payer, message.size_bytes)

@@ -124,6 +124,11 @@ class Copy(Row):
     packet_id: int = 0
     is_released: bool = False
 
+    @property
+    def size_bytes(self) -> int:
+        """The memory that the copy counts as, without its message."""
+        return ROW_BYTES + 16 * len(self.identifiers)
+
 
 @dataclass(slots=True, eq=False)
 class Retained(Row):

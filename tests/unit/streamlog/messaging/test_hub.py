@@ -176,3 +176,15 @@ def test_sessions_need_their_cluster_version(monkeypatch):
     world = MessagingWorld()
     assert reason_of(Device, world) == "UNSUPPORTED_VERSION"
     world.dispose()
+
+
+def test_a_packet_id_is_free_after_its_repetition_was_denied(world):
+    world.user("u", "WRITE mqtt_topic a", "WRITE mqtt_topic b")
+    watcher = Device(world)
+    watcher.subscribe("#")
+    Device(world, user="u").publish(b"1", qos=2)
+    world.alter(remove=[acl("u", "WRITE mqtt_topic a")])
+    device = Device(world, user="u")
+    assert reason_of(device.publish, b"1", qos=2) == "PERMISSION_DENIED"
+    device.publish(b"2", key="b", qos=2)
+    assert watcher.drain() == [b"1", b"2"]

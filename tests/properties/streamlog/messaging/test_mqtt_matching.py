@@ -1,0 +1,36 @@
+"""Routing and the search for retained messages agree with a plain reading of MQTT's filters."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from streamlog.messaging.catalog.matchers import Topic
+from streamlog.messaging.catalog.state import Stored
+from streamlog.messaging.hub.retained import RetainedMessages
+from streamlog.messaging.hub.rows import Message, Retained, Rows
+from streamlog.model.messaging.entries import Binding
+from streamlog.model.messaging.mqtt_topics import key_of_topic, pattern_of_filter, topic_of_key
+
+LEVELS = ["", "a", "a.", "a-", "a0", ".", "*"]
+topics = st.lists(st.sampled_from(LEVELS), max_size=3).map("/".join).filter(bool)
+filters = st.builds(
+    lambda levels, end: "/".join(levels + end),
+    st.lists(st.sampled_from(LEVELS) | st.just("+"), max_size=3),
+    st.sampled_from([[], ["#"]]),
+).filter(bool)
+
+
+def matches(wanted, levels):
+    if wanted == ["#"] or not (wanted and levels):
+        return wanted in (["#"], levels)
+    return wanted[0] in ("+", levels[0]) and matches(wanted[1:], levels[1:])
+
+
+@given(st.sets(topics, min_size=20), filters)
+def test_a_filter_finds_exactly_its_topics(names, text):
+    retained, trie, pattern = RetainedMessages(Rows(Stored())), Topic(), pattern_of_filter(text)
+    trie.add(Binding("/", "", "", "", pattern))
+    for each in names:
+        retained.put(Retained("/", key_of_topic(each), "", Message(b""), 0))
+    expected = sorted(each for each in names if matches(text.split("/"), each.split("/")))
+    assert sorted(topic_of_key(r.key) for r in retained.matching("/", pattern) if r) == expected
+    assert sorted(each for each in names if trie.match(key_of_topic(each), {})) == expected

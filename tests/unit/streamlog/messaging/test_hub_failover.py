@@ -1,0 +1,77 @@
+"""Sessions, messages and wills survive the loss of the hub's node, and of their client's node."""
+
+from streamlog.messaging.hub.forwards import Forwards
+from streamlog.messaging.session import Terms
+from tests.support.simulated.devices import Device, hub_node, will
+from tests.support.simulated.messaging_world import numbered
+from tests.support.simulated.queue_world import values
+
+
+def hub_and_another(world):
+    world.connect()
+    return (hub := hub_node(world)), hub % 3 + 1
+
+
+def wire(world, node, action):
+    for other in {1, 2, 3} - {node}:
+        for ends in ((node, other), (other, node)):
+            getattr(world.fabric, action)(*(world.node(each).host for each in ends))
+
+
+def test_a_connection_sees_nothing_twice_and_a_dead_nodes_will_once(three):
+    hub, other = hub_and_another(three)
+    Device(three, "doomed", hub, will=will("a"))
+    device = Device(three, node=other, expiry_s=0, receive_max=2)
+    device.subscribe()
+    device.publish(*numbered(0, 4), retain=1)
+    held = device.take()
+    three.kill(hub)
+    assert (device.publish(b"4"), device.take(1)) == (["OK"], [])
+    for each in held:
+        device.do(device.client.acknowledge, each.packet_id, 1)
+    three.run(11)
+    device.subscribe()
+    assert (device.drain(), device.ended) == ([*numbered(2, 5), b"gone", b"3"], [])
+    assert Device(three, "doomed", other).client.is_resumed
+
+
+def test_qos_2_is_stored_once_if_the_hub_dies_just_after_forwarding_it(three, monkeypatch):
+    hub, other = hub_and_another(three)
+    three.create()
+    three.connect(other).bind("amq.topic", "topic", "t", "#")
+    device, stored, finish = Device(three, node=other), [], Forwards.finish_batch
+
+    def stall_once(self, *arguments):
+        if not stored:
+            stored.append(True)
+            wire(three, hub, "block")
+        return finish(self, *arguments)
+
+    monkeypatch.setattr(Forwards, "finish_batch", stall_once)
+    assert device.publish(*numbered(0, 3), qos=2) == ["OK"] * 3
+    assert hub_node(three) != hub
+    wire(three, hub, "unblock")
+    three.run(3)
+    assert values(three.receive()) == numbered(0, 3)
+
+
+def test_a_connect_that_was_held_up_does_not_discard_a_later_session(three):
+    hub, other = hub_and_another(three)
+    core, call = three.parts(other).messaging, three.caller(other, "admin")
+    session = three.on(other, core.open, call, "/", {}, print)
+    listener = Device(three, "bystander", other)
+    wire(three, other, "block")
+    late = three.node(other).life.loop.create_task(session.connect("d", listener, Terms()))
+    three.run(4)
+    device = Device(three, node=hub)
+    wire(three, other, "unblock")
+    three.wait(late.done)
+    assert (late.exception().reason.name, device.ended) == ("SESSION_TAKEN_OVER", [])
+
+
+def test_a_node_that_is_cut_off_closes_its_clients(three):
+    _, other = hub_and_another(three)
+    device = Device(three, node=other)
+    wire(three, other, "block")
+    three.run(15)
+    assert device.ended == ["LEADER_NOT_AVAILABLE"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -113,14 +113,6 @@ class InOrder:
             self._output.add(self._ready.pop(self.sent))
         if self._progress is not None:
             self._progress.notify()
-
-    def receipt(self, answers: Answers, packet_type: int, packet_id: int) -> Callable[[bool], None]:
-        """Reserve a place for a PUBREL or PUBCOMP. Call the result with whether the id was known."""
-        place = self.asked = self.asked + 1
-        codes = Code.PACKET_IDENTIFIER_NOT_FOUND, Code.SUCCESS
-        return lambda known: self.answer(
-            place, answers.receipt(packet_type, packet_id, codes[known])
-        )
 
     async def until_at_most(self, count: int) -> None:
         """Wait until no more than this many requests are unanswered."""

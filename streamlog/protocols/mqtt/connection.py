@@ -201,9 +201,7 @@ class MqttConnection(Connection[MqttError]):
             elif code >= Code.UNSPECIFIED_ERROR:
                 self._client.discard(packet_id)
             else:
-                self._client.received(
-                    packet_id, self._order.receipt(self._answers, PUBREL, packet_id)
-                )
+                self._client.received(packet_id, partial(self._delivering.release, packet_id))
         elif kind == packets.PINGREQ:
             packets.Reader(data).check_end()
             self._output.add(_PINGRESP)

@@ -11,6 +11,7 @@ from streamlog.messaging.session import Client, Delivery
 from streamlog.model.messaging.mqtt_topics import topic_of_key
 from streamlog.protocols.messaging.output import Output
 from streamlog.protocols.mqtt.answers import Answers
+from streamlog.protocols.mqtt.errors import Code
 from streamlog.protocols.mqtt.messages import properties_of
 from streamlog.protocols.mqtt.packets import (
     DUP,
@@ -35,6 +36,11 @@ class Delivering:
         """Take the waiting messages as soon as the client has room."""
         self._output.pull(self._send_some)
 
+    def release(self, packet_id: int, was_known: bool) -> None:
+        """Send a PUBREL."""
+        code = Code.SUCCESS if was_known else Code.PACKET_IDENTIFIER_NOT_FOUND
+        self._output.add(self._answers.receipt(PUBREL, packet_id, code))
+
     def _send_some(self) -> None:
         while not self.is_paused and (delivery := self._client.take()) is not None:
             if not self._send(delivery):
@@ -45,7 +51,7 @@ class Delivering:
         """Send or discard a message, and return whether there is room for another."""
         version, qos = self._answers.version, delivery.qos
         if (message := delivery.message) is None:
-            self._output.add(self._answers.receipt(PUBREL, delivery.packet_id, 0))
+            self.release(delivery.packet_id, was_known=True)
             return True
         if (encoded := message.encoded.get(version)) is None:
             topic = encode_field("text", topic_of_key(message.envelope.routing_key))

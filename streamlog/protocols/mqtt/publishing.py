@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from replication.ports import Call
@@ -149,7 +150,12 @@ class Publishing:
     def release(self, packet_id: int) -> None:
         """Handle a PUBREL."""
         self._unreleased.pop(packet_id, None)
-        self._client.release(packet_id, self._order.receipt(self._answers, PUBCOMP, packet_id))
+        self._order.asked += 1
+        self._client.release(packet_id, partial(self._released, self._order.asked, packet_id))
+
+    def _released(self, place: int, packet_id: int, was_known: bool) -> None:
+        code = Code.SUCCESS if was_known else Code.PACKET_IDENTIFIER_NOT_FOUND
+        self._order.answer(place, self._answers.receipt(PUBCOMP, packet_id, code))
 
     def _refuse(self, qos: int, place: int, packet_id: int, error: MqttError) -> None:
         code, why, call = error.code, str(error), self._call

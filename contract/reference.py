@@ -37,6 +37,7 @@ FILES: Final = (
     "schema_service",
     "transaction_admin_service",
     "messaging_service",
+    "mqtt_service",
     "access_service",
     "record",
     "batch",

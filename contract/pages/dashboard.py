@@ -92,12 +92,12 @@ GRAPHS: Final = {
     ),
     "Exchanges and their queues": (
         Panel(
-            "AMQP messages",
+            "AMQP and MQTT messages",
             _rate("streamlog_messaging_messages_total", "outcome"),
             "{{outcome}}",
             "ops",
         ),
-        Panel("AMQP connections", "streamlog_messaging_connections"),
+        Panel("AMQP and MQTT connections", "streamlog_messaging_connections"),
         Panel("Blocked connections", "streamlog_messaging_blocked_connections"),
         Panel("Channels", "streamlog_messaging_channels"),
         Panel("Consumers", "streamlog_messaging_consumers"),
@@ -105,6 +105,15 @@ GRAPHS: Final = {
         Panel("Memory of transient queues", "streamlog_messaging_transient_bytes", unit="bytes"),
         Panel("Catalog entries", "streamlog_messaging_catalog_entries"),
         Panel("Queues with problems", "streamlog_messaging_queues_with_problems"),
+    ),
+    "MQTT": (
+        Panel(
+            "Connections by protocol",
+            "sum by (protocol) (streamlog_messaging_protocol_connections)",
+            "{{protocol}}",
+        ),
+        Panel("Sessions", "streamlog_mqtt_sessions"),
+        Panel("Use of limits", "streamlog_mqtt_used_ratio", "{{resource}}", "percentunit"),
     ),
     "Transactions": (
         _top(

@@ -70,7 +70,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} cannot reach the messaging catalog, so its AMQP clients cannot publish.'
+          summary: '{{ $labels.instance }} cannot reach the messaging catalog, so its AMQP and MQTT clients cannot publish.'
           description: 'Check the node''s network, and that `__messaging` has a leader.'
   - name: streamlog-warning
     rules:
@@ -331,7 +331,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'AMQP connections to {{ $labels.instance }} are blocked, and nothing is being published.'
+          summary: 'AMQP or MQTT connections to {{ $labels.instance }} are blocked, and nothing is being published.'
           description: 'Look for partitions without a leader, and for a slow disk.'
       - alert: StreamlogMessagesRefused
         expr: 'increase(streamlog_messaging_messages_total{outcome="refused"}[15m]) > 0'
@@ -347,6 +347,34 @@ groups:
         annotations:
           summary: 'The transient queues of {{ $labels.instance }} have nearly used up their memory.'
           description: 'Find the slow consumer, or give its queue a length limit.'
+      - alert: StreamlogMqttMessagesDropped
+        expr: 'increase(streamlog_messaging_messages_total{outcome="dropped"}[15m]) > 0'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: 'MQTT sessions in {{ $labels.job }} have dropped QoS 1 or 2 messages for lack of room.'
+          description: 'The log event `subscriber_messages_dropped` names them.'
+      - alert: StreamlogMqttSessionsNearlyFull
+        expr: 'streamlog_mqtt_full_sessions > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'MQTT sessions in {{ $labels.job }} are nearly full.'
+          description: '`streamlog mqtt session list --full` names them. Connect their clients, or delete them.'
+      - alert: StreamlogMqttNearLimit
+        expr: 'streamlog_mqtt_used_ratio > 0.8'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'MQTT clients in {{ $labels.job }} have nearly reached the limit on {{ $labels.resource }}.'
+          description: 'Delete abandoned sessions, and retained messages that nobody needs.'
+      - alert: StreamlogMqttForwardingStuck
+        expr: 'streamlog_mqtt_stuck_destinations > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Topics or queues in {{ $labels.job }} do not store QoS 2 messages and wills.'
+          description: '`streamlog doctor` names them. Look for partitions without a leader, and for full disks.'
       - alert: StreamlogMessagingQueueProblem
         expr: 'streamlog_messaging_queues_with_problems > 0'
         for: 15m

@@ -52,7 +52,9 @@ async def restore_catalog(core: Core, saved: Sequence[bytes]) -> None:
 def _is_saved(entry: Entry) -> bool:
     if isinstance(entry, Queue):
         return bool(entry.queue_id) and not (entry.node or entry.member or entry.session)
-    return isinstance(entry, VirtualHost | Exchange | Binding)
+    if isinstance(entry, Binding):  # The hub makes its own bindings again.
+        return entry.kind in (QUEUE, EXCHANGE, TOPIC)
+    return isinstance(entry, VirtualHost | Exchange)
 
 
 def _checked(data: bytes) -> Entry:
@@ -63,8 +65,7 @@ def _checked(data: bytes) -> Entry:
     except (DecodeError, ValueError) as error:
         why = f"a saved entry of the messaging catalog cannot be read: {error}"
         raise StreamlogError(Reason.INVALID_REQUEST, why) from None
-    is_misbound = isinstance(entry, Binding) and entry.kind not in (QUEUE, EXCHANGE, TOPIC)
-    if is_misbound or not (_is_saved(entry) and isinstance(arguments, dict)):
+    if not (_is_saved(entry) and isinstance(arguments, dict)):
         why = f"{entry!r:.300} is not a valid virtual host, exchange, stored queue or binding"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
     return entry

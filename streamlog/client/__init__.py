@@ -107,7 +107,12 @@ if TYPE_CHECKING:
         VirtualHost,
     )
     from streamlog.client.operate.metric_history import Series, TopicRates
-    from streamlog.client.operate.mqtt_views import MqttBinding
+    from streamlog.client.operate.mqtt_views import (
+        MqttBinding,
+        MqttSession,
+        MqttUsage,
+        RetainedMessage,
+    )
     from streamlog.client.operate.operations import (
         NodeCondition,
         PartitionAssignment,
@@ -211,6 +216,8 @@ __all__ = [
     "MessagingQueue",
     "MessagingUsage",
     "MqttBinding",
+    "MqttSession",
+    "MqttUsage",
     "NewApiKey",
     "NodeCondition",
     "NodeDamage",
@@ -259,6 +266,7 @@ __all__ = [
     "ReplicaTransactions",
     "RequestFailed",
     "ResourceType",
+    "RetainedMessage",
     "RoleMember",
     "SchedulePage",
     "ScheduledMessage",

@@ -78,6 +78,7 @@ PUBLIC_SERVICES: Final = (
     "streamlog.v1.SchemaService",
     "streamlog.v1.TransactionAdminService",
     "streamlog.v1.MessagingService",
+    "streamlog.v1.MqttService",
 )
 BLANK: Final = 0
 """The cluster id of a data directory that belongs to no cluster yet."""

@@ -133,6 +133,10 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "PurgeMessagingQueue": (f"READ {ON_MAILS}", MAILS),
     "DeleteMessagingQueue": (f"DELETE {ON_MAILS}", MAILS),
     "CloseConnection": (ALTER, {"connection_id": f"1-{0:016}"}),
+    **dict.fromkeys(("DescribeMqtt", "ListMqttSessions"), (DESCRIBE, {})),
+    "DeleteMqttSession": (ALTER, {"vhost": "/", "client_id": "lamp"}),
+    "ListRetainedMessages": ("READ mqtt_topic #", {"topic_filter": "#"}),
+    "DeleteRetainedMessages": ("WRITE mqtt_topic lamp", {"vhost": "/", "topic_filter": "lamp"}),
     "CreateTopic": ("CREATE topic new", {"name": "new", "validate_only": True}),
     "AlterTopic": ("ALTER_CONFIGS topic orders", {**NAME, "set": {"retention.ms": "-1"}}),
     "AddPartitions": ("ALTER topic orders", {**NAME, "partition_count": 2, "validate_only": True}),
@@ -338,8 +342,8 @@ def test_a_method_is_for_those_of_its_rule_alone(node, service, name):
             ]
         if who == NODES:
             lacking.append(node.user(*everything))
-        if name in {"ListTransactions", "ListConsumers"}:  # There are none. Unit tests hide some.
-            lacking = []
+        if name in {"ListTransactions", "ListConsumers", "ListRetainedMessages"}:
+            lacking = []  # There are none. Unit tests hide some.
         assert [node.call(method, fields, token) for token in lacking] == [DENIED] * len(lacking)
         if who != NODES:
             assert node.call(method, fields, node.user(*grants)) == through

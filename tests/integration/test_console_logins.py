@@ -99,7 +99,7 @@ def test_a_user_sees_and_does_only_what_the_node_allows(visit, node, admin, read
         admin.declare_messaging_queue("hidden")
         admin.declare_exchange("hidden")
         lists = ["/", "/topics", "/groups", "/queues", "/schemas"]
-        lists += ["/messaging", "/messaging/exchanges"]
+        lists += ["/messaging", "/messaging/exchanges", "/messaging/retained"]
         for path in lists:
             page = visitor.open(path)
             assert (page.status_code, "hidden" in text_of(page)) == (200, False), path

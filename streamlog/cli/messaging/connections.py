@@ -29,11 +29,11 @@ CONSUMER_COLUMNS: Final = ("tag", "connection_id", "user", "prefetch", "unacknow
 async def list_connections(
     admin: Admin, vhost: AnyVhost = None, output: OutputOption = Output.TABLE
 ) -> None:
-    """List the AMQP connections of all nodes, oldest first."""
+    """List the AMQP and MQTT connections, oldest first."""
     listing = await admin.list_connections(vhost=vhost)
     found = sorted(listing.items, key=lambda each: each.opened_at_ms)
-    columns = ["connection_id", "vhost", "user", "address", "name", "client", "opened_at_ms"]
-    columns += ["channels", "consumers", "unacknowledged"]
+    columns = ["connection_id", "protocol", "vhost", "user", "address", "name", "client"]
+    columns += ["opened_at_ms", "channels", "consumers", "unacknowledged"]
     if any(each.blocked_reason for each in found):
         columns += ["blocked_ms", "blocked_reason"]
     show_all(found, output, "connections", columns)
@@ -84,7 +84,7 @@ async def list_consumers(
 
 CONNECTION = Group(
     "connection",
-    "List and close the connections of AMQP clients.",
+    "List and close AMQP and MQTT connections.",
     Command(
         "list",
         list_connections,

@@ -3,6 +3,12 @@
 from __future__ import annotations
 
 from streamlog.cli.command import Group
-from streamlog.cli.mqtt import bindings
+from streamlog.cli.mqtt import bindings, retained, sessions
 
-MQTT = Group("mqtt", "Connect MQTT to topics, and manage its sessions.", *bindings.COMMANDS)
+MQTT = Group(
+    "mqtt",
+    "Connect MQTT to topics, and manage its sessions.",
+    *bindings.COMMANDS,
+    sessions.COMMANDS,
+    retained.COMMANDS,
+)

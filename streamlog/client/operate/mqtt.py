@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
+from streamlog.client.arguments import check_text, count
 from streamlog.client.operate.messaging import MessagingOperations, given_filters
-from streamlog.client.operate.mqtt_views import MqttBinding
+from streamlog.client.operate.mqtt_views import MqttBinding, MqttSession, MqttUsage, RetainedMessage
+from streamlog.client.operate.views import view
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import EXCHANGE, TOPIC
 from streamlog.model.messaging.mqtt_topics import filter_of_pattern, pattern_of_filter
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
+from streamlog.v1 import mqtt_service_pb2 as pb
 
 
 class MqttOperations(MessagingOperations):
@@ -77,6 +80,129 @@ class MqttOperations(MessagingOperations):
             elif (each.destination_kind, each.destination) == (EXCHANGE, TOPIC_EXCHANGE):
                 found.append(MqttBinding(each.vhost, None, None, each.source, *state))
         return found
+
+    async def describe_mqtt(self) -> MqttUsage:
+        """Report how much the cluster keeps for MQTT clients.
+
+        Returns:
+            The totals and their limits.
+        """
+        answer = await self._call_messaging(pb.DescribeMqttRequest(), pb.DescribeMqttResponse)
+        used, limits = (dict(sorted(each.items())) for each in (answer.used, answer.limits))
+        return view(MqttUsage, answer, used=used, limits=limits)
+
+    async def list_mqtt_sessions(
+        self,
+        *,
+        vhost: str | None = None,
+        user: str | None = None,
+        client_id: str | None = None,
+        only_full: bool = False,
+        limit: int | None = None,
+    ) -> list[MqttSession]:
+        """List the sessions of connected and offline MQTT clients.
+
+        Args:
+            vhost: Only this virtual host. By default, all are included.
+            user: Only the sessions of this user.
+            client_id: Only sessions with this client id.
+            only_full: If True, only sessions that are nearly full or are dropping messages.
+            limit: The most sessions to return. By default, there is no limit.
+
+        Returns:
+            The sessions, sorted by virtual host, user and client id, and then the shared subscriptions.
+        """
+        filters = given_filters(vhost=vhost, user=user, client_id=client_id)
+        request = pb.ListMqttSessionsRequest(only_full=only_full, **filters)
+        return [
+            view(
+                MqttSession,
+                each,
+                subscriptions={one.topic_filter: one.qos for one in each.subscriptions},
+                **_absent(each, "expiry_ms", "expires_at_ms"),
+            )
+            for each in await self._first(limit, request, pb.ListMqttSessionsResponse, "sessions")
+        ]
+
+    async def delete_mqtt_session(self, client_id: str, *, user: str, vhost: str = "/") -> bool:
+        """Delete a session with its messages, close its connection, and publish its will.
+
+        Args:
+            client_id: The client id.
+            user: The session's user, or "" if its client did not log in.
+            vhost: The virtual host.
+
+        Returns:
+            Whether it existed.
+        """
+        check_text(client_id=client_id, user=user, vhost=vhost)
+        request = pb.DeleteMqttSessionRequest(vhost=vhost, user=user, client_id=client_id)
+        answer = await self._call_messaging(request, pb.DeleteMqttSessionResponse, idempotent=False)
+        return answer.deleted
+
+    async def list_retained_messages(
+        self,
+        topic_filter: str = "#",
+        *,
+        vhost: str | None = None,
+        payload_bytes: int = 1_024,
+        limit: int | None = None,
+    ) -> list[RetainedMessage]:
+        """List the retained messages of the MQTT topics that you may read.
+
+        Args:
+            topic_filter: A topic or a filter. Here, wildcards also match topics that begin with $.
+            vhost: Only this virtual host. By default, all are included.
+            payload_bytes: How many bytes of each payload to return, up to 1,048,576.
+            limit: The most messages to return. By default, there is no limit.
+
+        Returns:
+            The messages, sorted by virtual host and routing key.
+        """
+        filters = given_filters(vhost=vhost, topic_filter=topic_filter)
+        request = pb.ListRetainedMessagesRequest(
+            payload_bytes=count("payload_bytes", payload_bytes), **filters
+        )
+        found = await self._first(limit, request, pb.ListRetainedMessagesResponse, "messages")
+        return [
+            view(RetainedMessage, each, payload=each.payload, **_absent(each, "expires_at_ms"))
+            for each in found
+        ]
+
+    async def delete_retained_messages(
+        self, topic_filter: str, *, vhost: str = "/", validate_only: bool = False
+    ) -> int:
+        """Delete retained messages, without notifying subscribers.
+
+        Args:
+            topic_filter: A topic or a filter. You need WRITE on every topic that it can match.
+            vhost: The virtual host.
+            validate_only: If True, only count the messages.
+
+        Returns:
+            The number of messages.
+        """
+        check_text(topic_filter=topic_filter, vhost=vhost)
+        request = pb.DeleteRetainedMessagesRequest(
+            vhost=vhost, topic_filter=topic_filter, validate_only=validate_only
+        )
+        response = pb.DeleteRetainedMessagesResponse
+        return (await self._call_messaging(request, response, idempotent=validate_only)).messages
+
+    async def _first(self, limit: int | None, request: Any, kind: Any, field: str) -> list[Any]:
+        """Return the entries of a list, without fetching pages beyond the limit."""
+        found: list[Any] = []
+        limit = None if limit is None else count("limit", limit)
+        while True:
+            page = await self._call_messaging(request, kind)
+            found += getattr(page, field)
+            request.page_token = page.next_page_token
+            if not request.page_token or (limit is not None and len(found) >= limit):
+                return found[:limit]
+
+
+def _absent(message: Any, *fields: str) -> dict[str, None]:
+    return {name: None for name in fields if not message.HasField(name)}
 
 
 def _ends(topic_filter: str | None, to_topic: str | None, from_topic: str | None) -> dict[str, Any]:

@@ -57,6 +57,8 @@ class Hub:
         self._routes, self._tasks = state.subscriptions.routes, TaskOwner(log_failure)
         self._jobs: deque[tuple[Work[Any], int, asyncio.Future[Any]]] = deque()
         self._changes, self._steps, self._has_ended = Changes(), 0, False
+        self.sending_since_ms: dict[Binding, float] = {}
+        """When the current batch of forwards began, for each destination that has one."""
         self.deleted_vhosts: dict[str, None] = {}
 
     async def do(self, work: Work[ResultT], size_bytes: int = 0) -> ResultT:
@@ -206,8 +208,10 @@ class Hub:
         forwards, destinations, has_more = self.state.forwards, self._destinations, True
         with suppress(StreamlogError):  # The hub has ended.
             while has_more:
+                self.sending_since_ms[to] = self._clock.monotonic_ms()
                 stamp = *await self._epochs.next(), await destinations.partition_count(to)
                 batch = await self.do(forwards.next_batch(to, stamp))
                 records = [each.message.record for each in batch]
                 refusals = await destinations.outlet(to).store_once(records, batch[0].stamp)
+                del self.sending_since_ms[to]
                 has_more = await self.do(forwards.finish_batch(to, len(batch), refusals))

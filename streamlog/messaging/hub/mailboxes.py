@@ -23,6 +23,7 @@ from streamlog.messaging.hub.rows import (
 from streamlog.model.shares import Shares, room
 
 MAILBOX_BYTES_MAX: Final = 32 << 20
+NEARLY_FULL_BYTES: Final = MAILBOX_BYTES_MAX * 4 // 5
 MAILBOXES_BYTES_MAX: Final = 128 << 20
 """The limit for all mailboxes together, in which a message for many mailboxes counts once."""
 CURRENT_BYTES_MAX: Final = 64 << 20
@@ -45,6 +46,7 @@ class Mailboxes:
         self._rows, self._audiences = rows, audiences
         self._is_allowed, self._dropped = is_allowed, dropped
         self.memory = Shares(MAILBOXES_BYTES_MAX)
+        self.nearly_full: set[Mailbox] = set()
 
     def put(self, copy: Copy) -> Work[None]:
         """Send a new copy, or else keep it if its QoS and the limits allow that."""
@@ -85,6 +87,8 @@ class Mailboxes:
         mailbox, message = copy.mailbox, copy.message
         mailbox.waiting[copy] = None
         mailbox.size_bytes += message.size_bytes
+        if mailbox.size_bytes >= NEARLY_FULL_BYTES:
+            self.nearly_full.add(mailbox)
         if not message.copies:
             message.payer = mailbox.user
         self.memory.take(
@@ -101,6 +105,8 @@ class Mailboxes:
         mailbox, message = copy.mailbox, copy.message
         mailbox.waiting.pop(copy, None)
         mailbox.size_bytes -= message.size_bytes
+        if self.nearly_full and mailbox.size_bytes < NEARLY_FULL_BYTES:
+            self.nearly_full.discard(mailbox)
         self.memory.give(mailbox.user, copy.size_bytes)
         message.copies -= 1
         if not message.copies:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
+from contextlib import suppress
 from typing import Final
 
 from replication.ports import Clock, Worker
@@ -12,17 +14,20 @@ from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.destinations import Destinations
 from streamlog.messaging.guard import PATTERN, check_destination, check_owner, check_owner_key
+from streamlog.messaging.hub.inspection import end_sessions, sessions_of
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import Copy, Group, Rows, Session, Subscription
 from streamlog.messaging.hub.sessions import Sessions
 from streamlog.messaging.outlets import Epochs
 from streamlog.messaging.v1 import hub_pb2 as pb
-from streamlog.model.errors import StreamlogError
+from streamlog.model.access.entries import OIDC
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
 from streamlog.model.messaging.entries import Binding, Entry, Queue, VirtualHost
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
 
 DECISIONS_MAX: Final = 200_000
+USERS_PAUSE_S: Final = 0.1
 
 _LOG = logging.getLogger(__name__)
 
@@ -46,7 +51,7 @@ class Seat:
         self._decisions: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
         cluster.view.on_policy_changed(self._decisions.clear)
-        replicas.duties.append(self._lead)
+        replicas.duties += [self._lead, self._end_sessions_of_deleted_users]
         mirror.watchers.append(self._follow)
         calls.register("TellHub", pb.TellRequest, lambda _, r: self.running().tell(r))
         calls.register("ListenToHub", pb.ListenRequest, lambda _, r: self.running().listen(r))
@@ -69,6 +74,24 @@ class Seat:
         finally:
             if self.hub is hub:
                 self.hub = None
+
+    async def _end_sessions_of_deleted_users(self, _: CatalogReplica) -> None:
+        """Keep a later user of the same name from getting a deleted user's messages."""
+        view, reviewed = self._view, None
+        why = StreamlogError(Reason.PERMISSION_DENIED, "the session's user has been deleted")
+        while True:
+            while view.policy is reviewed:
+                await view.changed()
+            with suppress(StreamlogError):
+                hub, policy = self.running(), view.policy
+                unknown = hub.state.shares.holdings().keys() - policy.users.keys()
+                if gone := {each for each in unknown if each and not each.startswith(OIDC)}:
+                    found = await sessions_of(hub.state, gone)
+                    await self._cluster.operations.current_metadata()  # They may be new users.
+                    found = [each for each in found if each.user not in view.policy.users]
+                    await end_sessions(hub, found, why)
+                reviewed = policy
+            await asyncio.sleep(USERS_PAUSE_S)
 
     def _follow(self, old: Entry | None, new: Entry | None) -> None:
         if self.hub and self.hub.state.audiences and isinstance(old, VirtualHost) and new is None:

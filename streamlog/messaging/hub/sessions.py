@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from sortedcontainers import SortedDict
+
 from streamlog.messaging.hub.audiences import Audience, Audiences
 from streamlog.messaging.hub.forwards import Forwards
 from streamlog.messaging.hub.rows import (
@@ -47,7 +49,7 @@ class Sessions:
         self.subscriptions = Subscriptions(rows, self.audiences, node)
         self.mailboxes, self.retained = self.subscriptions.mailboxes, self.subscriptions.retained
         self.forwards = Forwards(rows, self.audiences, self.subscriptions, node)
-        self.by_vhost: dict[str, dict[tuple[str, str], Session]] = {}
+        self.by_vhost: dict[str, SortedDict[tuple[str, str], Session]] = {}
         """The sessions of each virtual host, by their user and client id."""
         self.has_promised = False
         """Whether the round did more than pass on QoS 0 messages, which a deposed hub may do."""
@@ -68,7 +70,9 @@ class Sessions:
             case Sender():
                 self.audiences[row.member].sender = row
             case Session():
-                self.by_vhost.setdefault(row.vhost, {})[row.user, row.client_id] = row
+                if row.vhost not in self.by_vhost:
+                    self.by_vhost[row.vhost] = SortedDict()
+                self.by_vhost[row.vhost][row.user, row.client_id] = row
                 self.shares.take(row.user, 1 + len(row.will) // WILL_BYTES)
                 if row.member:
                     self.audiences[row.member].sessions[row.connection] = row

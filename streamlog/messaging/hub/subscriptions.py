@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
+from sortedcontainers import SortedDict
+
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.hub.audiences import Audiences
 from streamlog.messaging.hub.mailboxes import Mailboxes
@@ -60,7 +62,7 @@ class Subscriptions:
         self.mailboxes = Mailboxes(rows, audiences, node.may_take, node.dropped)
         self.retained, self.shares = RetainedMessages(rows), Shares(SUBSCRIPTIONS_MAX)
         self.by_route: dict[Route, dict[Subscription | Group, None]] = {}
-        self.groups: dict[tuple[str, str, str], Group] = {}
+        self.groups: SortedDict[tuple[str, str, str], Group] = SortedDict()
         """The groups by their virtual host, pattern and name."""
         self.routes = Routes(self.by_route)
 

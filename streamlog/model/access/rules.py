@@ -66,6 +66,7 @@ class Rule:
 _topic = partial(Right, ResourceType.TOPIC)
 _group = partial(Right, ResourceType.GROUP)
 _exchange = partial(Right, ResourceType.EXCHANGE)
+_mqtt_topic = partial(Right, ResourceType.MQTT_TOPIC)
 _subject = partial(Right, ResourceType.SUBJECT)
 _transactions = partial(Right, ResourceType.TRANSACTIONAL_ID)
 _READ, _DELETE, _DESCRIBE = Operation.READ, Operation.DELETE, Operation.DESCRIBE
@@ -204,6 +205,13 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "ListConnections": _DESCRIBE_CLUSTER,
         "CloseConnection": _ALTER_CLUSTER,
         "ListConsumers": Rule(each=_topic(_DESCRIBE)),
+    },
+    "streamlog.v1.MqttService": {
+        "DescribeMqtt": _DESCRIBE_CLUSTER,
+        "ListMqttSessions": _DESCRIBE_CLUSTER,
+        "DeleteMqttSession": _ALTER_CLUSTER,
+        "ListRetainedMessages": Rule(each=_mqtt_topic(_READ), usage=Usage.FETCH),
+        "DeleteRetainedMessages": Rule(each=_mqtt_topic(Operation.WRITE), usage=Usage.CHANGE),
     },
     "streamlog.v1.AdminService": {
         "CreateTopic": _change(_topic(Operation.CREATE, "name")),
@@ -390,8 +398,8 @@ MESSAGING_RIGHTS: Final[Mapping[str, Right]] = {
     "take from a queue": _topic(_READ),
     "send to a topic": _topic(Operation.WRITE),
     "take from a topic": _topic(_READ),
-    "send to an MQTT topic": Right(ResourceType.MQTT_TOPIC, Operation.WRITE),
-    "take from an MQTT topic": Right(ResourceType.MQTT_TOPIC, _READ),
+    "send to an MQTT topic": _mqtt_topic(Operation.WRITE),
+    "take from an MQTT topic": _mqtt_topic(_READ),
     "take from a native queue": _group(_READ),
 }
 """The permission for each use of the messaging core, in any protocol.

@@ -1081,13 +1081,58 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
         ),
     ),
     (
+        "MQTT",
+        (
+            MetricInfo(
+                "streamlog_mqtt_sessions",
+                _G,
+                "Sessions of connected and offline clients. Only the leader of __messaging reports"
+                " the metrics of MQTT.",
+                "If it keeps growing, clients with persistent sessions use changing client ids.",
+            ),
+            MetricInfo(
+                "streamlog_mqtt_full_sessions",
+                _G,
+                "Sessions and shared subscriptions that are at least 80% full.",
+                "A full one drops new messages. Connect its client, or delete the session.",
+            ),
+            MetricInfo(
+                "streamlog_mqtt_retained_messages",
+                _G,
+                "Retained messages in all virtual hosts.",
+                "If it keeps growing, clients retain messages on topics that they use only once.",
+            ),
+            MetricInfo(
+                "streamlog_mqtt_stuck_destinations",
+                _G,
+                "Topics and queues that have kept QoS 2 messages or wills waiting for 10 s.",
+                "Look for partitions without a leader, and for full disks.",
+            ),
+            MetricInfo(
+                "streamlog_mqtt_used_ratio",
+                _G,
+                "The used share of each limit: sessions, subscriptions, waiting_bytes,"
+                " retained_bytes and unfinished_bytes (of QoS 2 messages).",
+                "Before it reaches 1, delete abandoned sessions and retained messages.",
+                ("resource",),
+            ),
+        ),
+    ),
+    (
         "Exchanges and their queues",
         (
             MetricInfo(
                 "streamlog_messaging_connections",
                 _G,
-                "Connections of AMQP clients that have opened a virtual host on this node.",
+                "Connections of AMQP and MQTT clients to the virtual hosts on this node.",
                 "If it keeps growing, an application does not close its connections.",
+            ),
+            MetricInfo(
+                "streamlog_messaging_protocol_connections",
+                _G,
+                "Those connections, for each protocol and version that has any.",
+                "If it drops, check the listener and the logins of that protocol.",
+                ("protocol",),
             ),
             MetricInfo(
                 "streamlog_messaging_blocked_connections",
@@ -1113,7 +1158,8 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 _C,
                 "Messages by what has happened to them on this node: published, unroutable,"
                 " refused, delivered, acknowledged, requeued, rejected, expired, maxlen (over a"
-                " queue's length limit) or delivery_limit.",
+                " queue's length limit), delivery_limit, dropped (for a full MQTT session) or"
+                " skipped (with QoS 0, for a slow subscriber).",
                 "Unroutable messages matched no binding. For refused ones, the log event"
                 " messages_refused gives the reason.",
                 ("outcome",),

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Final
 
+from streamlog.messaging.hub.inspection import totals
+from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.messaging import Messaging
 from streamlog.model.messaging import deaths
 from streamlog.model.messaging.arguments import queue_options
@@ -12,6 +15,7 @@ from streamlog.node.metrics.samples import Samples
 OUTCOMES: Final = (
     *("published", "unroutable", "refused", "delivered", "acknowledged", "requeued"),
     *(deaths.REJECTED, deaths.EXPIRED, deaths.TOO_LONG, deaths.DELIVERY_LIMIT),
+    *("dropped", "skipped"),
 )
 """All are reported from the start, because Prometheus sees no increase in a series' first value."""
 
@@ -39,6 +43,21 @@ def sample_messaging(samples: Samples, messaging: Messaging) -> None:
         samples.number("streamlog_messaging_messages_total", core.destinations.counters[each], each)
     if core.replicas.topic.known is not None:
         samples.number("streamlog_messaging_catalog_current", core.mirror.is_current)
+    protocols = Counter(each.details.get("protocol", "") for each in sessions)
+    for protocol, count in protocols.items():
+        samples.number("streamlog_messaging_protocol_connections", count, protocol)
+    if core.seat.hub is not None:
+        _sample_hub(samples, core.seat.hub, core.clock.monotonic_ms())
+
+
+def _sample_hub(samples: Samples, hub: Hub, now_ms: float) -> None:
+    found = totals(hub, now_ms)
+    samples.number("streamlog_mqtt_sessions", found.sessions)
+    samples.number("streamlog_mqtt_full_sessions", len(hub.state.mailboxes.nearly_full))
+    samples.number("streamlog_mqtt_retained_messages", found.retained)
+    samples.number("streamlog_mqtt_stuck_destinations", len(found.problems))
+    for name, limit in sorted(found.limits.items()):
+        samples.number("streamlog_mqtt_used_ratio", found.used[name] / limit, name)
 
 
 def sample_stored_queue(samples: Samples, messaging: Messaging, name: str) -> None:

@@ -30,6 +30,7 @@ from streamlog.tools.console.pages import (
     access,
     groups,
     messaging,
+    mqtt,
     overview,
     queues,
     records,
@@ -43,7 +44,7 @@ from streamlog.tools.console.visit import Fields, Page, Visit
 
 PAGES: Final = {
     path: page
-    for module in (overview, topics, records, groups, queues, messaging, schemas, access)
+    for module in (overview, topics, records, groups, queues, messaging, mqtt, schemas, access)
     for path, page in module.PAGES.items()
 }
 _UNKNOWN_NAMES: Final = ("UNKNOWN_EXCHANGE", "UNKNOWN_VIRTUAL_HOST")

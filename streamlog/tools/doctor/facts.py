@@ -19,6 +19,8 @@ if TYPE_CHECKING:
         MessagingConnection,
         MessagingQueue,
         MessagingUsage,
+        MqttSession,
+        MqttUsage,
         NodeDamage,
         NodeDescription,
         NodeReplicas,
@@ -59,13 +61,15 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class MessagingFacts:
-    """The facts about AMQP clients. Only bindings from or to topics can have problems."""
+    """The facts about AMQP and MQTT clients. Of the bindings, it has those from or to topics."""
 
     usage: MessagingUsage | None = None
     exchanges: Sequence[Exchange] = ()
     queues: Sequence[MessagingQueue] = ()
     topic_bindings: Sequence[MessagingBinding] = ()
     connections: Sequence[MessagingConnection] = ()
+    mqtt: MqttUsage | None = None
+    full_sessions: Sequence[MqttSession] = ()
 
 
 @dataclass(frozen=True)

@@ -30,6 +30,7 @@ from streamlog.client import (
 )
 from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue, sqs_dead_letter_queue
 from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
+from streamlog.model.cluster_version import DEVICES
 from streamlog.model.internal_topics import MESSAGING, TRANSACTIONS, is_internal
 from streamlog.tools.doctor.facts import (
     CLUSTER,
@@ -187,7 +188,14 @@ class Survey:
         if exchanges == []:  # The built-in exchanges always exist.
             self.gaps.append(Gap(EXCHANGES, Cause.RIGHTS, "the user may not describe any exchange"))
         connected = connections.items if connections else ()
-        return MessagingFacts(usage, exchanges or (), queues or (), bindings or (), connected)
+        found = MessagingFacts(usage, exchanges or (), queues or (), bindings or (), connected)
+        if facts.cluster is None or facts.cluster.cluster_version < DEVICES:
+            return found
+        mqtt, full = await asyncio.gather(
+            self.ask("MQTT's totals", self.admin.describe_mqtt),
+            self.ask("MQTT sessions", partial(self.admin.list_mqtt_sessions, only_full=True)),
+        )
+        return replace(found, mqtt=mqtt, full_sessions=full or ())
 
     async def _missing_subjects(self, facts: Facts) -> list[tuple[str, str]]:
         validated = {f"{name}-{part}": (name, part) for name, part in await self._validated(facts)}

@@ -4,5 +4,6 @@
 - `changes` declares and deletes things, in the same way as a client's session does.
 - `listings` reads the catalog, and `problems` finds the definitions that cannot work.
 - `local` reports the connections and the queues of this node, and `nodes` asks any node for those.
+- `mqtt` serves MqttService, for the hub's sessions and retained messages.
 - `pages` cuts lists into pages.
 """

@@ -1,7 +1,8 @@
 """Lists the definitions in this node's copy of the catalog, without creating the catalog.
 
 The core's own queues are not listed as queues. One that reads a topic appears as a binding, and the
-problems of one that delays messages appear on its exchange.
+problems of one that delays messages appear on its exchange. The hub's bindings are left out, because
+the lists of MQTT sessions show those subscriptions.
 """
 
 from __future__ import annotations
@@ -19,7 +20,16 @@ from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.core import Core
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging import names
-from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Exchange, Queue
+from streamlog.model.messaging.entries import (
+    EXCHANGE,
+    QUEUE,
+    SUBSCRIBERS,
+    TOPIC,
+    Binding,
+    Entry,
+    Exchange,
+    Queue,
+)
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.protocols.native.messaging import problems
 from streamlog.protocols.native.messaging.changes import check_kind
@@ -67,7 +77,7 @@ class Listings:
         async for each in paced(topology.entries.values()):
             if isinstance(each, Queue) and each.forward_to:
                 counts[each.vhost, Binding] += bool(each.source_topic)
-            else:
+            elif not _is_of_hub(each):
                 counts[each[0], type(each)] += 1
 
         def describe(name: str) -> pb.VirtualHostSummary:
@@ -103,6 +113,8 @@ class Listings:
                 bindings=len(topology.children("source", *key)),
                 problems=problems.of_exchange(topology, each),
             )
+            if each.name == names.TOPIC_EXCHANGE:
+                summary.bindings -= len(topology.children(SUBSCRIBERS, each.vhost, ""))
             if delays := topology.queues.get((each.vhost, names.forwarder_name(each.name))):
                 forwarding.append((delays, summary))
             else:
@@ -173,6 +185,8 @@ class Listings:
 
         rows: list[tuple[Key, Binding | Queue]] = []
         async for each in paced(topology.entries.values()):
+            if _is_of_hub(each):
+                continue
             if isinstance(each, Binding) or (isinstance(each, Queue) and each.source_topic):
                 key = _definition(each)
                 has_end = any(kind in ("", k) and name in ("", n) for k, n in _ends(key))
@@ -206,6 +220,10 @@ async def _matching(
     keys: list[tuple[str, str]], vhost: str, name: str
 ) -> list[tuple[Key, tuple[str, str]]]:
     return [(k, k) async for k in paced(keys) if vhost in ("", k[0]) and name in ("", k[1])]
+
+
+def _is_of_hub(entry: Entry) -> bool:
+    return isinstance(entry, Binding) and entry.kind == SUBSCRIBERS
 
 
 def _definition(entry: Binding | Queue) -> Key:

@@ -119,6 +119,8 @@ class LocalInspector:
             consumers=sum(len(each.consumers) for each in session.channels),
             unacknowledged=sum(len(each.unsettled) for each in session.channels),
         )
+        if session.client is not None:
+            summary.unacknowledged += len(session.client.in_flight)
         if (since_ms := session.flow.blocked_since_ms) is not None:
             summary.blocked_ms = int(self._core.clock.monotonic_ms() - since_ms)
             summary.blocked_reason = session.flow.why_blocked()

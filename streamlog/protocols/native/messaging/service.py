@@ -10,6 +10,7 @@ from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.protocols.native.messaging.changes import Changes
 from streamlog.protocols.native.messaging.listings import Listings
 from streamlog.protocols.native.messaging.local import LocalInspector
+from streamlog.protocols.native.messaging.mqtt import MqttService
 from streamlog.protocols.native.messaging.nodes import SERVICE, Nodes
 from streamlog.serving.handlers import Handlers
 from streamlog.v1 import messaging_service_pb2 as pb
@@ -23,6 +24,7 @@ class MessagingService:
     ) -> None:
         self._core, self._local = messaging.core, LocalInspector(messaging)
         self._nodes = Nodes(self._local, messaging.core.view, raft, calls, network)
+        self._mqtt = MqttService(messaging.core, calls)
 
     def services(self, handlers: Handlers) -> list[Service]:
         """Return the services for the listeners."""
@@ -52,6 +54,7 @@ class MessagingService:
         inspect = unary(InspectRequest, self._local.inspect)
         return [
             Service("streamlog.v1.MessagingService", public, {}),
+            self._mqtt.service(handlers),
             Service(SERVICE, {"Inspect": inspect}, {}, nodes_only=True),
         ]
 

@@ -141,7 +141,8 @@ async def connection_list(visit: Visit) -> Response:
     """List the connections of all nodes, oldest first."""
     listing = await visit.admin.list_connections()
     found = visit.matching(
-        listing.items, lambda e: f"{e.connection_id} {e.vhost} {e.user} {e.address} {e.name}"
+        listing.items,
+        lambda e: f"{e.connection_id} {e.vhost} {e.user} {e.address} {e.name} {e.protocol}",
     )
     found.sort(key=lambda each: each.opened_at_ms)
     return visit.page("messaging_connections.html", listing=listing, connections=visit.paged(found))

@@ -144,7 +144,11 @@ def messaging_near_limit(facts: Facts) -> Iterator[Symptom]:
     if (usage := facts.messaging.usage) is None:
         return
     for used, limit, what in (
-        (usage.entries, usage.entries_max, "entries for exchanges, queues and bindings"),
+        (
+            usage.entries,
+            usage.entries_max,
+            "entries for exchanges, queues, bindings and MQTT filters",
+        ),
         (usage.stored_queues, usage.stored_queues_max, "stored queues"),
     ):
         if 100 * used >= CATALOG_PERCENT_MAX * limit:

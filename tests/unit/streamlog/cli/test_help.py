@@ -42,6 +42,7 @@ RUN_UNTIL_STOPPED = {
 DESTROY = {
     ("import", "rabbitmq"),
     *(("messaging", each, "delete") for each in ("vhost", "exchange", "queue")),
+    *(("mqtt", each, "delete") for each in ("session", "retained")),
     ("messaging", "queue", "purge"),
     ("messaging", "connection", "close"),
     ("apply",),

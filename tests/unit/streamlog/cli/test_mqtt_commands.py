@@ -2,7 +2,12 @@
 
 import pytest
 
+from streamlog.messaging.hub import inspection, mailboxes
+from tests.support.doctor_commands import proves
+from tests.support.simulated.devices import Device, hub_node, hub_state, will
 from tests.support.simulated.messaging_operator import operated
+from tests.support.simulated.messaging_world import numbered
+from tests.unit.streamlog.messaging.test_messaging_metrics import scrape
 
 
 @pytest.fixture
@@ -47,3 +52,106 @@ def test_acls_on_filters_are_listed_checked_and_kept_in_a_cluster_file(world, tm
     assert (allowed("sensors/d1/t"), allowed("sensors/d2/t")) == (["WRITE"], [])
     assert len(world.json("acl list Role:devices --mqtt-topic sensors/d1/t")) == 1
     assert world.json("acl list Role:devices --mqtt-topic lamps") == []
+
+
+def listed(world, line, field):
+    return [each[field] for each in world.json(f"mqtt {line}")]
+
+
+def test_a_session_is_described_and_deleted(world):
+    assert world.json("mqtt session list") == []
+    world.user("other", "ALL mqtt_topic #")
+    lamp, watcher = Device(world, will=will(), receive_max=1), Device(world, user="other")
+    lamp.subscribe("a.*")
+    watcher.subscribe("status")
+    watcher.publish(b"1", b"2", b"3", key="a.b")
+    assert "--owner" in world.refusal("mqtt session delete d -y")
+    expected = {"subscriptions": {"a/+": 1}, "waiting": 2, "in_flight": 1, "will_topic": "status"}
+    assert expected.items() <= world.json("mqtt session describe d --owner admin").items()
+    assert world.json("messaging binding list") == []
+    assert not any(world.column("exchange", "bindings") + world.column("vhost", "bindings"))
+    world.type("streamlog mqtt session delete d --owner admin -y")
+    assert (watcher.drain(), len(lamp.ended)) == ([b"gone"], 1)
+    assert not Device(world).client.is_resumed
+
+
+def test_pages_continue_across_virtual_hosts_and_into_shared_subscriptions(world, monkeypatch):
+    monkeypatch.setattr("streamlog.protocols.native.messaging.mqtt.PAGE_BYTES", 1)
+    monkeypatch.setattr(inspection, "STEP", 1)
+    world.type("streamlog messaging vhost create v")
+    for vhost, name in ("/z", "va", "/y"):
+        device = Device(world, name, vhost=vhost)
+        device.subscribe("j", group="g")
+        device.publish(b"m", key=f"k.{name}", retain=1)
+    assert listed(world, "session list", "client_id") == [*"yza", *["$share/g/j"] * 2]
+    assert listed(world, "retained list k/+", "topic") == ["k/y", "k/z", "k/a"]
+    assert "not found" in world.refusal("mqtt session list --vhost w")
+
+
+def test_retained_messages_need_the_permissions_of_their_topics(world):
+    device = Device(world)
+    for key in ("s.d1", "s.d1.t", "s.d1-", "s.d10"):
+        device.publish(b"\xff", key=key, retain=1)
+    world.log_in(world.user("d1", "ALL mqtt_topic s/{user}/#"))
+    assert listed(world, "retained list", "topic") == ["s/d1", "s/d1/t"]
+    assert world.json("mqtt retained describe s/d1")["payload_base64"] == "/w=="
+    assert "may not WRITE" in world.refusal("mqtt retained delete s/+ -y")
+    assert world.json("mqtt retained delete 's/d1/#' -y") == {"messages": 2}
+    device.subscribe("#")
+    assert len(device.drain()) == 2
+
+
+def test_a_new_user_does_not_inherit_the_sessions_of_a_deleted_one(world):
+    world.user("d1", "ALL mqtt_topic #")
+    watcher = Device(world)
+    watcher.subscribe("status")
+    Device(world, user="d1", will=will(delay_s=100)).drop()
+    world.type("streamlog user delete d1 --yes")
+    assert watcher.drain(1) == []
+    assert listed(world, "session list", "user") == ["admin"]
+
+
+@pytest.mark.long
+@proves("mqtt_sessions_full", "mqtt session list", "mqtt session delete")
+def test_a_session_is_reported_before_and_while_it_drops(world, monkeypatch):
+    monkeypatch.setattr(mailboxes, "MAILBOX_BYTES_MAX", 2_000)
+    monkeypatch.setattr(mailboxes, "NEARLY_FULL_BYTES", 1_600)
+    away, sender = Device(world, "away"), Device(world)
+    away.subscribe()
+    away.drop()
+    for dropped in (0, 4):
+        sender.publish(*numbered(0, 4))
+        (found,) = world.finds("mqtt_sessions_full")
+        assert f"('away'), with {dropped} messages dropped" in found.problem
+        metrics = scrape(world)
+        assert (metrics["mqtt_full_sessions"], metrics["messages_total dropped"]) == (1, dropped)
+    assert "away" in world.type(found.command)
+    world.type("streamlog mqtt session delete away -y")
+    world.finds()
+    assert scrape(world)["mqtt_full_sessions"] == 0
+
+
+@pytest.mark.long
+@proves("mqtt_near_limit", "mqtt session list", "mqtt retained list")
+def test_limits_that_are_nearly_reached_are_reported(world):
+    Device(world, "lamp").publish(b"m", key="lamp", retain=1)
+    hub_state(world).shares.limit, hub_state(world).retained.memory.limit = 1, 500
+    assert ["lamp" in world.type(each.command) for each in world.findings()] == [True, True]
+
+
+@pytest.mark.long
+def test_a_topic_that_holds_up_qos_2_is_reported():
+    with operated(3) as world:
+        Device(world).drop()
+        hub = hub_node(world)
+        world.type("streamlog topic create lone -p 3 --replication-factor 1")
+        world.type("streamlog mqtt bind '#' --to-topic lone")
+        world.kill(hub % 3 + 1)
+        world.run(15)
+        device = Device(world, node=hub)
+        for number in range(1, 10):
+            device.send(b"m", key=f"k{number}", qos=2, first_id=number)
+        world.run(15)
+        (found,) = [each for each in world.findings() if each.check == "mqtt_not_forwarded"]
+        assert "the topic 'lone' has not stored" in found.problem
+        assert scrape(world, hub)["mqtt_stuck_destinations"] == 1

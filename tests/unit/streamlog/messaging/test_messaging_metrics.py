@@ -35,6 +35,7 @@ def test_connections_and_messages_are_counted(world):
     ones = "connections channels consumers catalog_current unroutable acknowledged rejected maxlen"
     assert found == dict.fromkeys(ones.split(), 1) | {
         "catalog_entries": 2,
+        "protocol_connections test": 1,
         "published": 5,
         "delivered": 3,
     }

@@ -211,6 +211,16 @@ CASES = {
         ["messaging_transient_bytes 81; messaging_transient_limit_bytes 100"],
         ["messaging_transient_bytes 79; messaging_transient_limit_bytes 100"],
     ),
+    "MqttMessagesDropped": (
+        ['messaging_messages_total{outcome="dropped"} 0x55 1'],
+        ['messaging_messages_total{outcome="dropped"} 5', f"{PUBLISHED} 0+9"],
+    ),
+    "MqttSessionsNearlyFull": (["mqtt_full_sessions 1"], ["mqtt_full_sessions 0"]),
+    "MqttNearLimit": (
+        ['mqtt_used_ratio{resource="sessions"} 0.81'],
+        ['mqtt_used_ratio{resource="sessions"} 0.79'],
+    ),
+    "MqttForwardingStuck": (["mqtt_stuck_destinations 1"], ["mqtt_stuck_destinations 0"]),
     "MessagingQueueProblem": (
         ["messaging_queues_with_problems 1"],
         ["messaging_queues_with_problems 0"],

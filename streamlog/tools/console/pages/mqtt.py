@@ -1,0 +1,87 @@
+"""The pages for MQTT's bindings, sessions and retained messages."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from starlette.responses import Response
+
+from streamlog.model.messaging.names import DEFAULT_VHOST
+from streamlog.model.text import counted
+from streamlog.tools.console.visit import Page, Visit
+
+LISTED_MAX: Final = 1_000
+"""A page fetches at most this many entries. Its search form finds the others."""
+PREVIEW_BYTES: Final = 80
+PAYLOAD_BYTES: Final = 16 << 10
+
+
+async def overview(visit: Visit) -> Response:
+    """Show the totals, and the bindings between MQTT and topics."""
+    usage, bindings = await visit.admin.describe_mqtt(), await visit.admin.list_mqtt_bindings()
+    return visit.page("mqtt_bindings.html", usage=usage, bindings=visit.paged(bindings))
+
+
+async def bind(visit: Visit) -> Response:
+    """Connect a topic in either direction."""
+    is_new = await visit.admin.bind_mqtt(**_binding(visit))
+    return visit.done(f"The binding {'was created' if is_new else 'exists already'}.", visit.path)
+
+
+async def unbind(visit: Visit) -> Response:
+    """Delete the binding that the form's hidden fields describe."""
+    existed = await visit.admin.unbind_mqtt(**_binding(visit))
+    return visit.done(
+        f"The binding {'was removed' if existed else 'no longer exists'}.", visit.path
+    )
+
+
+def _binding(visit: Visit) -> dict[str, Any]:
+    topics = {name: visit.form[name].strip() or None for name in ("to_topic", "from_topic")}
+    vhost = visit.form["vhost"] or DEFAULT_VHOST
+    return {"topic_filter": visit.form["topic_filter"] or None, "vhost": vhost, **topics}
+
+
+async def session_list(visit: Visit) -> Response:
+    """List sessions. A search for one client id also shows all its subscriptions."""
+    found = await visit.admin.list_mqtt_sessions(
+        user=visit.query["user"] or None,
+        client_id=visit.query["client"] or None,
+        only_full=bool(visit.query["full"]),
+        limit=LISTED_MAX,
+    )
+    return visit.page("mqtt_sessions.html", sessions=visit.paged(found), most=LISTED_MAX)
+
+
+async def delete_session(visit: Visit) -> Response:
+    """Delete a session."""
+    form = visit.form
+    existed = await visit.admin.delete_mqtt_session(
+        form["client"], user=form["user"], vhost=form["vhost"]
+    )
+    return visit.done(f"The session {'was deleted' if existed else 'had ended'}.", visit.path)
+
+
+async def retained_list(visit: Visit) -> Response:
+    """List retained messages. A search for one topic shows more of its payload."""
+    text = visit.query["q"] or "#"
+    size = PREVIEW_BYTES if "+" in text or "#" in text else PAYLOAD_BYTES
+    found = await visit.admin.list_retained_messages(text, payload_bytes=size, limit=LISTED_MAX)
+    return visit.page("mqtt_retained.html", messages=visit.paged(found), most=LISTED_MAX)
+
+
+async def delete_retained(visit: Visit) -> Response:
+    """Delete one retained message."""
+    count = await visit.admin.delete_retained_messages(
+        visit.form["topic"], vhost=visit.form["vhost"]
+    )
+    return visit.done(
+        f"Deleted {counted(count, 'retained message')}.", visit.path, q=visit.query["q"]
+    )
+
+
+PAGES: Final = {
+    "/messaging/mqtt": Page(overview, {"bind": bind, "unbind": unbind}),
+    "/messaging/sessions": Page(session_list, {"delete": delete_session}),
+    "/messaging/retained": Page(retained_list, {"delete": delete_retained}),
+}

@@ -1,0 +1,53 @@
+"""Checks of the sessions and messages that the cluster keeps for MQTT clients."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from streamlog.model.text import counted, size_text
+from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.finding import Symptom, command, first_of
+
+USED_PERCENT_MAX: Final = 80
+
+
+def mqtt_sessions_full(facts: Facts) -> Iterator[Symptom]:
+    """Find the sessions that drop messages, or soon will."""
+    if sessions := sorted(facts.messaging.full_sessions, key=lambda each: -each.dropped):
+        names = first_of([repr(each.client_id) for each in sessions])
+        dropped = counted(sum(each.dropped for each in sessions), "message")
+        yield Symptom(
+            f"there is little or no room in {counted(len(sessions), 'MQTT session')} ({names}), with"
+            f" {dropped} dropped so far",
+            "Connect these clients, and check that they keep up. If one is gone for good, run"
+            " streamlog mqtt session delete CLIENT_ID.",
+            command("mqtt session list --full"),
+        )
+
+
+def mqtt_not_forwarded(facts: Facts) -> Iterator[Symptom]:
+    """Find the QoS 2 messages and wills that a bound topic or queue does not take."""
+    for why in facts.messaging.mqtt.problems if facts.messaging.mqtt else ():
+        yield Symptom(
+            why,
+            "Check that its partitions have leaders, and that their disks have room. Forwarding then continues by itself.",
+        )
+
+
+def mqtt_near_limit(facts: Facts) -> Iterator[Symptom]:
+    """Find the limits on sessions and their messages that are nearly reached."""
+    if (usage := facts.messaging.mqtt) is None:
+        return
+    for name, limit in usage.limits.items():
+        if 100 * usage.used[name] < USED_PERCENT_MAX * limit:
+            continue
+        text = size_text if name.endswith("_bytes") else "{:,}".format
+        yield Symptom(
+            f"MQTT's {name.replace('_bytes', ' messages')} have reached {text(usage.used[name])}, and"
+            f" the limit is {text(limit)}",
+            "Delete abandoned sessions, and retained messages that nobody needs.",
+            command("mqtt retained list")
+            if name == "retained_bytes"
+            else command("mqtt session list"),
+        )

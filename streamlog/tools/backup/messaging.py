@@ -68,7 +68,7 @@ class SavedCatalog:
 
         Raises StreamlogError if the cluster's catalog would refuse one of them.
         """
-        snapshot = Change(put=present.messaging).SerializeToString()
+        snapshot = Change(version=1, put=present.messaging).SerializeToString()
         draft = Draft(CatalogMachine().restore(snapshot))
         chosen = self._all(restored) if is_whole else self._of_topics(restored)
         return [

@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.messaging.catalog.state import Stored, decode_entry
 from streamlog.messaging.core import Core
+from streamlog.messaging.hub.saved import saved_pieces
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DECLARE
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import (
@@ -28,7 +29,7 @@ from streamlog.model.messaging.entries import (
 
 
 def pieces_of_catalog(stored: Stored) -> Iterator[State]:
-    """Yield a piece for each entry. It is empty if the entry is left out, so each takes little time."""
+    """Yield the entries, and then the hub's state. Some pieces are empty, so each takes little time."""
     for bucket in stored.buckets:
         for data in bucket.values():
             entry = decode_entry(data)
@@ -36,6 +37,9 @@ def pieces_of_catalog(stored: Stored) -> Iterator[State]:
                 key = key_of(Queue(entry.vhost, entry.destination))
                 entry = decode_entry(stored.buckets[key[0]][key])
             yield State(messaging=[data] if _is_saved(entry) else [])
+    nothing = State()
+    for piece in saved_pieces(stored):
+        yield nothing if piece is None else State(hub=[piece])
 
 
 async def restore_catalog(core: Core, saved: Sequence[bytes]) -> None:

@@ -30,6 +30,8 @@ from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.groups.groups import Groups
 from streamlog.messaging.core import Core
+from streamlog.messaging.hub.saved import restore_pieces
+from streamlog.model.cluster_version import DEVICES
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.partitioning import PartitionId
@@ -45,6 +47,7 @@ from streamlog.serving.error_mapping import parse
 
 PIECES_MAX: Final = 1_000
 _METHOD: Final = "RestoreState"
+_HUB_METHOD: Final = "RestoreHub"
 
 
 class StateRestorer:
@@ -64,6 +67,7 @@ class StateRestorer:
         self._groups, self._registry, self._erasures = groups, registry, erasures
         self._queues, self._schedules = queues.coordinators, queues.schedules
         calls.register(_METHOD, State, self._store)
+        calls.register(_HUB_METHOD, State, self._store_in_hub)
 
     async def restore(self, request: RestoreStateRequest) -> RestoreStateResponse:
         """Return once all pieces are committed. Raises StreamlogError."""
@@ -95,7 +99,17 @@ class StateRestorer:
             await self._calls.call(to, _METHOD, share, Done)
         if state.messaging:
             await restore_catalog(self._messaging, state.messaging)
+        if state.hub:
+            self._messaging.require_version("MQTT sessions and retained messages", DEVICES)
+            await self._messaging.current()
+            to = (await self._messaging.replicas.topic.ensured()).topic_id, 0
+            await self._calls.call(to, _HUB_METHOD, State(hub=state.hub), Done)
         return RestoreStateResponse()
+
+    async def _store_in_hub(self, _: Partition, state: State) -> Done:
+        await self._cluster.operations.current_metadata()  # The hub must know the restored users.
+        await restore_pieces(self._messaging.seat.running(), state.hub)
+        return Done()
 
     async def _store(self, partition: Partition, state: State) -> Done:
         # A coordinator would drop what refers to a topic that it has not heard of yet.

@@ -22,13 +22,14 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from streamlog.messaging.v1 import saved_pb2 as streamlog_dot_messaging_dot_v1_dot_saved__pb2
 from streamlog.queues.v1 import queues_pb2 as streamlog_dot_queues_dot_v1_dot_queues__pb2
 from streamlog.queues.v1 import schedules_pb2 as streamlog_dot_queues_dot_v1_dot_schedules__pb2
 from streamlog.registry.v1 import registry_pb2 as streamlog_dot_registry_dot_v1_dot_registry__pb2
 from streamlog.v1 import access_service_pb2 as streamlog_dot_v1_dot_access__service__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fstreamlog/backup/v1/state.proto\x12\x13streamlog.backup.v1\x1a streamlog/queues/v1/queues.proto\x1a#streamlog/queues/v1/schedules.proto\x1a$streamlog/registry/v1/registry.proto\x1a!streamlog/v1/access_service.proto\"\xf1\x02\n\x05State\x12*\n\x06topics\x18\x01 \x03(\x0b\x32\x1a.streamlog.backup.v1.Topic\x12)\n\x06\x61\x63\x63\x65ss\x18\x02 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12*\n\x06groups\x18\x03 \x03(\x0b\x32\x1a.streamlog.backup.v1.Group\x12\x30\n\x06queues\x18\x04 \x03(\x0b\x32 .streamlog.queues.v1.QueueChange\x12\x36\n\tscheduled\x18\x05 \x03(\x0b\x32#.streamlog.queues.v1.ScheduleChange\x12\x38\n\x07schemas\x18\x06 \x03(\x0b\x32\'.streamlog.registry.v1.RegistrySnapshot\x12.\n\x08\x65rasures\x18\x07 \x03(\x0b\x32\x1c.streamlog.backup.v1.Erasure\x12\x11\n\tmessaging\x18\x08 \x03(\x0c\"\xe1\x01\n\x05Topic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x04\x12:\n\x08settings\x18\x03 \x03(\x0b\x32(.streamlog.backup.v1.Topic.SettingsEntry\x12\x1a\n\x12replication_factor\x18\x04 \x01(\r\x12/\n\npartitions\x18\x05 \x03(\x0b\x32\x1b.streamlog.backup.v1.Bounds\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xb5\x01\n\x06\x42ounds\x12\r\n\x05start\x18\x01 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x04\x12\x14\n\x0c\x65nd_position\x18\x03 \x01(\x04\x12\x16\n\x0erecovery_epoch\x18\x04 \x01(\r\x12\x18\n\x10has_transactions\x18\x05 \x01(\x08\x12\x33\n\nunfinished\x18\x06 \x03(\x0b\x32\x1f.streamlog.backup.v1.Unfinished\x12\x12\n\nsize_bytes\x18\x07 \x01(\x04\"I\n\nUnfinished\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x04\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x14\n\x0c\x66irst_offset\x18\x03 \x01(\x04\"n\n\x05Group\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07\x63reator\x18\x02 \x01(\t\x12\x13\n\x0bhas_members\x18\x03 \x01(\x08\x12\x31\n\x07offsets\x18\x04 \x03(\x0b\x32 .streamlog.backup.v1.GroupOffset\"i\n\x0bGroupOffset\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12\x13\n\x0bleader_term\x18\x04 \x01(\x04\x12\x10\n\x08metadata\x18\x05 \x01(\t\"\x83\x02\n\x07\x45rasure\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x10\n\x08topic_id\x18\x03 \x01(\x04\x12G\n\x0e\x62\x65\x66ore_offsets\x18\x04 \x03(\x0b\x32/.streamlog.backup.v1.Erasure.BeforeOffsetsEntry\x12\x15\n\rordered_at_ms\x18\x05 \x01(\x03\x12\x0c\n\x04salt\x18\x06 \x01(\x0c\x12\x0f\n\x07\x64igests\x18\x07 \x03(\x0c\x12\x0e\n\x06number\x18\x08 \x01(\x04\x1a\x34\n\x12\x42\x65\x66oreOffsetsEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fstreamlog/backup/v1/state.proto\x12\x13streamlog.backup.v1\x1a\"streamlog/messaging/v1/saved.proto\x1a streamlog/queues/v1/queues.proto\x1a#streamlog/queues/v1/schedules.proto\x1a$streamlog/registry/v1/registry.proto\x1a!streamlog/v1/access_service.proto\"\xa2\x03\n\x05State\x12*\n\x06topics\x18\x01 \x03(\x0b\x32\x1a.streamlog.backup.v1.Topic\x12)\n\x06\x61\x63\x63\x65ss\x18\x02 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12*\n\x06groups\x18\x03 \x03(\x0b\x32\x1a.streamlog.backup.v1.Group\x12\x30\n\x06queues\x18\x04 \x03(\x0b\x32 .streamlog.queues.v1.QueueChange\x12\x36\n\tscheduled\x18\x05 \x03(\x0b\x32#.streamlog.queues.v1.ScheduleChange\x12\x38\n\x07schemas\x18\x06 \x03(\x0b\x32\'.streamlog.registry.v1.RegistrySnapshot\x12.\n\x08\x65rasures\x18\x07 \x03(\x0b\x32\x1c.streamlog.backup.v1.Erasure\x12\x11\n\tmessaging\x18\x08 \x03(\x0c\x12/\n\x03hub\x18\t \x03(\x0b\x32\".streamlog.messaging.v1.SavedPiece\"\xe1\x01\n\x05Topic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x04\x12:\n\x08settings\x18\x03 \x03(\x0b\x32(.streamlog.backup.v1.Topic.SettingsEntry\x12\x1a\n\x12replication_factor\x18\x04 \x01(\r\x12/\n\npartitions\x18\x05 \x03(\x0b\x32\x1b.streamlog.backup.v1.Bounds\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xb5\x01\n\x06\x42ounds\x12\r\n\x05start\x18\x01 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x04\x12\x14\n\x0c\x65nd_position\x18\x03 \x01(\x04\x12\x16\n\x0erecovery_epoch\x18\x04 \x01(\r\x12\x18\n\x10has_transactions\x18\x05 \x01(\x08\x12\x33\n\nunfinished\x18\x06 \x03(\x0b\x32\x1f.streamlog.backup.v1.Unfinished\x12\x12\n\nsize_bytes\x18\x07 \x01(\x04\"I\n\nUnfinished\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x04\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x14\n\x0c\x66irst_offset\x18\x03 \x01(\x04\"n\n\x05Group\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07\x63reator\x18\x02 \x01(\t\x12\x13\n\x0bhas_members\x18\x03 \x01(\x08\x12\x31\n\x07offsets\x18\x04 \x03(\x0b\x32 .streamlog.backup.v1.GroupOffset\"i\n\x0bGroupOffset\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12\x13\n\x0bleader_term\x18\x04 \x01(\x04\x12\x10\n\x08metadata\x18\x05 \x01(\t\"\x83\x02\n\x07\x45rasure\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x10\n\x08topic_id\x18\x03 \x01(\x04\x12G\n\x0e\x62\x65\x66ore_offsets\x18\x04 \x03(\x0b\x32/.streamlog.backup.v1.Erasure.BeforeOffsetsEntry\x12\x15\n\rordered_at_ms\x18\x05 \x01(\x03\x12\x0c\n\x04salt\x18\x06 \x01(\x0c\x12\x0f\n\x07\x64igests\x18\x07 \x03(\x0c\x12\x0e\n\x06number\x18\x08 \x01(\x04\x1a\x34\n\x12\x42\x65\x66oreOffsetsEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,22 +40,22 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TOPIC_SETTINGSENTRY']._serialized_options = b'8\001'
   _globals['_ERASURE_BEFOREOFFSETSENTRY']._loaded_options = None
   _globals['_ERASURE_BEFOREOFFSETSENTRY']._serialized_options = b'8\001'
-  _globals['_STATE']._serialized_start=201
-  _globals['_STATE']._serialized_end=570
-  _globals['_TOPIC']._serialized_start=573
-  _globals['_TOPIC']._serialized_end=798
-  _globals['_TOPIC_SETTINGSENTRY']._serialized_start=751
-  _globals['_TOPIC_SETTINGSENTRY']._serialized_end=798
-  _globals['_BOUNDS']._serialized_start=801
-  _globals['_BOUNDS']._serialized_end=982
-  _globals['_UNFINISHED']._serialized_start=984
-  _globals['_UNFINISHED']._serialized_end=1057
-  _globals['_GROUP']._serialized_start=1059
-  _globals['_GROUP']._serialized_end=1169
-  _globals['_GROUPOFFSET']._serialized_start=1171
-  _globals['_GROUPOFFSET']._serialized_end=1276
-  _globals['_ERASURE']._serialized_start=1279
-  _globals['_ERASURE']._serialized_end=1538
-  _globals['_ERASURE_BEFOREOFFSETSENTRY']._serialized_start=1486
-  _globals['_ERASURE_BEFOREOFFSETSENTRY']._serialized_end=1538
+  _globals['_STATE']._serialized_start=237
+  _globals['_STATE']._serialized_end=655
+  _globals['_TOPIC']._serialized_start=658
+  _globals['_TOPIC']._serialized_end=883
+  _globals['_TOPIC_SETTINGSENTRY']._serialized_start=836
+  _globals['_TOPIC_SETTINGSENTRY']._serialized_end=883
+  _globals['_BOUNDS']._serialized_start=886
+  _globals['_BOUNDS']._serialized_end=1067
+  _globals['_UNFINISHED']._serialized_start=1069
+  _globals['_UNFINISHED']._serialized_end=1142
+  _globals['_GROUP']._serialized_start=1144
+  _globals['_GROUP']._serialized_end=1254
+  _globals['_GROUPOFFSET']._serialized_start=1256
+  _globals['_GROUPOFFSET']._serialized_end=1361
+  _globals['_ERASURE']._serialized_start=1364
+  _globals['_ERASURE']._serialized_end=1623
+  _globals['_ERASURE_BEFOREOFFSETSENTRY']._serialized_start=1571
+  _globals['_ERASURE_BEFOREOFFSETSENTRY']._serialized_end=1623
 # @@protoc_insertion_point(module_scope)

@@ -1,3 +1,4 @@
+from streamlog.messaging.v1 import saved_pb2 as _saved_pb2
 from streamlog.queues.v1 import queues_pb2 as _queues_pb2
 from streamlog.queues.v1 import schedules_pb2 as _schedules_pb2
 from streamlog.registry.v1 import registry_pb2 as _registry_pb2
@@ -10,7 +11,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class State(_message.Message):
-    __slots__ = ("topics", "access", "groups", "queues", "scheduled", "schemas", "erasures", "messaging")
+    __slots__ = ("topics", "access", "groups", "queues", "scheduled", "schemas", "erasures", "messaging", "hub")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     ACCESS_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
@@ -19,6 +20,7 @@ class State(_message.Message):
     SCHEMAS_FIELD_NUMBER: _ClassVar[int]
     ERASURES_FIELD_NUMBER: _ClassVar[int]
     MESSAGING_FIELD_NUMBER: _ClassVar[int]
+    HUB_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedCompositeFieldContainer[Topic]
     access: _containers.RepeatedCompositeFieldContainer[_access_service_pb2.AccessEntry]
     groups: _containers.RepeatedCompositeFieldContainer[Group]
@@ -27,7 +29,8 @@ class State(_message.Message):
     schemas: _containers.RepeatedCompositeFieldContainer[_registry_pb2.RegistrySnapshot]
     erasures: _containers.RepeatedCompositeFieldContainer[Erasure]
     messaging: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ..., access: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., queues: _Optional[_Iterable[_Union[_queues_pb2.QueueChange, _Mapping]]] = ..., scheduled: _Optional[_Iterable[_Union[_schedules_pb2.ScheduleChange, _Mapping]]] = ..., schemas: _Optional[_Iterable[_Union[_registry_pb2.RegistrySnapshot, _Mapping]]] = ..., erasures: _Optional[_Iterable[_Union[Erasure, _Mapping]]] = ..., messaging: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    hub: _containers.RepeatedCompositeFieldContainer[_saved_pb2.SavedPiece]
+    def __init__(self, topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ..., access: _Optional[_Iterable[_Union[_access_service_pb2.AccessEntry, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., queues: _Optional[_Iterable[_Union[_queues_pb2.QueueChange, _Mapping]]] = ..., scheduled: _Optional[_Iterable[_Union[_schedules_pb2.ScheduleChange, _Mapping]]] = ..., schemas: _Optional[_Iterable[_Union[_registry_pb2.RegistrySnapshot, _Mapping]]] = ..., erasures: _Optional[_Iterable[_Union[Erasure, _Mapping]]] = ..., messaging: _Optional[_Iterable[bytes]] = ..., hub: _Optional[_Iterable[_Union[_saved_pb2.SavedPiece, _Mapping]]] = ...) -> None: ...
 
 class Topic(_message.Message):
     __slots__ = ("name", "topic_id", "settings", "replication_factor", "partitions")

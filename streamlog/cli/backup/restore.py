@@ -71,7 +71,7 @@ def restore(
         typer.Option(
             "--without",
             metavar="KIND",
-            help="Leave out 'groups', 'queues', 'scheduled', 'schemas', 'access' or 'messaging' (exchanges, their queues and bindings). Without 'erasures', erased records come back. You can repeat it.",
+            help="Leave out 'groups', 'queues', 'scheduled', 'schemas', 'access' or 'messaging' (exchanges, their queues, bindings, MQTT sessions and retained messages). Without 'erasures', erased records come back. You can repeat it.",
         ),
     ] = None,
     replication_factor: Annotated[
@@ -203,6 +203,8 @@ def _report(plan: Plan, erased: int, output: Output, *, dry_run: bool) -> None:
         "virtual host": entries.count("vhost"),
         "exchange": entries.count("exchange"),
         "binding": entries.count("binding"),
+        "MQTT session": sum(each.HasField("session") for each in state.hub),
+        "retained message": sum(each.HasField("retained") for each in state.hub),
         "scheduled message": len(state.scheduled),
         "schema": sum(len(each.schemas) for each in state.schemas),
         "user": sum(each.HasField("user") for each in state.access),

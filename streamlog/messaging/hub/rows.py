@@ -57,6 +57,7 @@ class Mailbox(Row):
     vhost: str
     user: str
     dropped: int = 0
+    restored_to: int = 0
     size_bytes: int = 0
     waiting: OrderedDict[Copy, None] = field(default_factory=OrderedDict)
 

@@ -36,7 +36,7 @@ class MessageRow(_message.Message):
     def __init__(self, record: _Optional[bytes] = ..., expires_at_ms: _Optional[int] = ...) -> None: ...
 
 class SessionRow(_message.Message):
-    __slots__ = ("vhost", "user", "client_id", "roles", "member", "connection", "connected_at_ms", "left_at_ms", "expiry_s", "receive_max", "will", "will_delay_s", "dropped")
+    __slots__ = ("vhost", "user", "client_id", "roles", "member", "connection", "connected_at_ms", "left_at_ms", "expiry_s", "receive_max", "will", "will_delay_s", "dropped", "restored_to")
     VHOST_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
@@ -50,6 +50,7 @@ class SessionRow(_message.Message):
     WILL_FIELD_NUMBER: _ClassVar[int]
     WILL_DELAY_S_FIELD_NUMBER: _ClassVar[int]
     DROPPED_FIELD_NUMBER: _ClassVar[int]
+    RESTORED_TO_FIELD_NUMBER: _ClassVar[int]
     vhost: str
     user: str
     client_id: str
@@ -63,21 +64,24 @@ class SessionRow(_message.Message):
     will: bytes
     will_delay_s: int
     dropped: int
-    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., client_id: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., member: _Optional[int] = ..., connection: _Optional[int] = ..., connected_at_ms: _Optional[int] = ..., left_at_ms: _Optional[int] = ..., expiry_s: _Optional[int] = ..., receive_max: _Optional[int] = ..., will: _Optional[bytes] = ..., will_delay_s: _Optional[int] = ..., dropped: _Optional[int] = ...) -> None: ...
+    restored_to: int
+    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., client_id: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., member: _Optional[int] = ..., connection: _Optional[int] = ..., connected_at_ms: _Optional[int] = ..., left_at_ms: _Optional[int] = ..., expiry_s: _Optional[int] = ..., receive_max: _Optional[int] = ..., will: _Optional[bytes] = ..., will_delay_s: _Optional[int] = ..., dropped: _Optional[int] = ..., restored_to: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
-    __slots__ = ("vhost", "user", "name", "pattern", "dropped")
+    __slots__ = ("vhost", "user", "name", "pattern", "dropped", "restored_to")
     VHOST_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PATTERN_FIELD_NUMBER: _ClassVar[int]
     DROPPED_FIELD_NUMBER: _ClassVar[int]
+    RESTORED_TO_FIELD_NUMBER: _ClassVar[int]
     vhost: str
     user: str
     name: str
     pattern: str
     dropped: int
-    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., name: _Optional[str] = ..., pattern: _Optional[str] = ..., dropped: _Optional[int] = ...) -> None: ...
+    restored_to: int
+    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., name: _Optional[str] = ..., pattern: _Optional[str] = ..., dropped: _Optional[int] = ..., restored_to: _Optional[int] = ...) -> None: ...
 
 class SubscriptionRow(_message.Message):
     __slots__ = ("session", "pattern", "group", "qos", "no_local", "retain_as_published", "identifier")

@@ -13,7 +13,9 @@ from typing import Final
 from streamlog.backup.v1.manifest_pb2 import Manifest, SavedTopic
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.cluster.metadata.stored_access import entries_from_proto
+from streamlog.messaging.v1.saved_pb2 import SavedPiece
 from streamlog.model import internal_topics
+from streamlog.model.access.entries import OIDC
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.names import FORWARDER_PREFIX
@@ -105,6 +107,8 @@ def plan_restore(manifest: Manifest, saved: State, target: Cut, choice: Choice) 
     plan.state.scheduled.extend(each for each in saved.scheduled if each.topic_id in ids)
     _plan_schemas(plan, saved, present, restores="schemas" in choice.kinds)
     _plan_access(plan, saved, present)
+    if not choice.topics:
+        _plan_hub(plan, saved, present)
     return plan
 
 
@@ -250,6 +254,30 @@ def _plan_messaging(plan: Plan, catalog: SavedCatalog, present: State, choice: C
     except StreamlogError as error:
         why = f"the saved exchanges and queues do not fit those of the cluster ({error.message})"
         raise _refusal(why, "delete what is in the way, or add --without messaging") from None
+
+
+def _plan_hub(plan: Plan, saved: State, present: State) -> None:
+    """Add the MQTT sessions and retained messages that the cluster lacks."""
+
+    def key_of(piece: SavedPiece) -> tuple[str, ...]:
+        if piece.HasField("session"):
+            return piece.session.vhost, piece.session.user, piece.session.client_id
+        return piece.retained.vhost, piece.retained.key
+
+    users = {"", *(each.user.name for each in (*present.access, *plan.state.access))}
+    existing, unknown = set(map(key_of, present.hub)), set[str]()
+    for piece in saved.hub:
+        if (user := piece.session.user) not in users and not user.startswith(OIDC):
+            unknown.add(user)
+        elif key_of(piece) not in existing:
+            plan.state.hub.append(piece)
+        elif piece.copies:  # The hub knows which of these an interrupted restore has left out.
+            plan.state.hub.add(message=piece.message, number=piece.number, copies=piece.copies)
+    if unknown:
+        plan.notes.append(
+            f"the MQTT sessions of {first_of(sorted(unknown))} are left out, because the cluster has"
+            " no such user"
+        )
 
 
 def _plan_schemas(plan: Plan, saved: State, present: State, *, restores: bool) -> None:

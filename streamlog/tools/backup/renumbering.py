@@ -29,6 +29,7 @@ def pieces_of(state: State, ids: Mapping[int, int]) -> Iterator[State]:
         yield State(scheduled=[{"topic_id": ids[change.topic_id], "added": change.added}])
     # These come last, because a stored queue creates its native queue if that is missing.
     yield from (State(messaging=[each]) for each in state.messaging)
+    yield from (State(hub=[each]) for each in state.hub)
 
 
 def _schemas(state: State) -> Iterator[State]:

@@ -18,7 +18,7 @@ from streamlog.backup.v1.manifest_pb2 import Manifest
 from streamlog.backup.v1.state_pb2 import Erasure, State
 from streamlog.client import ClientError
 from streamlog.model.batch import read_place
-from streamlog.model.cluster_version import MESSAGING, version_needed
+from streamlog.model.cluster_version import DEVICES, MESSAGING, version_needed
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason
 from streamlog.model.internal_topics import ERASURES
@@ -70,8 +70,10 @@ class Restorer:
             if source.partition("/")[0] in wanted:
                 saved.MergeFrom(await repository.state(state.pages, f"the state of {source}"))
         plan = plan_restore(manifest, saved, target, choice)
-        if plan.state.messaging:
-            await self._check_has_messaging()
+        if plan.state.hub:
+            await self._check_version("MQTT sessions and retained messages", DEVICES)
+        elif plan.state.messaging:
+            await self._check_version("exchanges and their queues", MESSAGING)
         for topic in plan.topics:
             await self._create(topic, validate_only=True)
         await self._add_access(plan.state.access[:ENTRIES_PER_CALL], validate_only=True)
@@ -83,12 +85,12 @@ class Restorer:
             raise problem
         return plan
 
-    async def _check_has_messaging(self) -> None:
+    async def _check_version(self, what: str, needed: int) -> None:
         cluster = await self._calls.at_any(
             admin.DescribeClusterRequest(), admin.DescribeClusterResponse
         )
-        if cluster.cluster_version < MESSAGING:
-            why = version_needed("exchanges and their queues", MESSAGING, cluster.cluster_version)
+        if cluster.cluster_version < needed:
+            why = version_needed(what, needed, cluster.cluster_version)
             raise CommandFailed(f"nothing was restored, because {why}, or add --without messaging")
 
     async def _learn_erasures(self, plan: Plan, target: Cut, choice: Choice) -> None:

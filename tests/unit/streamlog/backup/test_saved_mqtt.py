@@ -1,0 +1,67 @@
+"""Backups have MQTT's retained messages and persistent sessions."""
+
+import pytest
+
+from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreStateResponse
+from streamlog.backup.v1.state_pb2 import State
+from streamlog.client import ClientError
+from streamlog.model.command_failure import CommandFailed
+from tests.support.cluster_versions import release_with
+from tests.support.simulated.devices import Device, hub_state, will
+from tests.unit.streamlog.backup import test_saved_messaging
+
+make_world = test_saved_messaging.make_world
+
+
+def send(world, pieces):
+    request = RestoreStateRequest(state=State(hub=pieces).SerializeToString())
+    world.complete(world.calls.at_any(request, RestoreStateResponse))
+
+
+def test_sessions_continue_in_a_new_cluster(world, make_world, monkeypatch):
+    monkeypatch.setattr("streamlog.messaging.hub.saved.COPIES_PER_PIECE", 2)
+    lamp, worker = Device(world, will=will("a"), receive_max=1), Device(world, "worker")
+    brief, early = Device(world, "brief", expiry_s=0), Device(world, "early")
+    for each, group in ((lamp, ""), (early, ""), (worker, "g"), (brief, "g")):
+        each.subscribe(group=group)
+    worker.drop()
+    lamp.publish(b"1", b"2", qos=2, retain=1)
+    lamp.publish(b"old", key="b", retain=1)
+    world.save()
+
+    target = make_world(source=world)
+    early = Device(target, "early")
+    early.publish(b"new", key="b", retain=1)
+    send(target, target.restore().state.hub)  # A repeated request adds nothing.
+    assert not Device(target, "brief").client.is_resumed
+    lamp = Device(target)
+    lamp.publish(b"3", qos=2)  # Its packet id was in use at the time of the backup.
+    assert lamp.drain() == Device(target, "worker").drain() == [b"1", b"2", b"3"]
+    early.subscribe("#")
+    assert early.drain() == [b"2", b"new"]
+
+
+@pytest.mark.long
+def test_a_restore_says_what_the_cluster_cannot_take(world, make_world, monkeypatch):
+    world.user("d1")
+    Device(world, user="d1")
+    Device(world).publish(b"m", retain=1)
+    world.save()
+    target = make_world(source=world)
+    assert "sessions of d1 are left out" in str(target.restore(kinds=["messaging"]).notes)
+    assert list(hub_state(target).by_vhost["/"]) == [("admin", "d")]
+    release_with(monkeypatch, 14)
+    with pytest.raises(CommandFailed, match="need cluster version 15"):
+        make_world(source=world).restore()
+
+
+def test_invalid_pieces_are_refused(world):
+    for piece in (
+        {},
+        {"message": {"record": b"\xff"}},
+        {"message": {}, "copies": [{"qos": 1}]},
+        {"session": {}, "subscriptions": [{"pattern": "#.a"}]},
+        {"session": {}, "subscriptions": [{"pattern": "a"}] * 2},
+    ):
+        with pytest.raises(ClientError, match=r"INVALID_REQUEST|MALFORMED_MESSAGE"):
+            send(world, [piece])

@@ -1,6 +1,5 @@
 """Shortens the calls of pika that most scenarios need."""
 
-import os
 import secrets
 import time
 from contextlib import contextmanager, suppress
@@ -10,9 +9,8 @@ import pika
 import pytest
 from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker
 
-from tests.support.patience import PATIENCE_S
+from tests.support.brokers import WAIT_S
 
-WAIT_S = float(os.environ.get("AMQP_WAIT_S", PATIENCE_S))
 QUIET_S = 0.1
 """How long a scenario watches for something that must not happen."""
 

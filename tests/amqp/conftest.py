@@ -8,7 +8,8 @@ import pytest
 pytest.register_assert_rewrite("tests.amqp.client", "tests.amqp.wire")
 
 from tests.amqp.brokers import BROKERS, running  # noqa: E402
-from tests.amqp.client import WAIT_S, Client  # noqa: E402
+from tests.amqp.client import Client  # noqa: E402
+from tests.support.brokers import WAIT_S  # noqa: E402
 
 
 @pytest.fixture(scope="session", params=BROKERS)

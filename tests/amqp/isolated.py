@@ -4,17 +4,16 @@ test_outside_suites.py runs this in new namespaces, which end together with the 
 """
 
 import os
-import socket
 import subprocess
 import sys
 from pathlib import Path
 
 from tests.amqp.brokers import running
+from tests.support.processes.isolated import require_isolation
 
 
 def main(name, directory, source, *command):
-    assert [each for _, each in socket.if_nameindex()] == ["lo"], "There is more than loopback."
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    require_isolation()
     with running(name, Path(directory)) as broker:
         host, port = broker.addresses[0].split(":")
         os.environ.update(AMQP_URL=f"{broker.urls[0]}/", RABBITMQ_HOST=host, RABBITMQ_5672_TCP=port)

@@ -8,9 +8,10 @@ from subprocess import PIPE
 import pytest
 
 from benchmarks.peers.peer import CACHE, install_jars
-from tests.amqp.brokers import BROKERS, STREAMLOG, running
+from tests.amqp.brokers import BROKERS, running
 from tests.amqp.client import Client
-from tests.amqp.programs import CLIENTS, background, compile_java
+from tests.amqp.programs import CLIENTS, compile_java
+from tests.support.brokers import STREAMLOG, background
 
 pytestmark = pytest.mark.exhaustive
 SPRING = CACHE / "spring-rabbit-3.2.8"

@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from tests.amqp.brokers import STREAMLOG
 from tests.amqp.client import text
+from tests.support.brokers import STREAMLOG
 
 
 @pytest.fixture

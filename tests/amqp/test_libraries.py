@@ -5,16 +5,15 @@ and the URLs of two nodes. It sends through the first node, and reports what the
 """
 
 import asyncio
-import shutil
 import subprocess
 
 import pytest
 
 from benchmarks.peers import rabbitmq
-from benchmarks.peers.peer import require
-from tests.amqp.client import WAIT_S, unique
+from tests.amqp.client import unique
 from tests.amqp.clients import with_aio_pika
 from tests.amqp.programs import CLIENTS, compile_java
+from tests.support.brokers import WAIT_S, install_node_program
 
 RESULTS = {
     "hello": "hello",
@@ -33,10 +32,7 @@ pytestmark = pytest.mark.parametrize("scenario", RESULTS)
 
 @pytest.fixture(scope="session")
 def amqplib(tmp_path_factory):
-    require("npm", "Node.js with npm")
-    directory = shutil.copytree(CLIENTS / "amqplib", tmp_path_factory.mktemp("npm") / "amqplib")
-    install = ["npm", "ci", "--silent", "--ignore-scripts", "--no-audit", "--no-fund"]
-    subprocess.run(install, cwd=directory, check=True)
+    directory = install_node_program(CLIENTS / "amqplib", tmp_path_factory.mktemp("npm"))
     return ["node", directory / "scenarios.js"]
 
 

@@ -13,8 +13,9 @@ import pytest
 from benchmarks.peers.peer import require
 from benchmarks.peers.rabbitmq import install_server
 from tests.amqp.brokers import BROKERS
-from tests.amqp.programs import CLIENTS, ROOT
-from tests.kafka.test_franz_go import ALONE
+from tests.amqp.programs import CLIENTS
+from tests.support.brokers import ROOT
+from tests.support.processes.isolated import ISOLATED
 
 pytestmark = pytest.mark.exhaustive
 GO_PACKAGE = "github.com/rabbitmq/amqp091-go"
@@ -32,7 +33,7 @@ def run_isolated(request, tmp_path):
     asyncio.run(install_server())
 
     def run(source, *command):
-        wrapper = [*ALONE, sys.executable, "-m", "tests.amqp.isolated", request.param, tmp_path]
+        wrapper = [*ISOLATED, sys.executable, "-m", "tests.amqp.isolated", request.param, tmp_path]
         with (log := tmp_path / "output").open("w") as file:
             subprocess.call([*wrapper, source, *command], cwd=ROOT, stdout=file, timeout=1_800)
         print(output := log.read_text(errors="replace"))

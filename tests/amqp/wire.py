@@ -5,7 +5,7 @@ import struct
 
 from pika import frame, spec
 
-from tests.amqp.client import WAIT_S
+from tests.support.brokers import WAIT_S
 
 METHOD, HEADER, BODY, HEARTBEAT = 1, 2, 3, 8
 FRAME_MAX = 8_192

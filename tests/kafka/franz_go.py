@@ -6,13 +6,13 @@
 import asyncio
 import os
 import secrets
-import socket
 import subprocess
 import sys
 from pathlib import Path
 
 from streamlog.tools import local_cluster
 from streamlog.tools.local_cluster import LocalCluster
+from tests.support.processes.isolated import require_isolation
 
 
 def started(directory, nodes):
@@ -22,8 +22,7 @@ def started(directory, nodes):
 
 
 def main(directory, command):
-    assert [name for _, name in socket.if_nameindex()] == ["lo"], "there is more than loopback"
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    require_isolation()
     local_cluster.START_TIMEOUT_S = 300
     # An election in the middle of a test would make it miss its short deadlines.
     os.environ.update(STREAMLOG_ELECTION_TIMEOUT_MS="2000", STREAMLOG_LEADER_RETURN_MS="0")

@@ -10,10 +10,9 @@ from pathlib import Path
 import pytest
 
 from benchmarks.peers.peer import require
+from tests.support.processes.isolated import ISOLATED
 
 HERE = Path(__file__).parent
-ALONE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
-"""Nothing but loopback, and no process outlives the first."""
 EXCLUDED = {
     "TestShareGroup": "ShareFetch 2 and the settings of groups, of Kafka 4.2",
     "TestShareGroupETL": "ShareFetch 2 and the settings of groups, of Kafka 4.2",
@@ -46,7 +45,7 @@ def suite(tmp_path_factory):
     flags.append(f"-test.skip=^({'|'.join(EXCLUDED)})$")
     with (directory / "output").open("w+") as file:
         subprocess.run(
-            [*ALONE, sys.executable, HERE / "franz_go.py", directory, program, *flags],
+            [*ISOLATED, sys.executable, HERE / "franz_go.py", directory, program, *flags],
             env={"KGO_LOG_LEVEL": "none", "KGO_TEST_RECORDS": "50000", **os.environ},
             cwd=source,
             stdout=file,

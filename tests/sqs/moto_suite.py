@@ -4,13 +4,13 @@
 """
 
 import asyncio
-import socket
 import subprocess
 import sys
 from pathlib import Path
 
 from streamlog.tools import local_cluster
 from streamlog.tools.local_cluster import LocalCluster
+from tests.support.processes.isolated import require_isolation
 from tests.support.processes.sqs_gateway import aws_variables, gateway
 
 URL = "http://localhost:5000"
@@ -18,8 +18,7 @@ URL = "http://localhost:5000"
 
 
 def main(directory, source, arguments):
-    assert [name for _, name in socket.if_nameindex()] == ["lo"], "there is more than loopback"
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    require_isolation()
     local_cluster.START_TIMEOUT_S = 300
     cluster = LocalCluster(directory, 1)
     asyncio.run(cluster.start())

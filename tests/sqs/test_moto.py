@@ -10,7 +10,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from benchmarks.peers.peer import require
-from tests.kafka.test_franz_go import ALONE
+from tests.support.processes.isolated import ISOLATED
 
 ROOT = Path(__file__).parents[2]
 EXCLUDED = {
@@ -96,7 +96,7 @@ def test_all_pass_but_those_that_fail_for_their_reason(tmp_path):
     arguments = ["-q", "--tb=no", f"--junitxml={report}", "tests/test_sqs", "tests/test_sns"]
     arguments += (f"--ignore=tests/{each}" for each in EXCLUDED)
     suite = [sys.executable, "-m", "tests.sqs.moto_suite", tmp_path / "node", tmp_path / name]
-    subprocess.run([*ALONE, *suite, *arguments], cwd=ROOT, check=True, timeout=1_800)
+    subprocess.run([*ISOLATED, *suite, *arguments], cwd=ROOT, check=True, timeout=1_800)
 
     cases = ET.parse(report).findall(".//testcase")
     failures = {

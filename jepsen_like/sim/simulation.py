@@ -288,7 +288,7 @@ class Simulation:
         self.groups.calm()
         self.contention.calm()
         if self.messaging is not None:
-            self.messaging.load.is_calm = True
+            self.messaging.stage.is_calm = True
 
     def _start(self, node: SimNode) -> None:
         if node.life is None:

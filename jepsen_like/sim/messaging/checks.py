@@ -27,7 +27,7 @@ def missing(evidence: Evidence, living: Collection[int]) -> Iterator[str]:
     for message, publish in evidence.publishes.items():
         owed = [DELAYED] if publish.exchange == DELAYED else []
         for name, changes in evidence.changes.get(publish.key, {}).items():
-            binds = [c for c in _in_force(changes, message, publish.confirmed) if c.binds]
+            binds = [c for c in in_force(changes, message, publish.confirmed) if c.binds]
             if any(name in (*PERMANENT, TO_LOG) or each.queue_id in living for each in binds):
                 owed.append(name)
         for name in owed if publish.confirmed < inf else ():
@@ -65,7 +65,7 @@ def _was_under_way(evidence: Evidence, late: Delivery, acknowledged: Delivery) -
     return has_broken and late.node != acknowledged.node and late.sent < acknowledged.committed
 
 
-def _in_force(changes: list[Change], start: float, end: float) -> Iterator[Change]:
+def in_force(changes: list[Change], start: float, end: float) -> Iterator[Change]:
     """Yield the changes that were answered before `start`, and certainly not undone before `end`."""
     for each in changes:
         if each.answered < start and not any(
@@ -79,8 +79,8 @@ def _misrouted(evidence: Evidence) -> Iterator[str]:
     for each in evidence.deliveries:
         if (publish := evidence.publishes[each.message]).exchange == DIRECT:
             changes = evidence.changes[publish.key].get(each.origin, [])
-            in_force = _in_force(changes, each.message, each.message)
-            if not changes or any(not change.binds for change in in_force):
+            certain = in_force(changes, each.message, each.message)
+            if not changes or any(not change.binds for change in certain):
                 yield f"misrouted: {each} was published while {publish.key} was not bound"
 
 

@@ -11,19 +11,16 @@ from typing import Any, Final
 
 from jepsen_like.sim.cluster import Life
 from jepsen_like.sim.messaging import evidence as seen
+from jepsen_like.sim.messaging.stage import Stage
 from jepsen_like.sim.options import SimOptions
 from jepsen_like.sim.trace import Trace
-from replication.ports import ANONYMOUS, Call
-from streamlog.access.authenticator import Identity
 from streamlog.messaging.session import Channel, Outcome, Session, Subscription
 from streamlog.messaging.waiting import is_temporary
-from streamlog.model.access.rules import Rule
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.v1.record_pb2 import Record
 
-USER: Final = "messenger"
 OUTCOMES: Final[list[Outcome]] = ["requeued", "rejected"]
 STEPS: Final = 16
 """About how many calls a connection makes if it lasts for the whole load."""
@@ -42,14 +39,12 @@ class Load:
     special: dict[str, Any]
     """The arguments of the queue SPECIAL."""
     has_delays: bool
-    provoke: Callable[[], None]
-    """This may cause a fault within the next few round trips."""
+    stage: Stage
     evidence: seen.Evidence = field(default_factory=seen.Evidence)
     counts: Counter[str] = field(default_factory=Counter)
     connections: list[Connection] = field(default_factory=list)
     changing: tuple[str, str] = (seen.STEADY_KEY, "")
     """The key and the destination that are being bound and unbound."""
-    is_calm: bool = False
 
 
 class Connection:
@@ -85,12 +80,7 @@ class Connection:
 
     async def open(self) -> None:
         """Log in, and open the session and its channel."""
-        call = Call("/Simulated/Connection", ANONYMOUS, "clients", "ipv4:127.0.0.1:1")
-        if self._load.options.closed:
-            login = self._parts.access.session(call)
-            login.logged_in(call, Identity(USER, "certificate"))
-            call = login.call(call.method, Rule(), "")
-        self.session = await self._parts.messaging.open(call, "/", {}, self.failed)
+        self.session = await self._load.stage.open(self._parts, self.failed)
         self.channel, self.is_open = self.session.channel(self), True
 
     def drop(self) -> None:
@@ -131,7 +121,7 @@ class Connection:
             self._load.defects.append(f"{self.name} is open, but has lost its exclusive queue")
 
     async def _repeat(self, steps: Sequence[Callable[[], Awaitable[None]]], pause_s: float) -> None:
-        while not self._load.is_calm:
+        while not self._load.stage.is_calm:
             await self._tolerating(self._rng.choice(steps)())
             await asyncio.sleep(2 * pause_s * self._rng.random())
 
@@ -154,8 +144,8 @@ class Connection:
 
     def _risk_drop(self) -> None:
         """Sometimes drop the connection within the next call, which random times seldom hit."""
-        self._load.provoke()
-        if not self._load.is_calm and self._rng.random() < 0.08:
+        self._load.stage.provoke()
+        if not self._load.stage.is_calm and self._rng.random() < 0.08:
             self._load.counts["dropped at a call"] += 1
             self.life.loop.call_later(0.03 * self._rng.random() ** 3, self.drop)
 
@@ -214,7 +204,7 @@ class Connection:
 
     async def _publish_some(self) -> None:
         await self.session.flow.until_may_publish()
-        self._load.provoke()
+        self._load.stage.provoke()
         routes = [(seen.DIRECT, seen.STEADY_KEY), (seen.DIRECT, self._load.changing[0])] * 2
         route = self._rng.choice(routes + [(seen.DELAYED, "")] * self._load.has_delays)
         for _ in range(self._rng.randint(1, 3)):
@@ -294,13 +284,13 @@ class Connection:
         self._evidence.deliveries.append(delivery)
 
     def _settle_later(self, numbers: Sequence[int]) -> None:
-        longest_s = 0 if self._load.is_calm else self._rng.choice([0, 0, 0.1, 2.0])
+        longest_s = 0 if self._load.stage.is_calm else self._rng.choice([0, 0, 0.1, 2.0])
         self.life.loop.call_later(longest_s * self._rng.random(), self._settle, numbers)
 
     def _settle(self, numbers: Sequence[int]) -> None:
         for number in numbers if self.is_open else ():
             outcome: Outcome = "acknowledged"
-            if not self._load.is_calm and self._rng.random() < 0.2:
+            if not self._load.stage.is_calm and self._rng.random() < 0.2:
                 is_last_stop = self._unsettled[number].queue == seen.FORWARDED
                 outcome = "requeued" if is_last_stop else self._rng.choice(OUTCOMES)
             self.channel.settle([number], outcome)

@@ -32,7 +32,7 @@ from replication.types import METADATA_GROUP, GroupId, NodeId
 from streamlog.access.ports import AccessPorts
 from streamlog.extensions import compiled_sieve
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.settings.address import KAFKA, ListenerConfig
+from streamlog.model.settings.address import KAFKA, MQTT, MQTT_TLS, ListenerConfig
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.parts import NodeParts
@@ -41,6 +41,7 @@ from streamlog.storage.identity import IdentityRefused
 
 PORT: Final = 9092
 KAFKA_PORT: Final = 19_092
+MQTT_PORT: Final = 1883
 REFUSALS: Final = (ReplicationError, StreamlogError, IdentityRefused)
 """The errors with which a node refuses to start or continue. `streamlog server` prints them."""
 DISK_ERRORS: Final = (*REFUSALS, OSError)
@@ -468,6 +469,10 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
             rack=f"rack{number}",
             groups_consumer_session_timeout_ms=options.session_ms,
         )
+    if options.mqtt:
+        address = f"node{number}:{MQTT_PORT}"
+        listener = ListenerConfig("mqtt", MQTT_TLS if options.closed else MQTT, address, address)
+        config = replace(config, listeners=(*config.listeners, listener))
     if options.closed:
         return replace(config, authentication="required", session_lifetime_ms=SESSION_LIFETIME_MS)
     return config

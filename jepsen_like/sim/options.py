@@ -101,13 +101,35 @@ MESSAGING_COUNTED: Final = (
 )
 """The counters of the situations that those seeds must reach."""
 
+MQTT_FROM: Final = 6_000_000
+"""The first of the seeds that run MQTT clients instead."""
+
+MQTT_COUNTED: Final = (
+    "hub killed",
+    "node stranded",
+    "rows from a snapshot",
+    "session resumed",
+    "taken over",
+    "turned away",
+    "QoS 1 sent again",
+    "QoS 2 sent again",
+    "QoS 1 delivered again",
+    "QoS 2 delivered again",
+    "PUBREL repeated",
+    "Receive Maximum reached",
+    "retained delivered",
+    "will delivered",
+)
+"""The counters of the situations that those seeds must reach."""
+
 RANGES: Final = {
     "sparse": range(SPARSE_FROM, QUEUES_FROM),
     "queues": range(QUEUES_FROM, COMPACTION_FROM),
     "compaction": range(COMPACTION_FROM, TRANSACTIONS_FROM),
     "transactions": range(TRANSACTIONS_FROM, TIERED_FROM),
     "tiered": range(TIERED_FROM, MESSAGING_FROM),
-    "messaging": range(MESSAGING_FROM, 1 << 62),
+    "messaging": range(MESSAGING_FROM, MQTT_FROM),
+    "mqtt": range(MQTT_FROM, 1 << 62),
 }
 """The seeds of each workload that has its own, by the name of its option."""
 
@@ -332,6 +354,8 @@ class SimOptions:
     """Whether the run has a queue. See `queue_clients`."""
     messaging: bool = False
     """Whether the run has clients of the messaging core. See `messaging`."""
+    mqtt: bool = False
+    """Whether the run has MQTT listeners and devices. See `mqtt`."""
     compaction: bool = False
     """Whether the run has a compacted topic, and Kafka listeners. See `compaction_clients`."""
     transactions: bool = False
@@ -483,7 +507,8 @@ def _with_messaging(draw: _Draw, options: SimOptions) -> SimOptions:
         faults += aimed * (1 + len(faults) // 4)
     return replace(
         options,
-        messaging=True,
+        messaging=options.seed < MQTT_FROM,
+        mqtt=options.seed >= MQTT_FROM,
         faults=faults,
         load_ms=1_000.0 * load_s,
         fault_pause_ms=(0.0, 1_000.0 * pause_s),

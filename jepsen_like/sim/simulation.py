@@ -9,7 +9,7 @@
 | own | Every partition of every consumer group has an owner, and every member knows what it owns. |
 | finish | The producers have an outcome for everything that they sent. |
 | work off | If there is a queue, its workers have emptied it. |
-| end messaging | If there are exchanges, all messages have arrived, and the closed connections have left nothing. |
+| end messaging | If there are exchanges or MQTT clients, all messages have arrived, and the closed connections have left nothing. |
 | end transactions | If there are transactions, all have ended, the pipelines have copied everything, and all readers have it. |
 | commit | The consumer groups have committed all acknowledged records, and their members have left. |
 | drain | A reader has read every partition to its end. |
@@ -57,13 +57,13 @@ from jepsen_like.sim.clients.workload import ADMIN_PATIENCE_MS, TOPIC, Workload
 from jepsen_like.sim.cluster import BuildNode, SimCluster, SimNode
 from jepsen_like.sim.faults.group_faults import GroupFaults
 from jepsen_like.sim.faults.nemesis import Nemesis
-from jepsen_like.sim.messaging import checks as messaging_checks
 from jepsen_like.sim.messaging.clients import MessagingClients
-from jepsen_like.sim.messaging.evidence import stamping
+from jepsen_like.sim.mqtt.clients import MqttClients
 from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.options import (
     COMPACTION_COUNTED,
     MESSAGING_COUNTED,
+    MQTT_COUNTED,
     ROT,
     TIERED_COUNTED,
     TRANSACTION_TOPICS,
@@ -188,9 +188,11 @@ class Simulation:
         self.operator = GroupOperator(self.groups)
         self.access = AccessClients(self.cluster, self.workload) if options.closed else None
         self.queues = QueueClients(self.cluster, self.workload) if options.queues else None
-        self.messaging: MessagingClients | None = None
+        self.messaging: MessagingClients | MqttClients | None = None
         if options.messaging:
             self.messaging = MessagingClients(self.cluster, self.workload, self._until)
+        elif options.mqtt:
+            self.messaging = MqttClients(self.cluster, self.workload, self._until)
         self.compaction: CompactionClients | None = None
         if options.compaction:
             self.compaction = CompactionClients(self.cluster, self.workload)
@@ -551,11 +553,11 @@ def simulate(
 
 
 def _run(outcome: Outcome, simulation: Simulation) -> None:
-    log = TraceLog(simulation.trace)
+    log, clients = TraceLog(simulation.trace), simulation.messaging
     with (
         _logging_to(log),
         small_tiers() if simulation.tiers else nullcontext(),
-        stamping(simulation.messaging.load.evidence) if simulation.messaging else nullcontext(),
+        clients.patches() if clients else nullcontext(),
         short_waits() if simulation.compaction else nullcontext(),
         small_limits(simulation.transactions.load) if simulation.transactions else nullcontext(),
     ):
@@ -582,10 +584,11 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
         outcome.violations.extend(simulation.tiers.violations)
         outcome.strikes |= {name: simulation.tiers.counts[name] for name in TIERED_COUNTED}
         outcome.counts["objects written"] = simulation.tiers.counts["put"]
-    if simulation.messaging is not None:
-        outcome.violations.extend(messaging_checks.violations(simulation.messaging.load.evidence))
-        for name, number in simulation.messaging.load.counts.items():
-            (outcome.strikes if name in MESSAGING_COUNTED else outcome.counts)[name] = number
+    if clients is not None:
+        outcome.violations.extend(clients.violations())
+        counted = (*MESSAGING_COUNTED, *MQTT_COUNTED)
+        for name, number in clients.load.counts.items():
+            (outcome.strikes if name in counted else outcome.counts)[name] = number
     if simulation.compaction is not None:
         _conclude_compaction(outcome, simulation.compaction, simulation.invariants)
     if simulation.transactions is not None:

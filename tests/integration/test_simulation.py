@@ -12,6 +12,7 @@ import pytest
 from jepsen_like.sim.options import (
     COMPACTION_FROM,
     MESSAGING_FROM,
+    MQTT_FROM,
     QUEUES_FROM,
     SPARSE_FROM,
     TIERED_FROM,
@@ -180,10 +181,25 @@ def test_no_seed_breaks_a_promise_of_messaging(seed: int) -> None:
 @pytest.mark.parametrize(
     "seed",
     [
+        pytest.param(MQTT_FROM + n, marks=() if n < 10 else pytest.mark.exhaustive)
+        for n in range(100)
+    ],
+)
+def test_no_seed_breaks_a_promise_of_mqtt(seed: int) -> None:
+    """See `jepsen_like.sim.mqtt`."""
+    outcome = simulate(seed)
+    assert not outcome.violations, failure(outcome, SHRINK_S)
+    assert outcome.counts["confirmed"]
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
         1,
         75,
         89,
         MESSAGING_FROM + 1,
+        MQTT_FROM + 1,
         pytest.param(SPARSE_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(QUEUES_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(COMPACTION_FROM + 2, marks=pytest.mark.exhaustive),

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Final
 
 from jepsen_like.sim.clients.workload import Workload
 from jepsen_like.sim.cluster import SimCluster
 from jepsen_like.sim.messaging import evidence as seen
-from jepsen_like.sim.messaging.checks import missing
+from jepsen_like.sim.messaging.checks import missing, violations
 from jepsen_like.sim.messaging.connection import Connection, Load
 from jepsen_like.sim.messaging.remains import remains
 from jepsen_like.sim.messaging.stage import STEP_WITHIN_S, Stage, Until
@@ -52,6 +53,10 @@ class MessagingClients:
         self._drop_rate = rng.choice([0.0, 0.05, 0.15])
         self.stage.provoke_rate = rng.choice([0.0, 0.08, 0.2]) if options.faults else 0.0
 
+    def patches(self) -> AbstractContextManager[object]:
+        """Return the changes to the nodes that apply during the run."""
+        return seen.stamping(self.load.evidence)
+
     def start(self) -> None:
         """Declare the permanent queues, and then start the load."""
         self.load.trace.add("messenger", f"{seen.SPECIAL} has the arguments {self.load.special}")
@@ -73,6 +78,10 @@ class MessagingClients:
             "not cleaned up", STEP_WITHIN_S, lambda: next(remains(self.stage.nodes()), None)
         )
         return self.stage.process.loop.create_task(self._read_topic())
+
+    def violations(self) -> list[str]:
+        """Judge the evidence."""
+        return list(violations(self.load.evidence))
 
     async def _declare(self, connection: Connection) -> None:
         await connection.open()

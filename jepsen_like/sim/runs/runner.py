@@ -29,6 +29,7 @@ from jepsen_like.sim.options import (
     FAULTS,
     GROUP_FAULTS,
     MESSAGING_COUNTED,
+    MQTT_COUNTED,
     QUEUES_FROM,
     RANGES,
     TIERED_COUNTED,
@@ -139,6 +140,7 @@ class Totals:
     transaction_seeds: int = 0
     tiered_seeds: int = 0
     messaging_seeds: int = 0
+    mqtt_seeds: int = 0
 
     def add(self, summary: Summary) -> None:
         """Add the result of one seed."""
@@ -147,6 +149,7 @@ class Totals:
         self.transaction_seeds += summary.seed in RANGES["transactions"]
         self.tiered_seeds += summary.seed in RANGES["tiered"]
         self.messaging_seeds += summary.seed in RANGES["messaging"]
+        self.mqtt_seeds += summary.seed in RANGES["mqtt"]
         self.seeds += 1
         self.strikes.update(summary.strikes)
         self.counts.update(summary.counts)
@@ -171,6 +174,8 @@ class Totals:
             never += never_struck(self.strikes, TIERED_COUNTED)
         if self.messaging_seeds >= COVERAGE_SEEDS:
             never += never_struck(self.strikes, MESSAGING_COUNTED)
+        if self.mqtt_seeds >= COVERAGE_SEEDS:
+            never += never_struck(self.strikes, MQTT_COUNTED)
         return [name for name in never if name not in impossible]
 
     @property
@@ -191,6 +196,8 @@ class Totals:
             lines.append(f"tiered: {struck_shown(self.strikes, TIERED_COUNTED)}")
         if self.messaging_seeds:
             lines.append(f"messaging: {struck_shown(self.strikes, MESSAGING_COUNTED)}")
+        if self.mqtt_seeds:
+            lines.append(f"mqtt: {struck_shown(self.strikes, MQTT_COUNTED)}")
         if self.never_struck:
             lines.append(f"NEVER TRIED: {', '.join(self.never_struck)}")
         return "\n".join(lines)

@@ -1,0 +1,60 @@
+"""This module looks into the nodes for anything that ended connections and sessions have left."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from jepsen_like.sim.messaging import remains as core
+from streamlog.messaging.hub.rows import Sender
+from streamlog.messaging.hub.sessions import Sessions
+from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
+from streamlog.node.parts import NodeParts
+
+
+def stragglers(nodes: Sequence[NodeParts], connections: int) -> Iterator[str]:
+    """Describe the abandoned connections that the nodes still have, and their unfinished work."""
+    if (sessions := sum(len(each.messaging.sessions) for each in nodes)) != connections:
+        yield f"the nodes have {sessions} connections, and the devices have {connections}"
+    if any(each.messaging.core.destinations.unstored.used for each in nodes):
+        yield "a node has unstored messages"
+
+
+def remains(nodes: Sequence[NodeParts]) -> Iterator[str]:
+    """Describe whatever should not exist in a healthy cluster without sessions."""
+    cores = [each.messaging.core for each in nodes]
+    for entry in cores[0].mirror.topology.entries.values():
+        if isinstance(entry, Binding) and entry.kind == SUBSCRIBERS:
+            yield f"the catalog still has {entry}"
+    if len(hubs := [each.seat.hub for each in cores if each.seat.hub]) != 1:
+        yield f"{len(hubs)} hubs are running"
+    for hub in hubs:
+        yield from _at_hub(hub.state, [each.mirror.caller.member for each in cores])
+        for replica in [replica for each in cores for replica in each.replicas.coordinators()]:
+            if [number for number, _ in replica.state.sorted_rows()] != list(hub.state.rows.all):
+                yield "a replica has other rows than the hub"
+    for each in cores:
+        if each.uplink.clients or each.uplink.operations or each.uplink.untaken_bytes:
+            yield f"node {each.mirror.caller.node} has clients, operations or deliveries"
+    yield from core.remains(nodes)
+
+
+def _at_hub(state: Sessions, members: list[int]) -> Iterator[str]:
+    """The hub may remember only the last batch of each running node."""
+    rows, audiences = state.rows.all.values(), state.audiences.items()
+    for what, found in {
+        "rows": [
+            type(each).__name__
+            for each in rows
+            if not (isinstance(each, Sender) and each.member in members)
+        ],
+        "audiences": [
+            n for n, each in audiences if n not in members or each.sessions or each.ready
+        ],
+        "sessions": state.shares.used or len(state.by_vhost),
+        "subscriptions": state.subscriptions.shares.used or len(state.subscriptions.by_route),
+        "bytes of mailboxes": state.mailboxes.memory.used,
+        "bytes of retained messages": state.retained.memory.used,
+        "bytes of forwards": state.forwards.memory.used,
+    }.items():
+        if found:
+            yield f"the hub still has {what}: {found}"

@@ -32,7 +32,7 @@ from replication.types import METADATA_GROUP, GroupId, NodeId
 from streamlog.access.ports import AccessPorts
 from streamlog.extensions import compiled_sieve
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.settings.address import KAFKA, MQTT, MQTT_TLS, ListenerConfig
+from streamlog.model.settings.address import KAFKA, MQTT, ListenerConfig
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.parts import NodeParts
@@ -471,7 +471,7 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
         )
     if options.mqtt:
         address = f"node{number}:{MQTT_PORT}"
-        listener = ListenerConfig("mqtt", MQTT_TLS if options.closed else MQTT, address, address)
+        listener = ListenerConfig("mqtt", MQTT, address, address)
         config = replace(config, listeners=(*config.listeners, listener))
     if options.closed:
         return replace(config, authentication="required", session_lifetime_ms=SESSION_LIFETIME_MS)

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from math import inf
 from unittest.mock import Mock, patch
 
-from jepsen_like.sim.clients.users import credential_of
+from jepsen_like.access.policy import with_key
 from jepsen_like.sim.clients.workload import Workload
 from jepsen_like.sim.cluster import SimCluster
 from jepsen_like.sim.messaging.evidence import PLAIN, TO_LOG, Change
@@ -35,8 +35,8 @@ class MqttClients:
         self._rng = rng = self._scheduler.random("mqtt")
         self.stage = stage = Stage(cluster, workload, rng)
         self.create = stage.create
-        security = credential_of(stage.options, USER).security
-        login = (USER, str(security.password or security.token)) if stage.options.closed else ()
+        key = str(with_key(USER)[1].security.token)  # A password would need TLS.
+        login = (USER, key) if stage.options.closed else ()
         self._evidence = evidence = seen.Evidence(has_faults=bool(stage.options.faults))
         self.load = load = Load(stage, rng, workload.defects, login, evidence)
         faults = HubFaults(cluster, workload.fabric, load)

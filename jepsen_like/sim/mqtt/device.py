@@ -31,7 +31,7 @@ class Device:
         )
         self._subscribed: Change | None = None
         self._is_v5 = self._rng.random() < 0.6
-        self._drop_rate = self._rng.choice([0.0, 0.15, 0.4])
+        self._drop_rate = self._rng.choice([0.0, 0.15, 0.4]) if load.evidence.has_faults else 0.5
         self.connection: Connection | None = None
 
     async def work(self) -> None:
@@ -99,9 +99,10 @@ class Device:
     def _replace(self, connection: Connection) -> None:
         if connection is not self.connection or self._stage.is_calm:
             return
-        if connection.is_open and self._rng.random() < 0.3:
+        has_faults = self._load.evidence.has_faults
+        if connection.is_open and self._rng.random() < (0.3 if has_faults else 0.8):
             connection.say_goodbye()
             connection.on_closed = partial(self._return, connection)
-        elif connection.is_open or self._load.evidence.has_faults:
+        elif connection.is_open or has_faults:
             connection.drop(silently=connection.is_open and self._rng.random() < 0.4)
             self._return(connection)

@@ -82,7 +82,12 @@ class Destinations:
         return link
 
     def put(
-        self, to: Binding, records: Sequence[bytes], user: str, done: Callable[[Refusals], None]
+        self,
+        to: Binding,
+        records: Sequence[bytes],
+        user: str,
+        done: Callable[[Refusals], None],
+        connection: int = 0,
     ) -> int:
         """Store records in a binding's destination, and return the memory that they count as."""
         size_bytes = sum(map(len, records)) + MESSAGE_OVERHEAD_BYTES * len(records)
@@ -96,7 +101,7 @@ class Destinations:
 
         self.unstored.take(user, size_bytes)
         if to.kind == SUBSCRIBERS:
-            self._uplink.publish(to.vhost, user, records, stored)
+            self._uplink.publish(to.vhost, user, connection, records, stored)
         else:
             self.outlet(to).put(records, stored)
         return size_bytes

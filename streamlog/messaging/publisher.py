@@ -47,6 +47,8 @@ class Publisher:
         self._session, self._core, self.confirm = session, session.core, confirm
         self._flow, self._loop = flow, asyncio.get_running_loop()
         self.published = self._unstored = self._version = 0
+        self.connection = 0
+        """The number of the publisher's connection at the hub, if it has one."""
         self.reply_queue = ""
         """The channel's address for direct replies, while it consumes them."""
         self._parcel: _Parcel | None = None
@@ -153,7 +155,9 @@ class Publisher:
                 destinations.refused(to, count, error)
             else:
                 parcel.waiting += 1
-                parcel.size_bytes += destinations.put(to, parcel.records, guard.user, done)
+                parcel.size_bytes += destinations.put(
+                    to, parcel.records, guard.user, done, self.connection
+                )
         self._flow.count_unstored(parcel.size_bytes)
         done({})
         if not parcel.waiting:

@@ -72,5 +72,9 @@ class Audience:
 class Audiences(dict[int, Audience]):
     """The audiences by the ids of their processes. A missing one is created."""
 
+    def __init__(self) -> None:
+        self.former: dict[int, Sender] = {}
+        """The last batches of the processes that have left the catalog."""
+
     def __missing__(self, member: int) -> Audience:
-        return self.setdefault(member, Audience(Sender(member)))
+        return self.setdefault(member, Audience(self.former.pop(member, Sender(member))))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
@@ -19,7 +20,7 @@ from streamlog.messaging.hub.uplink import Done, Message
 from streamlog.messaging.publisher import Publisher
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import SessionRow
-from streamlog.messaging.waiting import retrying
+from streamlog.messaging.waiting import is_temporary, retrying
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import Envelope
@@ -27,6 +28,7 @@ from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
 from streamlog.serving.error_mapping import from_proto
 
 WILL_BYTES_MAX: Final = 256 << 10
+LEAVE_S: Final = 5.0
 FILTERS_AT_ONCE: Final = 100
 _RECEIVING, _RELEASED = 3, 4
 """The later stages of a QoS 2 delivery. The first stage of any delivery is its QoS."""
@@ -90,6 +92,7 @@ class Client:
         self._on_end, self._inbox = on_end, Inbox(self._uplink)
         self.publisher = Publisher(session, flow, listener.confirmed)
         self._connection, self.is_resumed = next(self._core.destinations.ids), False
+        self.publisher.connection = self._connection
         self.in_flight: dict[int, int] = {}
         """The stage of each delivery that the adapter has taken, by its packet id."""
         self._accepting: dict[int, tuple[pb.Accept, list[Accepted]]] = {}
@@ -126,6 +129,14 @@ class Client:
             self._inbox.take()
         while self._accepting:
             self._count(-self._accepting.popitem()[1][0].ByteSize())
+
+    async def until_left(self) -> None:
+        """Wait for up to LEAVE_S until `leave` is committed. A later connection cannot overtake it."""
+        answered = asyncio.Event()
+        self._uplink.tell(pb.Operation(), lambda _: answered.set())
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LEAVE_S):
+                await answered.wait()
 
     # Publishing with QoS 2. `publisher` serves QoS 0 and 1.
 
@@ -189,6 +200,8 @@ class Client:
                 self._guard.check_pattern(wish.pattern)
                 await retrying(partial(self._ask, subscribe=told))
             except StreamlogError as error:
+                if is_temporary(error):  # Clients never repeat a subscription that was refused.
+                    self.end(error)
                 return error.with_traceback(None)
             return None
 
@@ -324,7 +337,7 @@ class Client:
         finally:
             operation.ClearField("action")  # Nobody wants it repeated after a cancellation.
         if result.is_stale:
-            raise StreamlogError(Reason.SESSION_TAKEN_OVER, "the connection has lost its session")
+            raise self._uplink.end_stale(self._connection)
         if result.HasField("error"):
             raise from_proto(result.error)
         return result.existed

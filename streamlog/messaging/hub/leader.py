@@ -55,19 +55,19 @@ class Hub:
         self._mirror, self._destinations = mirror, destinations
         self._epochs, self._clock = epochs, clock
         self._routes, self._tasks = state.subscriptions.routes, TaskOwner(log_failure)
-        self._jobs: deque[tuple[Work[Any], int, asyncio.Future[Any]]] = deque()
+        self._jobs: deque[tuple[Work[Any], asyncio.Future[Any]]] = deque()
         self._changes, self._steps, self._has_ended = Changes(), 0, False
         self.sending_since_ms: dict[Binding, float] = {}
         """When the current batch of forwards began, for each destination that has one."""
         self.deleted_vhosts: dict[str, None] = {}
 
-    async def do(self, work: Work[ResultT], size_bytes: int = 0) -> ResultT:
+    async def do(self, work: Work[ResultT]) -> ResultT:
         """Do work on `state` in the next round, and return its result once that is committed.
 
         The work must not raise. It is skipped if the caller is cancelled before it begins.
         """
         self._check_running()
-        self._jobs.append((work, size_bytes, done := asyncio.get_running_loop().create_future()))
+        self._jobs.append((work, done := asyncio.get_running_loop().create_future()))
         self._changes.notify()
         result: ResultT = await done
         self._check_running()
@@ -76,7 +76,7 @@ class Hub:
     async def tell(self, request: pb.TellRequest) -> pb.TellResponse:
         """Apply a node's batch of operations."""
         self._check_member(request.member)
-        return await self.do(self.state.tell(request, self._is_full), request.ByteSize())
+        return await self.do(self.state.tell(request, self._is_full))
 
     async def listen(self, request: pb.ListenRequest) -> pb.ListenResponse:
         """Return a node's next notices, or none after POLL_S."""
@@ -120,14 +120,13 @@ class Hub:
             await self._tasks.stop()
 
     async def _round(self) -> None:
-        state, results, room = self.state, list[object](), ROUND_BYTES
+        state, results = self.state, list[object]()
         state.rows.now_ms, state.has_promised, self._steps = self._clock.wall_ms(), False, 0
         await self._drive(self._tidy())
-        self._steps = 0
-        while len(results) < len(self._jobs) and room > 0 and not self._is_full():
-            work, size_bytes, done = self._jobs[len(results)]
+        self._steps = state.rows.changed_bytes = 0  # The clients get their turn in any case.
+        while len(results) < len(self._jobs) and not self._is_full():
+            work, done = self._jobs[len(results)]
             results.append(None if done.done() else await self._drive(work))
-            room -= size_bytes
         change = await self._drive(state.rows.take_change())
         if change.rows.numbers or state.has_promised:
             await self._commit(change)
@@ -139,7 +138,7 @@ class Hub:
         self._changes.notify()
 
     def _is_full(self) -> bool:
-        return self._steps >= ROUND_STEPS
+        return self._steps >= ROUND_STEPS or self.state.rows.changed_bytes >= ROUND_BYTES
 
     async def _drive(self, work: Work[ResultT]) -> ResultT:
         try:
@@ -163,7 +162,7 @@ class Hub:
 
     def _answer(self, results: list[Any]) -> None:
         for result in results:
-            if not (done := self._jobs.popleft()[2]).done():
+            if not (done := self._jobs.popleft()[1]).done():
                 done.set_result(result)
 
     def _tidy(self) -> Work[None]:

@@ -63,7 +63,8 @@ class Mailboxes:
             yield from self.serve(mailbox)
         else:
             mailbox.dropped += 1
-            self._rows.save(mailbox)
+            if not (isinstance(mailbox, Session) and mailbox.will):  # Its row may be large.
+                self._rows.save(mailbox)
             self._dropped(copy)
         yield
 
@@ -142,9 +143,11 @@ class Mailboxes:
     def serve(self, mailbox: Mailbox) -> Work[None]:
         """Send the waiting copies for which a session, or the members of a group, have room."""
         if isinstance(mailbox, Group):
-            while mailbox.waiting and (member := self._next_member(mailbox, _is_free)):
-                self._assign(mailbox, member)
-                yield
+            if len(mailbox.waiting) == 1 or mailbox.busy_at_ms != self._rows.now_ms:
+                while mailbox.waiting and (member := self._next_member(mailbox, _is_free)):
+                    self._assign(mailbox, member)
+                    yield
+                mailbox.busy_at_ms = self._rows.now_ms
             return
         assert isinstance(mailbox, Session)
         while _has_room(mailbox):

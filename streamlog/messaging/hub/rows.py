@@ -92,6 +92,8 @@ class Group(Mailbox):
     name: str = ""
     pattern: str = ""
     members: OrderedDict[Subscription, None] = field(default_factory=OrderedDict)
+    busy_at_ms: int = 0
+    """The last round in which no member had room. A member that gets room serves itself."""
 
 
 @dataclass(slots=True, eq=False)
@@ -197,7 +199,7 @@ class Rows:
         self._version, self._last_number = stored.rows_version, max(stored.rows_version, number_min)
         self._changed: dict[int, None] = {}
         self._reminders: SortedList[tuple[int, int]] = SortedList()
-        self.edits = 0
+        self.edits = self.changed_bytes = 0
         self.now_ms = now_ms
         """The time of the current round."""
 
@@ -210,6 +212,8 @@ class Rows:
                 row.message.holders += 1
             row.number = self._last_number = self._last_number + 1
             self.all[row.number] = row
+        if isinstance(row, Message | Session):  # The other rows are small.
+            self.changed_bytes += len(row.record if isinstance(row, Message) else row.will)
         self._changed[row.number] = None
         self.edits += 1
 
@@ -242,7 +246,7 @@ class Rows:
     def take_change(self) -> Work[catalog_pb2.Change]:
         """Return the changes since the last call. The version rises only if there were any."""
         change, changed, self._changed = catalog_pb2.Change(), self._changed, {}
-        change.rows.previous = self._version
+        change.rows.previous, self.changed_bytes = self._version, 0
         if changed:
             self._version = self._last_number = self._last_number + 1
         change.rows.version = self._version

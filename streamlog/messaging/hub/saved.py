@@ -91,7 +91,7 @@ async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
     """Return once the pieces are committed, and every node routes to their subscriptions."""
     for each in pieces:
         _check(each)
-    if refusal := await hub.do(_restore(hub.state, pieces), sum(e.ByteSize() for e in pieces)):
+    if refusal := await hub.do(_restore(hub.state, pieces)):
         raise refusal
     routes = hub.state.subscriptions.routes
     missing = {

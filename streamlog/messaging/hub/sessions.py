@@ -30,13 +30,17 @@ from streamlog.messaging.hub.rows import (
 from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.shares import Shares
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.serving.error_mapping import to_proto
+from streamlog.v1.record_pb2 import Record
 
 SESSIONS_MAX: Final = 100_000
 WILL_BYTES: Final = 2 * ROW_BYTES
 """A session counts once more for each WILL_BYTES of its will."""
+FORMER_MS: Final = 3_600_000
+"""For this long, a node that was cut off may return and repeat its last batch without effect."""
 NEVER: Final = 0xFFFF_FFFF
 """The expiry interval of a session that does not expire."""
 
@@ -113,6 +117,12 @@ class Sessions:
     def _apply(self, audience: Audience, told: pb.Operation) -> Work[bool | None]:
         """Return whether the thing that the operation names existed, or None if it is stale."""
         if (action := told.WhichOneof("action")) == "publish":
+            if (
+                told.connection
+                and told.connection not in audience.sessions
+                and _lasts(told.publish)
+            ):
+                return None  # It could undo what the client, or its will, has published since.
             parts = told.vhost, told.user, told.publish
             if (yield from self.subscriptions.publish(*parts, is_repeated=told.is_repeated)):
                 self.has_promised = True
@@ -264,6 +274,8 @@ class Sessions:
                 self.mailboxes.delete(row)
             case Retained():
                 self.retained.delete(row)
+            case Sender() if self.audiences.former.pop(row.member, None):
+                self.rows.delete(row)
             case Receipt() if row.forwards:
                 self.rows.remind(row, self.rows.now_ms + 1_000)
             case Receipt():
@@ -278,7 +290,8 @@ class Sessions:
                 return
             yield from self.disconnect(session, lost)
         if (sender := self.audiences.pop(member).sender).number:
-            self.rows.delete(sender)
+            self.audiences.former[member] = sender
+            self.rows.remind(sender, self.rows.now_ms + FORMER_MS)
 
     def remove_vhost(self, vhost: str) -> Work[None]:
         """Delete the sessions and the retained messages of a deleted virtual host."""
@@ -290,6 +303,12 @@ class Sessions:
         for retained in list(filter(None, self.retained.matching(vhost, "#"))):
             self.retained.delete(retained)
             yield
+
+
+def _lasts(record: bytes) -> bool:
+    """Return whether a message is retained, or is one that its client repeats without an answer."""
+    properties = Envelope.of(Record.FromString(record)).properties
+    return bool(properties.get("qos") or properties.get("retain"))
 
 
 def _next_event_ms(session: Session) -> int:

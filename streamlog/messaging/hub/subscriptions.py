@@ -34,6 +34,8 @@ from streamlog.v1.record_pb2 import Record
 
 SUBSCRIPTIONS_MAX: Final = 200_000
 SESSION_SUBSCRIPTIONS_MAX: Final = 10_000
+SHARED_MAX: Final = 1_000
+"""The most members of a group, and the most groups of a session."""
 _TIME_MS_MAX: Final = 1 << 62
 
 
@@ -105,6 +107,13 @@ class Subscriptions:
         session = new.session
         if len(session.subscriptions) >= SESSION_SUBSCRIPTIONS_MAX:
             why = f"a session can have at most {SESSION_SUBSCRIPTIONS_MAX:,} subscriptions"
+            raise StreamlogError(Reason.HUB_FULL, why)
+        group = self.groups.get((session.vhost, new.pattern, new.group))
+        if (
+            new.group
+            and max(len(session.groups), len(group.members if group else ())) >= SHARED_MAX
+        ):
+            why = f"a shared subscription can have {SHARED_MAX:,} members, and a session can join as many"
             raise StreamlogError(Reason.HUB_FULL, why)
         if not self.shares.fits(session.user):
             why = f"the cluster has reached its limit of {self.shares.limit:,} subscriptions"

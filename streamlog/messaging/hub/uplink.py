@@ -21,7 +21,7 @@ from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import MessageRow
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.partitions.leader_calls import LeaderCalls, ResponseT, unavailable
 from streamlog.serving.error_mapping import from_proto
@@ -99,19 +99,34 @@ class Uplink:
             self._tasks.start(self._send(), "send operations to the hub")
 
     def publish(
-        self, vhost: str, user: str, records: Sequence[bytes], done: Callable[[Refusals], None]
+        self,
+        vhost: str,
+        user: str,
+        connection: int,
+        records: Sequence[bytes],
+        done: Callable[[Refusals], None],
     ) -> None:
         """Give serialized records to their subscribers, and then call `done`."""
         refusals: dict[int, StreamlogError] = {}
 
         def answered(index: int, result: pb.Result) -> None:
-            if result is not _EMPTY:
+            if result.is_stale:
+                refusals[index] = self.end_stale(connection)
+            elif result is not _EMPTY:
                 refusals[index] = from_proto(result.error)
             if index == len(records) - 1:
                 done(refusals)
 
         for index, each in enumerate(records):
-            self.tell(pb.Operation(vhost=vhost, user=user, publish=each), partial(answered, index))
+            operation = pb.Operation(connection=connection, vhost=vhost, user=user, publish=each)
+            self.tell(operation, partial(answered, index))
+
+    def end_stale(self, connection: int) -> StreamlogError:
+        """End a connection whose operation was stale, so that its client repeats that on the next."""
+        error = StreamlogError(Reason.SESSION_TAKEN_OVER, "the connection has lost its session")
+        if client := self.clients.get(connection):
+            client.end(error)
+        return error
 
     async def _send(self) -> None:
         while self.operations:

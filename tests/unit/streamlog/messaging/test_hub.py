@@ -2,10 +2,13 @@
 
 import pytest
 
-from streamlog.messaging.hub import inbox, mailboxes
+from replication.multiraft.settings import ReplicationSettings
+from streamlog.messaging.catalog.state import CatalogMachine
+from streamlog.messaging.hub import inbox, leader, mailboxes
 from streamlog.messaging.hub.rows import Sender
 from streamlog.messaging.session import Filter
 from streamlog.model.cluster_version import DEVICES
+from streamlog.model.shares import ceiling
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.devices import Device, hub_state, will
@@ -188,3 +191,29 @@ def test_a_packet_id_is_free_after_its_repetition_was_denied(world):
     assert reason_of(device.publish, b"1", qos=2) == "PERMISSION_DENIED"
     device.publish(b"2", key="b", qos=2)
     assert watcher.drain() == [b"1", b"2"]
+
+
+def test_many_large_wills_are_published_in_several_commits(world, monkeypatch):
+    sizes, encode = list[int](), CatalogMachine.encode
+    for name in "0123456789":
+        device = Device(world, name, will=will(name, 1, retain=1)._replace(body=bytes(250_000)))
+        device.do(device.session.close)
+
+    def measured(self, change):
+        sizes.append(change.ByteSize())
+        return encode(self, change)
+
+    monkeypatch.setattr(CatalogMachine, "encode", measured)
+    monkeypatch.setattr(leader, "ROUND_BYTES", 1)
+    world.run(5)
+    assert len(hub_state(world).retained.by_vhost["/"]) == 10
+    assert max(sizes) < 300_000
+
+
+def test_a_replica_accepts_the_snapshot_of_a_full_hub(world):
+    Device(world)
+    state = hub_state(world)
+    limits = [each.memory.limit for each in (state.mailboxes, state.retained, state.forwards)]
+    rows = state.shares.limit + state.subscriptions.shares.limit
+    total = ceiling(sum(limits) + mailboxes.CURRENT_BYTES_MAX + 1_500 * rows)
+    assert total < ReplicationSettings().install_snapshot_bytes_max

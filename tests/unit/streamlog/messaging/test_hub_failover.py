@@ -75,3 +75,27 @@ def test_a_node_that_is_cut_off_closes_its_clients(three):
     wire(three, other, "block")
     three.run(15)
     assert device.ended == ["LEADER_NOT_AVAILABLE"]
+
+
+def test_a_message_that_was_held_up_does_not_undo_its_clients_next_one(three):
+    hub, other = hub_and_another(three)
+    before = Device(three, node=other)
+    wire(three, other, "block")
+    before.send(b"on", retain=1)
+    after = Device(three, node=hub)
+    after.publish(b"on", b"off", retain=1)
+    wire(three, other, "unblock")
+    three.run(5)
+    after.subscribe()
+    assert (after.drain(), before.outcomes) == ([b"off"], [])
+
+
+def test_a_batch_is_applied_once_although_its_node_was_given_up(three):
+    hub, other = hub_and_another(three)
+    device, sender = Device(three, node=hub), three.connect(other)
+    device.subscribe()
+    three.fabric.block(three.node(hub).host, three.node(other).host)
+    sender.send(b"m", exchange="amq.topic", key="a")
+    assert device.drain(10) == [b"m"]
+    three.fabric.unblock(three.node(hub).host, three.node(other).host)
+    assert (device.drain(10), sender.outcomes) == ([], {1: "OK"})

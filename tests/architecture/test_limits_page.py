@@ -33,6 +33,19 @@ from streamlog.messaging.catalog import decisions as catalog_rules
 from streamlog.messaging.catalog import router
 from streamlog.messaging.hosts import memory_store
 from streamlog.messaging.hosts import storage as queue_storage
+from streamlog.messaging.hub import (
+    client as hub_client,
+)
+from streamlog.messaging.hub import (
+    forwards,
+    inbox,
+    mailboxes,
+    retained,
+    subscriptions,
+)
+from streamlog.messaging.hub import (
+    sessions as hub_sessions,
+)
 from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule, subjects
 from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens
@@ -179,6 +192,17 @@ CONSTANTS = {
     "Virtual hosts, exchanges, queues and": catalog_rules.ENTRIES_MAX,
     "Stored queues of AMQP clients": catalog_rules.STORED_QUEUES_MAX,
     "Arguments of one declaration, as": declared.ARGUMENTS_BYTES_MAX,
+    "MQTT sessions in the cluster": hub_sessions.SESSIONS_MAX,
+    "Size of a will": hub_client.WILL_BYTES_MAX,
+    "MQTT subscriptions in the cluster": subscriptions.SUBSCRIPTIONS_MAX,
+    "Subscriptions of one MQTT session": subscriptions.SESSION_SUBSCRIPTIONS_MAX,
+    "Members of a shared subscription": subscriptions.SHARED_MAX,
+    "QoS 1 and 2 messages of one session or shared subscription": mailboxes.MAILBOX_BYTES_MAX,
+    "QoS 1 and 2 messages of all sessions": mailboxes.MAILBOXES_BYTES_MAX,
+    "Deliveries in flight to one MQTT 5 client": mailboxes.IN_FLIGHT_MAX,
+    "Messages that wait for a slow MQTT connection": inbox.INBOX_BYTES_MAX,
+    "Retained messages in the cluster": retained.RETAINED_BYTES_MAX,
+    "Unfinished QoS 2 messages of publishers": forwards.FORWARDS_BYTES_MAX,
     "Messages in one transient queue": memory_store.QUEUE_BYTES_MAX,
     "Messages in all transient queues": memory_store.NODE_BYTES_MAX,
     "Published data of one connection": flow.SESSION_BYTES_MAX,

@@ -8,6 +8,7 @@ Invariant: after the node has sent `channel.close`, it sends nothing but `close-
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Sequence
 from struct import Struct
 from typing import Any, Final
@@ -40,7 +41,7 @@ class Channel:
 
     def __init__(self, number: int, client: Client) -> None:
         self._number, self._client = number, client
-        self._core = core = client.session.channel(self)
+        self._core = core = client.session.channel(weakref.proxy(self))  # This avoids a cycle.
         self._publishing = Publishing(number, client, core)
         self._consuming = Consuming(number, client, core)
         self._declaring = Declaring(client.session)

@@ -78,6 +78,8 @@ class AmqpConnection(Connection[AmqpError]):
 
     def _check_silence(self, client_ms: float, node_ms: float) -> None:
         if (dispatcher := self._dispatcher) is None:
+            if self._stream.is_closed:  # Its login would only delay those of other clients.
+                self.end(HangUp())
             return
         dispatcher.tell_if_blocked()
         if timeout_s := dispatcher.client.terms.heartbeat_s:

@@ -1,0 +1,116 @@
+"""This target fuzzes the decoders of MQTT's packets, and the mapping of their properties.
+
+Valid packets must be accepted, and mutated ones must either decode or be refused with a reason code.
+The topic and the properties of a message must return unchanged from the record that stores it.
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any, Final
+
+from jepsen_like.fuzz.mutations import mutate_bytes
+from jepsen_like.fuzz.runner import Check
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.mqtt_topics import topic_of_key
+from streamlog.protocols.mqtt import packets, requests
+from streamlog.protocols.mqtt.errors import MqttError
+from streamlog.protocols.mqtt.messages import envelope_of, properties_of
+from streamlog.protocols.mqtt.packets import Properties, Reader, encode_field, encode_properties
+from streamlog.v1.record_pb2 import Record
+
+TYPES: Final = (
+    packets.CONNECT,
+    packets.SUBSCRIBE,
+    packets.UNSUBSCRIBE,
+    *[packets.PUBLISH] * 4,
+    *requests.CLIENT_CODES,
+)
+_TOPICS: Final = ("a", "a/b", "/", "v1.5/*", "$a", "é" * 127)
+_FILTERS: Final = (*_TOPICS, "#", "+/b", "x" * 300)
+_NAMES: Final = (
+    "",
+    "a",
+    "b",
+    "\n",
+    "CC",
+    "priority",
+    "streamlog.qos",
+    "x-correlation-id",
+    "é" * 200,
+)
+_NOT_FORWARDED: Final = ("message_expiry", "topic_alias", "subscription_identifier")
+
+
+def prepare() -> Check:
+    """Return the check of one input."""
+    return _check
+
+
+def sample_properties(rng: Random, packet_type: int) -> Properties:
+    """Return random properties that this type of packet may have."""
+    values: dict[int | str, Any] = {
+        1: rng.randrange(2),
+        2: rng.randint(1, 16),
+        4: rng.choice((1, 1_000, 0xFFFFFFFF)),
+        "varint": rng.choice((1, 128, 0xFFFFFFF)),
+        "text": rng.choice((*_TOPICS, "x" * 300)),
+        "binary": rng.choice((b"", b"id", rng.randbytes(rng.randrange(300)))),
+        "pair": [(rng.choice(_NAMES), rng.choice(_NAMES)) for _ in range(rng.randint(1, 4))],
+    }
+    allowed = [each for each in packets.PROPERTIES.values() if packet_type in each[2]]
+    return {name: values[kind] for name, kind, _ in allowed if rng.random() < 0.2}
+
+
+def sample_packet(rng: Random, packet_type: int, version: int) -> tuple[int, bytes]:
+    """Return the first byte and the fields of a well-formed packet of a client."""
+
+    def properties(of: int = packet_type) -> bytes:
+        return packets.sized(encode_properties(sample_properties(rng, of))) * (version == 5)
+
+    first = packet_type << 4 | packets.FLAGS.get(packet_type, 0)
+    packet_id, qos = rng.randint(1, 4).to_bytes(2), rng.randrange(3)
+    text = encode_field("text", rng.choice(_TOPICS))
+    if packet_type == packets.CONNECT:
+        name = encode_field("text", "MQIsdp" if version == 3 else "MQTT")
+        start = name + bytes([version, 0xC4 | qos << 3 | rng.getrandbits(8) & 0x22, 0, 60])
+        return first, start + properties() + text + properties(packets.WILL) + text * 4
+    if packet_type == packets.PUBLISH:
+        fields = text + packet_id * bool(qos) + properties() + rng.randbytes(rng.randrange(3))
+        return first | qos << 1 | rng.randrange(2), fields
+    if packet_type in requests.CLIENT_CODES:
+        code = rng.choice(requests.CLIENT_CODES[packet_type]).to_bytes() * (version == 5)
+        return first, packet_id * (packet_type != packets.DISCONNECT) + code + properties()
+    text = encode_field("text", rng.choice(("", "", "$share/g/")) + rng.choice(_FILTERS))
+    options = (qos | rng.choice((0, 8, 16, 32)) * (version == 5)).to_bytes()
+    return first, packet_id + properties() + text + options * (packet_type == packets.SUBSCRIBE)
+
+
+def _check(rng: Random) -> str:
+    version = rng.choice((3, 4, 5, 5, 5))
+    first, fields = sample_packet(rng, rng.choice(TYPES), version)
+    _decode(first, fields, version)
+    try:
+        _decode(first, mutate_bytes(rng, fields), version)
+    except MqttError:
+        return "refused"
+    return "accepted"
+
+
+def _decode(first: int, fields: bytes, version: int) -> None:
+    if (kind := first >> 4) == packets.CONNECT:
+        reader = Reader(fields)
+        requests.read_connect(reader, requests.read_version(reader))
+    elif kind == packets.PUBLISH:
+        topic, _, data, _ = requests.split_publish(first & 15, fields, version)
+        given = Reader(data).properties(kind) if data else {}
+        record = envelope_of("c", first & 15, packets.decode_text(topic), given).record(b"")
+        stored = Envelope.of(Record.FromString(record))
+        assert topic_of_key(stored.routing_key).encode() == topic
+        assert properties_of(stored) == {k: v for k, v in given.items() if k not in _NOT_FORWARDED}
+    elif kind == packets.DISCONNECT:
+        requests.decode_reason(kind, fields, version)
+    else:
+        requests.decode_packet_id(fields)
+        decode = requests.decode_reason if kind <= packets.PUBCOMP else requests.decode_filters
+        decode(kind, fields[2:], version)

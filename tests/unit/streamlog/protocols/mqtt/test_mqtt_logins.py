@@ -1,0 +1,65 @@
+"""Logins to a secured MQTT listener, permissions and quotas."""
+
+from streamlog.model.access.entries import Quota, User
+from streamlog.protocols.mqtt import packets
+from tests.support.simulated.closed_world import PASSWORD
+from tests.support.simulated.mqtt_world import (
+    SecuredMqttWorld,
+    connect,
+    publish,
+    subscribe,
+)
+
+WRITE = "WRITE exchange default/amq.topic"
+
+
+def test_passwords_and_api_keys_are_checked_and_audited(start):
+    world = start(SecuredMqttWorld)
+    world.mqtt(user="/:admin", secret=PASSWORD, version=4)
+    world.mqtt(secret=world.admin)
+    for version, user, secret, code in (
+        (5, "admin", "wrong", 0x86),
+        (4, "admin", "wrong", 4),
+        (5, "admin", None, 0x87),
+        (4, None, None, 5),
+    ):
+        assert world.mqtt_socket(version).ask(connect("c", version, user, secret)).code == code
+    assert world.events("login_refused")
+
+
+def test_a_password_needs_tls_even_where_logins_are_optional(start, monkeypatch):
+    monkeypatch.setattr(SecuredMqttWorld, "mqtt_protocol", "mqtt")
+    world = start(SecuredMqttWorld, authentication="optional")
+    world.mqtt()
+    assert "needs TLS" in world.mqtt_socket().ask(connect(user="admin", secret=PASSWORD)).why
+
+
+def test_a_user_needs_permissions_and_is_disconnected_when_removed(start):
+    world = start(SecuredMqttWorld)
+    ann = world.mqtt(secret=(key := world.user("ann")))
+    assert ann.ask(subscribe("x" * 256, "t")).body == b"\x8f\x87"
+    for qos in (1, 2):
+        assert ann.ask(publish(qos=qos)).code == 0x87
+        assert ann.ask(publish("$reply/streamlog.topic.orders", qos=qos)).code == 0x87
+        assert world.mqtt(version=4, user="", secret=key).ask(publish(qos=qos, version=4)) is None
+    world.alter(remove=[User("ann", ())])
+    assert ann.next().code == 0x87
+
+
+def held_up(world, **fields):
+    """Return a client whose next message waits about five seconds for its quota."""
+    ann = world.mqtt(secret=world.user("ann", WRITE), **fields)
+    world.alter(Quota("ann", 10_000))
+    ann.ask(publish(body=bytes(60_000)))
+    return ann
+
+
+def test_only_a_client_that_is_being_read_can_miss_its_keep_alive(start):
+    ann = held_up(world := start(SecuredMqttWorld), keep_alive_s=1)
+    ann.send(publish())
+    world.run(3)
+    assert not ann.received
+    assert ann.next().type == packets.PUBACK
+    world.run(1.3)
+    assert not ann.received
+    assert ann.next().code == 0x8D

@@ -63,12 +63,12 @@ from streamlog.protocols.amqp import methods as amqp_methods
 from streamlog.protocols.amqp import shared as amqp_shared
 from streamlog.protocols.kafka import connection as kafka_connection
 from streamlog.protocols.kafka import service as kafka_service
-from streamlog.protocols.messaging import (
-    connection as messaging_connection,
-)
-from streamlog.protocols.messaging import (
-    resources as messaging_resources,
-)
+from streamlog.protocols.messaging import connection as messaging_connection
+from streamlog.protocols.messaging import resources as messaging_resources
+from streamlog.protocols.mqtt import connection as mqtt_connection
+from streamlog.protocols.mqtt import packets as mqtt_packets
+from streamlog.protocols.mqtt import publishing as mqtt_publishing
+from streamlog.protocols.mqtt import requests as mqtt_requests
 from streamlog.protocols.native import access as access_service
 from streamlog.protocols.native.log import fetch
 from streamlog.protocols.native.records import subscribe
@@ -239,6 +239,13 @@ CONSTANTS = {
     "Partly received messages and open transactions per node": messaging_resources.NODE_HELD_BYTES_MAX,
     "Unread output per connection": messaging_connection.UNREAD_BYTES_MAX,
     "Unread output per node": messaging_connection.NODE_UNREAD_BYTES_MAX,
+    "Size of an MQTT PUBLISH": mqtt_connection.PACKET_BYTES_MAX,
+    "Size of any other MQTT packet": mqtt_requests.FIELDS_BYTES_MAX,
+    "User properties or topic filters": mqtt_packets.ITEMS_MAX,
+    "Topic aliases": mqtt_publishing.ALIASES_MAX,
+    "Messages in flight from an MQTT 5": mqtt_publishing.RECEIVE_MAX,
+    "Unanswered packets of an MQTT": mqtt_connection.UNANSWERED_MAX,
+    "Messages in flight to an MQTT 3": mqtt_connection.OLD_IN_FLIGHT_MAX,
     "Large Kafka responses": kafka_service.ANSWER_BYTES_MAX,
     "Partitions that a node copies from": group_members.COPIES_MAX,
     "Partitions that drains move": drain.MOVING_MAX,

@@ -208,9 +208,12 @@ class MqttConnection(Connection[MqttError]):
         elif kind in (packets.SUBSCRIBE, packets.UNSUBSCRIBE):
             await self._change_subscriptions(kind, data)
         elif kind == DISCONNECT:
-            if self._farewell(data)[0]:
+            send_will, expiry_s = self._farewell(data)
+            if send_will:
                 await self._until_stored()
-            raise HangUp  # `_release` passes it on.
+            self._client.leave(send_will=send_will, expiry_s=expiry_s)
+            await self._client.until_left()  # Otherwise its next CONNECT could count as a takeover.
+            raise HangUp
         else:
             raise violation(f"a connected client must not send a packet of type {kind}")
 
@@ -229,8 +232,9 @@ class MqttConnection(Connection[MqttError]):
             existed = await self._client.unsubscribe(valid)
             results = [Code.SUCCESS if each else Code.NO_SUBSCRIPTION_EXISTED for each in existed]
         results = [results.pop(0) if isinstance(each, Filter) else each for each in asked]
-        self._output.add(self._answers.outcomes(kind + 1, packet_id, results))
-        self.ready()
+        if self._end is None:  # A temporary failure ends the connection, and is no refusal.
+            self._output.add(self._answers.outcomes(kind + 1, packet_id, results))
+            self.ready()
 
     async def _until_stored(self) -> None:
         await self._client.publisher.until_stored()

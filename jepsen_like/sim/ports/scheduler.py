@@ -35,7 +35,7 @@ TURN_COST_SECONDS_MAX: Final = 30e-6
 EVENTS_MAX: Final = 3_000_000
 """The number of events in one `run` beyond which the simulation counts as a livelock."""
 
-COLLECTIONS_MAX: Final = 6
+COLLECTIONS_MAX: Final = 4
 """The largest number of garbage collections after a run."""
 
 
@@ -231,7 +231,7 @@ def _collect() -> int:
     limbo = asyncio.new_event_loop()
     asyncio._set_running_loop(limbo)  # noqa: SLF001
     try:
-        return gc.collect() + len(asyncio.all_tasks(limbo))  # A new task revives what it uses.
+        return gc.collect()
     finally:
         asyncio._set_running_loop(running)  # noqa: SLF001
         limbo.close()

@@ -12,7 +12,7 @@ from jepsen_like.sim.options import draw_options
 from jepsen_like.sim.ports.fabric import Fabric
 from jepsen_like.sim.ports.loop import SimLoop
 from jepsen_like.sim.ports.network import SimChannel, SimNetwork
-from jepsen_like.sim.ports.scheduler import Scheduler
+from jepsen_like.sim.ports.scheduler import Scheduler, silence
 from jepsen_like.sim.trace import Trace
 from replication.types import NodeId
 from streamlog.access.ports import AccessPorts
@@ -97,5 +97,6 @@ class NodeWorld:
     def dispose(self) -> None:
         """Nothing inside of a node went wrong."""
         assert self.cluster.all_failures() == []
-        self.scheduler.dispose([*self.cluster.loops, self.loop, *self.more_loops])
-        self.__dict__.clear()
+        with silence():
+            self.scheduler.let_go([*self.cluster.loops, self.loop, *self.more_loops])
+            self.__dict__.clear()

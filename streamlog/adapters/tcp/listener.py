@@ -26,6 +26,7 @@ from replication.ports import (
 from replication.tasks import TaskOwner
 from streamlog.adapters.grpc.server import split_address
 from streamlog.adapters.tcp.acceptor import TLS_HANDSHAKE, Acceptor
+from streamlog.adapters.tcp.lean_tls import accept_tls
 from streamlog.adapters.tcp.pool import LARGE_BEFORE_LOGIN_MAX, ConnectionPool
 from streamlog.adapters.tcp.streams import SMALL_BYTES, LengthPrefixedStream, SocketStream
 from streamlog.adapters.tls.certificates import ListenerTls
@@ -134,9 +135,12 @@ class TcpListener(Acceptor):
             if self._websocket
             else None
         )
-        transport, _ = await self._loop.connect_accepted_socket(
-            lambda: layer or stream, socket.socket(fileno=accepted.detach()), ssl=context
-        )
+        if context is not None and self._listener.api == MQTT:
+            transport = await accept_tls(accepted, context, layer or stream)
+        else:
+            transport, _ = await self._loop.connect_accepted_socket(
+                lambda: layer or stream, socket.socket(fileno=accepted.detach()), ssl=context
+            )
         with ExitStack() as undo:
             undo.callback(transport.abort)
             principal = _certified(transport)

@@ -24,7 +24,7 @@ OPENING_MAX: Final = 16_384
 OPENING_MIN: Final = 16
 TLS_HANDSHAKES_MAX: Final = 512
 TLS_HANDSHAKES_PER_ADDRESS_MAX: Final = 128
-TLS_STARTS_PER_TURN: Final = 8
+TLS_STARTS_PER_TURN: Final = 4
 """The most handshakes that begin in one turn of the event loop, which Raft needs too."""
 LARGE_BEFORE_LOGIN_MAX: Final = 1_000
 """The most connections that have sent more than `streams.SMALL_BYTES` and have not logged in."""

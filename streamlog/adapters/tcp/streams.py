@@ -29,14 +29,32 @@ _JOIN_BELOW_BYTES: Final = 256 << 10
 class SocketStream(asyncio.Protocol):
     """Implements `replication.ports.ByteStream`, for protocols that find their own frames."""
 
+    __slots__ = (
+        "_arrived",
+        "_caught_up",
+        "_is_paused",
+        "_serving",
+        "_transport",
+        "_wanted",
+        "buffer",
+        "call",
+        "is_closed",
+        "on_large",
+        "on_writable",
+        "received_bytes",
+        "user",
+        "users",
+    )
+
     call: Call
     users: Shares
     """The node's connections, by user."""
 
     def __init__(self) -> None:
         self.buffer, self._wanted = bytearray(), 0
-        self._arrived, self._writable = Wakeup(), asyncio.Event()
-        self._writable.set()
+        self._arrived = Wakeup()
+        self._caught_up: asyncio.Event | None = None
+        """Exists only while the client is behind, because an event takes almost a kilobyte."""
         self._is_paused = False
         self.user = ""
         self.is_closed, self.received_bytes = False, 0
@@ -77,7 +95,7 @@ class SocketStream(asyncio.Protocol):
         if self.is_closed:  # The last requests may still be handled.
             return True
         if self.users.fits(user):
-            self.user = user
+            self.user, self.on_large = user, None
             self.users.take(user)
         return bool(self.user)
 
@@ -88,11 +106,12 @@ class SocketStream(asyncio.Protocol):
     def write(self, data: bytes) -> bool:
         if not self._transport.is_closing():
             self._transport.write(data)
-        return self._writable.is_set()
+        return self._caught_up is None
 
     async def send(self, message: bytes) -> None:
         self.write(message)
-        await self._writable.wait()
+        if self._caught_up is not None:
+            await self._caught_up.wait()
 
     async def receive(self) -> bytes | None:
         await self.fill(1)
@@ -117,8 +136,7 @@ class SocketStream(asyncio.Protocol):
         self.received_bytes += len(data)
         if self.on_large is not None and self.received_bytes > SMALL_BYTES:
             on_large, self.on_large = self.on_large, None
-            if not self.user:
-                on_large(self)
+            on_large(self)
         if len(self.buffer) >= self._wanted:
             self._arrived.notify()
         if len(self.buffer) >= self._wanted + READ_AHEAD_BYTES and not self._is_paused:
@@ -126,10 +144,15 @@ class SocketStream(asyncio.Protocol):
             self._transport.pause_reading()
 
     def pause_writing(self) -> None:
-        self._writable.clear()
+        self._caught_up = self._caught_up or asyncio.Event()
+
+    def _wake_senders(self) -> None:
+        if self._caught_up is not None:
+            self._caught_up.set()
+            self._caught_up = None
 
     def resume_writing(self) -> None:
-        self._writable.set()
+        self._wake_senders()
         if self.on_writable is not None:
             self.on_writable()
 
@@ -137,7 +160,7 @@ class SocketStream(asyncio.Protocol):
         self.is_closed = True
         self._linger()
         self._arrived.notify()
-        self._writable.set()
+        self._wake_senders()
 
 
 class LengthPrefixedStream(SocketStream):
@@ -168,10 +191,11 @@ class LengthPrefixedStream(SocketStream):
             if self._transport.is_closing():
                 return
             self._transport.write(part)
-        await self._writable.wait()
+        if self._caught_up is not None:
+            await self._caught_up.wait()
 
     def try_send(self, message: bytes) -> bool:
-        if not self._writable.is_set():
+        if self._caught_up is not None:
             return False
         if not self._transport.is_closing():
             self._transport.write(len(message).to_bytes(_LENGTH_BYTES) + message)

@@ -127,10 +127,11 @@ async def test_an_unfinished_request_times_out(server):
     await until(lambda: reader.at_eof() or reader.exception())
 
 
-async def test_a_huge_frame_is_read_only_as_fast_as_the_handler_takes_it(server):
-    await server.start("mqtt-ws")
+@pytest.mark.parametrize("has_tls", [False, True])
+async def test_a_huge_frame_is_read_only_as_fast_as_the_handler_takes_it(server, has_tls):
+    await server.start("mqtt-wss" if has_tls else "mqtt-ws")
     server.may_read.clear()
-    reader = await server.send()
+    reader = await server.send(ssl=server.tls() if has_tls else None)
     server.writers[0].write(request() + b"\x82\xff" + (1 << 60).to_bytes(8) + bytes(4 << 20))
     await until(lambda: server.streams and server.streams[0].buffer)
     await asyncio.sleep(0.1)

@@ -1,0 +1,157 @@
+"""Provides a TLS transport for listeners that hold very many, mostly idle connections.
+
+The TLS transports of asyncio and uvloop allocate 256 KiB for each connection, and keep two more
+buffers at the largest size that they ever had. Here OpenSSL uses the socket itself, and frees its
+buffers whenever they are empty. That takes more system calls for each record, so the listeners that
+carry bulk data keep the event loop's transport.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import ssl
+from contextlib import suppress
+from typing import Any, Final
+
+RECORD_BYTES: Final = 16 << 10
+"""The size of the largest TLS record. A read of this size leaves no decrypted bytes in OpenSSL."""
+RECORDS_PER_TURN: Final = 128
+BYTES_PER_TURN: Final = 64 << 10
+
+_LOG = logging.getLogger(__name__)
+
+
+async def accept_tls(
+    accepted: socket.socket, context: ssl.SSLContext, protocol: asyncio.Protocol
+) -> asyncio.Transport:
+    """Take over the socket, run the handshake, and connect the protocol. Raises OSError."""
+    loop = asyncio.get_running_loop()
+    secured = context.wrap_socket(accepted, server_side=True, do_handshake_on_connect=False)
+    try:
+        while True:
+            try:
+                secured.do_handshake()
+                return _Transport(secured, protocol)
+            except ssl.SSLWantReadError:
+                watch, unwatch = loop.add_reader, loop.remove_reader
+            except ssl.SSLWantWriteError:
+                watch, unwatch = loop.add_writer, loop.remove_writer
+            except ssl.SSLEOFError:
+                raise ConnectionAbortedError from None
+            ready = asyncio.Event()
+            watch(secured.fileno(), ready.set)
+            try:
+                await ready.wait()
+            finally:
+                unwatch(secured.fileno())
+    except BaseException:
+        secured.close()
+        raise
+
+
+class _Transport(asyncio.Transport):
+    """Invariant: the loop watches the socket for writing exactly while there is unsent output."""
+
+    def __init__(self, secured: ssl.SSLSocket, protocol: asyncio.Protocol) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._socket, self._protocol = secured, protocol
+        self._unsent, self._unsent_max = bytearray(), RECORD_BYTES
+        self._is_closing = self._is_behind = False
+        protocol.connection_made(self)
+        self.resume_reading()
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return self._socket.getpeercert() if name == "peercert" else default
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        del low  # Writing resumes when everything has been sent.
+        self._unsent_max = high or RECORD_BYTES
+
+    def get_write_buffer_size(self) -> int:
+        return len(self._unsent)
+
+    def is_closing(self) -> bool:
+        return self._is_closing
+
+    def pause_reading(self) -> None:
+        if not self._is_closing:
+            self._loop.remove_reader(self._socket.fileno())
+
+    def resume_reading(self) -> None:
+        if not self._is_closing:
+            self._loop.add_reader(self._socket.fileno(), self._read)
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        if self._is_closing:
+            return
+        was_idle = not self._unsent
+        self._unsent += data
+        if was_idle and not self._send() and self._unsent:
+            self._loop.add_writer(self._socket.fileno(), self._continue_writing)
+        if len(self._unsent) > self._unsent_max and not self._is_behind:
+            self._is_behind = True
+            self._protocol.pause_writing()
+
+    def close(self) -> None:
+        self.pause_reading()
+        self._is_closing = True
+        if not self._unsent and self._socket.fileno() >= 0:
+            with suppress(OSError):
+                self._socket.unwrap()  # This sends close_notify, and need not wait for the client's.
+            self.abort()
+
+    def abort(self) -> None:
+        if (descriptor := self._socket.fileno()) >= 0:
+            self._is_closing = True
+            self._unsent.clear()
+            self._loop.remove_reader(descriptor)
+            self._loop.remove_writer(descriptor)
+            self._socket.close()
+            self._loop.call_soon(self._protocol.connection_lost, None)
+            self._protocol = asyncio.Protocol()  # Without a cycle, both are freed immediately.
+
+    def _read(self) -> None:
+        data, end = bytearray(), None
+        try:
+            for _ in range(RECORDS_PER_TURN):
+                if not (record := self._socket.read(RECORD_BYTES)):
+                    end = self.close
+                    break
+                data += record
+                if len(data) >= BYTES_PER_TURN:
+                    break
+        except ssl.SSLWantReadError:
+            pass
+        except OSError:
+            end = self.abort
+        try:
+            if data:
+                self._protocol.data_received(bytes(data))
+        except Exception:  # As in the event loop's transports, this ends only the connection.
+            _LOG.exception("defect")
+            end = self.abort
+        if end is not None:
+            end()
+
+    def _send(self) -> bool:
+        """Send as much as the socket takes, and return whether that was everything."""
+        try:
+            while self._unsent:
+                del self._unsent[: self._socket.write(self._unsent)]
+        except ssl.SSLWantWriteError:
+            return False
+        except OSError:
+            self.abort()
+            return False
+        return True
+
+    def _continue_writing(self) -> None:
+        if self._send():
+            self._loop.remove_writer(self._socket.fileno())
+            if self._is_closing:
+                self.close()
+            elif self._is_behind:
+                self._is_behind = False
+                self._protocol.resume_writing()

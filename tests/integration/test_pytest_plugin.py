@@ -216,3 +216,25 @@ def test_the_plugin_loads_nothing_until_a_fixture_is_used(pytester):
             assert all("streamlog.tools.testing.plugin".startswith(name) for name in loaded)
     """)
     run(pytester).assert_outcomes(passed=1)
+
+
+def test_messaging_clients_leave_nothing_for_the_next_test(pytester):
+    pytester.makepyfile(r"""
+import socket, pika, pytest
+
+@pytest.mark.filterwarnings("ignore:BlockingConnection")
+@pytest.mark.parametrize("kind", ["fanout", "direct"])
+def test_it(streamlog_cluster, kind):
+    with socket.create_connection(streamlog_cluster.mqtt_address) as device:
+        device.sendall(b"\x10\x0d\0\4MQTT\4\0\0\0\0\1d")
+        assert device.recv(4) == b"\x20\2\0\0", "no session is present"
+    url = f"{streamlog_cluster.amqp_url}?stack_timeout=100"
+    with pika.BlockingConnection(pika.URLParameters(url)) as connection:
+        channel = connection.channel()
+        channel.exchange_declare("events", kind)
+        channel.queue_declare("jobs", durable=True)
+        streamlog_cluster.reset()
+        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="404"):
+            channel.queue_declare("jobs", passive=True)
+""")
+    run(pytester).assert_outcomes(passed=2)

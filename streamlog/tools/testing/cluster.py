@@ -18,11 +18,13 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
-from streamlog.client import CallPolicy, ClientError, Security
+from streamlog.client import CallPolicy, ClientError, QueueUnknown, Security, TopicUnknown
 from streamlog.client.sync import Admin
 from streamlog.model.access.client_options import SECURITY_KEYS
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.internal_topics import is_internal
+from streamlog.model.internal_topics import MESSAGING, is_internal
+from streamlog.model.settings.address import AMQP, MQTT, MQTT_WS, port_of
+from streamlog.model.settings.listener_protocols import APIS, MESSAGING_PORTS
 from streamlog.tools.local_cluster import HOST, START_TIMEOUT_S, LocalCluster, free_ports
 
 BOOTSTRAP_VARIABLE = "STREAMLOG_BOOTSTRAP"
@@ -39,8 +41,10 @@ NODE_DEFAULTS = {
     "STREAMLOG_JOURNAL_FILE_BYTES": str(4 << 20),
 }
 NODE = 1
-PORTS_PER_NODE = 4
-"""These are for gRPC, for health checks, for Kafka's clients, and for the reservation."""
+LOG_PORTS = 3
+"""A node's first ports are for gRPC, for health checks and for Kafka's clients."""
+PORTS_PER_NODE = LOG_PORTS + len(MESSAGING_PORTS) + 1
+"""The last port is for the reservation."""
 RESERVATIONS_MAX = 100
 """The ports of this many earlier nodes stay reserved, because clients may still be calling them."""
 POLICY = CallPolicy(request_timeout_ms=5_000, total_timeout_ms=5_000)
@@ -54,6 +58,10 @@ class StreamlogCluster:
     Attributes:
         bootstrap: The address for the Python client, the command line and other gRPC clients.
         kafka_bootstrap: The address for Kafka's clients, as their `bootstrap.servers`.
+        amqp_url: The URL for RabbitMQ's clients.
+        mqtt_url: The URL for MQTT clients.
+        mqtt_address: The host and the port of `mqtt_url`, for clients that take no URL.
+        mqtt_websocket_url: The URL for MQTT clients on WebSocket.
         log_file: The file to which the node logs.
     """
 
@@ -61,10 +69,16 @@ class StreamlogCluster:
         self._node = node
         self.bootstrap = node.bootstrap
         self.kafka_bootstrap = node.kafka_bootstrap
+        self.amqp_url = node.urls(AMQP)[NODE]
+        self.mqtt_url = node.urls(MQTT)[NODE]
+        self.mqtt_address = (HOST, port_of(self.mqtt_url))
+        self.mqtt_websocket_url = node.urls(MQTT_WS)[NODE]
         self.log_file = node.log_of(NODE)
 
     def reset(self) -> None:
         """Delete all queues, consumer groups and topics, and with them the scheduled messages.
+
+        That includes the queues of AMQP clients. Exchanges, MQTT sessions and retained messages stay.
 
         Raises:
             GroupInUse: A consumer group still has members.
@@ -136,7 +150,17 @@ class ClusterSupply:
         self._started += 1
         directory = self._directory / f"cluster-{self._started}"
         directory.mkdir()
-        node = LocalCluster(directory, 1, [self._reserve()], kafka=True, defaults=NODE_DEFAULTS)
+        first = self._reserve()
+        ports = {name: port for port, name in enumerate(MESSAGING_PORTS, first + LOG_PORTS)}
+        node = LocalCluster(
+            directory,
+            1,
+            [first],
+            kafka=True,
+            protocols=[api.name for api in APIS],
+            first_ports=ports,
+            defaults=NODE_DEFAULTS,
+        )
         cluster = StreamlogCluster(node)
         self._nodes[cluster] = node
         try:
@@ -165,7 +189,7 @@ class ClusterSupply:
                     return False
                 time.sleep(POLL_S)
             with cluster._admin() as admin:  # noqa: SLF001 - private for the tests that use it
-                if admin.describe_access():
+                if admin.describe_access() or _has_used_messaging(admin):
                     return False
                 _delete_data(admin)
         except (ClientError, OSError):
@@ -200,14 +224,22 @@ class ClusterSupply:
             return first
 
 
+def _has_used_messaging(admin: Admin) -> bool:
+    return any(topic.name == MESSAGING for topic in admin.list_topics())
+
+
 def _delete_data(admin: Admin) -> None:
+    for each in admin.list_messaging_queues() if _has_used_messaging(admin) else ():
+        admin.delete_messaging_queue(each.name, vhost=each.vhost)
     for queue in admin.list_queues():
-        admin.delete_queue(queue.name)
+        with suppress(QueueUnknown):  # The node is deleting what stored those queues.
+            admin.delete_queue(queue.name)
     for group in admin.list_groups():
         admin.delete_group(group.name)
     for topic in admin.list_topics():
         if not is_internal(topic.name):
-            admin.delete_topic(topic.name)
+            with suppress(TopicUnknown):
+                admin.delete_topic(topic.name)
 
 
 def _node_variables() -> dict[str, str]:
@@ -220,7 +252,11 @@ def _has_clients(node: LocalCluster) -> bool:
 
     Raises OSError where Linux's /proc is not available.
     """
-    addresses = (node.bootstrap, node.kafka_bootstrap)
+    addresses = (
+        node.bootstrap,
+        node.kafka_bootstrap,
+        *(each[NODE] for each in node.listeners.values()),
+    )
     ports = tuple(f":{int(address.rpartition(':')[2]):04X}" for address in addresses)
     lines = Path("/proc/net/tcp").read_text().splitlines()
     with suppress(FileNotFoundError):  # The machine may have no IPv6.

@@ -40,7 +40,8 @@ def streamlog_cluster(
 ) -> Iterator[StreamlogCluster]:
     """Provide a running cluster that has no topics, groups, queues or scheduled messages.
 
-    Its addresses are `bootstrap` and `kafka_bootstrap`. They may differ from test to test.
+    Its addresses include `bootstrap`, `kafka_bootstrap`, `amqp_url` and `mqtt_url`. They may
+    differ from test to test.
     """
     yield from _use(_streamlog_supply, request, is_isolated=True)
 

@@ -15,12 +15,15 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
+from websockets.sync.client import connect
 
 from streamlog.cli import profiles
 from streamlog.cli.node.dev import serve_registry
+from streamlog.cli.node.dev_protocols import chosen_protocols
 from streamlog.client import TopicUnknown
 from streamlog.client.sync import Client
-from streamlog.tools.local_cluster import LocalCluster, _is_free
+from streamlog.model.command_failure import CommandFailed
+from streamlog.tools.local_cluster import LocalCluster, _is_free, free_ports
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
@@ -285,3 +288,29 @@ def test_a_killed_secure_cluster_does_not_hinder_an_open_one(tmp_path, user):
         process.terminate()
         process.wait(TIMEOUT_S)
     assert "holds an unsecured cluster" in refused(tmp_path / "open", port, None, "--secure")
+
+
+def test_mqtt_is_served_at_the_printed_urls_although_its_port_is_taken(tmp_path):
+    port = free_ports(8)[0]
+    with (
+        socket.create_server(("127.0.0.1", port + 6)),
+        dev(tmp_path, port, 1, "--protocols=mqtt") as process,
+    ):
+        printed, url = until_greeted(process), f"ws://127.0.0.1:{port + 7}/mqtt"
+        assert f"(port {port + 6} is not available)\nMQTT clients on WebSocket: {url}\n" in printed
+        address = re.search(r"mqtt://(.+):(\d+)", printed).groups()
+        with (
+            socket.create_connection(address) as plain,
+            connect(url, proxy=None, open_timeout=None) as web,
+        ):
+            for client in (plain, web):
+                client.send(b"\x10\x0c\0\4MQTT\4\2\0\0\0\0")
+            assert plain.recv(4) == web.recv(TIMEOUT_S) == b"\x20\2\0\0"
+
+
+def test_the_names_of_protocols():
+    assert "mqtt" not in chosen_protocols([])
+    assert all("mqtt" in chosen_protocols([each]) for each in ("all", "kafka, MQTT"))
+    for name, advice in (("mqt", "Did you mean mqtt"), ("mqtt-wss", "--secure"), ("", "or all")):
+        with pytest.raises(CommandFailed, match=advice):
+            chosen_protocols([name])

@@ -74,3 +74,11 @@ the gateways have their own certificate, so that they cannot pose as a node.
 {{- end }}
 {{- toJson $certificates }}
 {{- end }}
+
+{{- /* These listeners advertise no addresses to clients, so each serves both inside and outside.
+A listener's position decides its node port, so add new ones at the end. */}}
+{{- define "streamlog.messaging" -}}
+- {name: amqp, protocol: amqp-tls, port: 5671}
+- {name: mqtt, protocol: mqtt-tls, port: 8883}
+- {name: mqtt-ws, protocol: mqtt-wss, port: 8084}
+{{- end }}

@@ -46,6 +46,9 @@
 {{- if and (eq .Values.external.type "LoadBalancer") (ne (len .Values.external.hosts) (len (uniq .Values.external.hosts))) }}
   {{- fail (printf "external.hosts repeats a host: %v. With LoadBalancer, each node needs its own." .Values.external.hosts) }}
 {{- end }}
+{{- if and .Values.external.protocols (not .Values.external.enabled) }}
+  {{- fail "external.protocols has no effect unless external.enabled is true." }}
+{{- end }}
 {{- if and .Values.tls.certManager.issuerRef (not .Values.tls.certManager.enabled) }}
   {{- fail "tls.certManager.issuerRef has no effect unless tls.certManager.enabled is true." }}
 {{- end }}

@@ -22,7 +22,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: node
         # A change of this checksum restarts the nodes.
-        streamlog/settings: {{ list .Values.settings (omit .Values.external "annotations" "sourceRanges") | toJson | sha256sum | quote }}
+        streamlog/settings: {{ list .Values.settings (omit .Values.external "annotations" "sourceRanges" "protocols" "firstMessagingNodePort") | toJson | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -82,7 +82,9 @@ spec:
             - {name: native, containerPort: 9092}
             - {name: peer, containerPort: 9093}
             - {name: kafka, containerPort: 9094}
-            - {name: amqp, containerPort: 5671}
+            {{- range include "streamlog.messaging" . | fromYamlArray }}
+            - {name: {{ .name }}, containerPort: {{ .port }}}
+            {{- end }}
             - {name: operations, containerPort: 9464}
             {{- if .Values.external.enabled }}
             - {name: external, containerPort: 9192}

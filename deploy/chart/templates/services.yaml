@@ -1,4 +1,5 @@
 {{- $labels := include "streamlog.labels" (list . "node") }}
+{{- $messaging := include "streamlog.messaging" . | fromYamlArray }}
 # Clients make their first connection here.
 apiVersion: v1
 kind: Service
@@ -10,7 +11,9 @@ spec:
   ports:
     - {name: native, port: 9092, targetPort: native}
     - {name: kafka, port: 9094, targetPort: kafka}
-    - {name: amqp, port: 5671, targetPort: amqp}
+    {{- range $messaging }}
+    - {name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}}
+    {{- end }}
 ---
 # This gives each pod its DNS name. Nodes need those names before they can become ready.
 apiVersion: v1
@@ -26,12 +29,15 @@ spec:
     - {name: native, port: 9092, targetPort: native}
     - {name: peer, port: 9093, targetPort: peer}
     - {name: kafka, port: 9094, targetPort: kafka}
-    - {name: amqp, port: 5671, targetPort: amqp}
+    {{- range $messaging }}
+    - {name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}}
+    {{- end }}
     - {name: operations, port: 9464, targetPort: operations}
 {{- $external := .Values.external }}
 {{- if $external.enabled }}
 {{- range until (int .Values.replicas) }}
 {{- $port := include "streamlog.externalPort" (list $ (add1 .)) }}
+{{- $messagingPort := add ($external.firstMessagingNodePort | default 31300) (mul 10 .) }}
 ---
 apiVersion: v1
 kind: Service
@@ -58,6 +64,16 @@ spec:
       {{- if eq $external.type "NodePort" }}
       nodePort: {{ add $port $offset }}
       {{- end }}
+    {{- end }}
+    {{- range $offset, $listener := $messaging }}
+    {{- if has .name $external.protocols }}
+    - name: {{ .name }}
+      port: {{ .port }}
+      targetPort: {{ .name }}
+      {{- if eq $external.type "NodePort" }}
+      nodePort: {{ add $messagingPort $offset }}
+      {{- end }}
+    {{- end }}
     {{- end }}
 {{- end }}
 {{- end }}

@@ -12,7 +12,10 @@ data:
 {{- range until (int .Values.replicas) }}
   {{- $pod := list $ (add1 .) }}
   {{- $host := include "streamlog.podHost" $pod }}
-  {{- $listeners := printf "kafka=kafka-tls@0.0.0.0:9094/%s:9094,amqp=amqp-tls@0.0.0.0:5671/%s:5671" $host $host }}
+  {{- $listeners := printf "kafka=kafka-tls@0.0.0.0:9094/%s:9094" $host }}
+  {{- range include "streamlog.messaging" $ | fromYamlArray }}
+    {{- $listeners = printf "%s,%s=%s@0.0.0.0:%v/%s:%v" $listeners .name .protocol .port $host .port }}
+  {{- end }}
   {{- if and $.Values.external.enabled (lt . (len $.Values.external.hosts)) }}
     {{- $outside := index $.Values.external.hosts . }}
     {{- $port := include "streamlog.externalPort" $pod }}

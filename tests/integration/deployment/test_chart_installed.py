@@ -5,7 +5,11 @@ import json
 import pytest
 
 from tests.support.conda import program
-from tests.support.deployment.clients import declare_with_amqp, produce_with_kafka
+from tests.support.deployment.clients import (
+    connect_with_mqtt,
+    declare_with_amqp,
+    produce_with_kafka,
+)
 from tests.support.deployment.containers import Container, Network, attempt
 from tests.support.deployment.kubernetes import Namespace, control_plane
 from tests.support.deployment.pods import Pods, content_of
@@ -65,6 +69,7 @@ def test_one_install_gives_a_secured_cluster_of_three(namespace, pods):
     assert node.passes("livenessProbe")
     produce_with_kafka(node.container, "streamlog:9094", CA, password)
     declare_with_amqp(node.container, "streamlog", 5671, CA, password)
+    connect_with_mqtt(node.container, "streamlog", (8883, 8084), CA, password)
     assert sorted(node.streamlog(f"{READ} -b streamlog:9092").split()) == ["first", *["kafka"] * 3]
     anonymous = ["env", "-uSTREAMLOG_USER", "-uSTREAMLOG_PASSWORD_FILE", "streamlog", *READ.split()]
     assert "AUTHENTICATION_REQUIRED" in attempt([*node.container.prefix, *anonymous]).stderr

@@ -110,3 +110,11 @@ def test_all_pods_get_the_service_account_the_labels_and_the_placement():
         assert pod["spec"] | common == pod["spec"]
         assert pod["metadata"]["labels"]["team"] == "t"
     assert "team" not in nodes["selector"]["matchLabels"]  # A selector can never be changed.
+
+
+@pytest.mark.parametrize("protocols", [[], ["mqtt-ws", "amqp"]])
+def test_only_the_chosen_messaging_protocols_are_exposed(protocols):
+    external = {"enabled": True, "type": "NodePort", "hosts": ["a"] * 3, "protocols": protocols}
+    ports = render({"external": external})["Service/streamlog-2-external"]["spec"]["ports"]
+    found = [(each["targetPort"], each["port"], each["nodePort"]) for each in ports[2:]]
+    assert found == ([("amqp", 5671, 31310), ("mqtt-ws", 8084, 31312)] if protocols else [])

@@ -6,7 +6,11 @@ import os
 import pytest
 
 from tests.support.conda import program
-from tests.support.deployment.clients import declare_with_amqp, produce_with_kafka
+from tests.support.deployment.clients import (
+    connect_with_mqtt,
+    declare_with_amqp,
+    produce_with_kafka,
+)
 from tests.support.deployment.containers import IMAGE, ROOT, Container, Network, attempt, output_of
 from tests.support.processes.node_processes import until
 
@@ -56,6 +60,7 @@ def test_the_host_reaches_the_nodes_and_the_console(tmp_path):
         produce_with_kafka(host, "127.0.0.1:19091")
         assert host.run("streamlog", "consume", "t", "--from=start", "--exit") == "kafka\n" * 3
         declare_with_amqp(host, "127.0.0.1", 5672)
+        connect_with_mqtt(host, "127.0.0.1", (1884, 8085))
         assert ">t</a>" in host.run("curl", "http://127.0.0.1:8080/topics")
 
 

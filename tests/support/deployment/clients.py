@@ -40,3 +40,28 @@ with pika.BlockingConnection(to) as connection:
 def declare_with_amqp(container, host: str, port: int, ca_file="", password="") -> None:
     """Log in with AMQP, and declare a queue that ends with the connection."""
     container.run("python", "-c", _AMQP, text=json.dumps([host, port, ca_file, password]))
+
+
+_MQTT = r"""
+import json, socket, ssl, sys
+from websockets.sync.client import connect
+host, port, websocket_port, ca_file, password = json.load(sys.stdin)
+tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
+body = b"\0\4MQTT\4\xc2\0\0\0\0\0\5admin" + len(password).to_bytes(2) + password.encode()
+packet, accepted = bytes([0x10, len(body)]) + body, b"\x20\2\0\0"
+plain = socket.create_connection((host, port), 100)
+with tls.wrap_socket(plain, server_hostname=host) if tls else plain as client:
+    client.sendall(packet)
+    assert client.recv(4) == accepted
+url = f"{'wss' if tls else 'ws'}://{host}:{websocket_port}"
+with connect(url, ssl=tls, subprotocols=["mqtt"], proxy=None, open_timeout=100) as client:
+    client.send(packet)
+    assert client.recv(100) == accepted
+"""
+
+
+def connect_with_mqtt(
+    container, host: str, ports: tuple[int, int], ca_file="", password=""
+) -> None:
+    """Log in with MQTT at the first port, and with MQTT on WebSocket at the second."""
+    container.run("python", "-c", _MQTT, text=json.dumps([host, *ports, ca_file, password]))

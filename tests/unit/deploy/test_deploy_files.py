@@ -164,7 +164,8 @@ def test_the_image_names_ports_and_variables_that_exist(image: Stage) -> None:
     config = resolve({}, {}, NODE_TOML).config
     bound = {config.bind, config.operations_bind}
     ports = {address.rpartition(":")[2] for address in bound} | {str(config.peer_port)}
-    assert set(image.one("EXPOSE").words()) == ports | {"9094"}
+    messaging = {"5672", "5671", "1883", "8883", "8083", "8084"}
+    assert set(image.one("EXPOSE").words()) == ports | {"9094"} | messaging
     assert unknown_variables(image.environment()) == []
     for page in (DEPLOY / "image" / "Containerfile", DEPLOY / "README.md"):
         named = set(re.findall(r"STREAMLOG_[A-Z_]+[A-Z]", page.read_text()))
@@ -312,7 +313,11 @@ def test_the_composition_is_a_cluster(compose: Any, image: Stage) -> None:
         assert volume == f"{name}:{image.one('VOLUME').text}"
         (port, *published), (inside, *outside) = service["ports"], config.listeners
         assert inside.advertised == inside.bind.replace(host_of(inside.bind), name)
-        assert published == [f"{each.advertised}:{port_of(each.bind)}" for each in outside]
+        for mapping, each in zip(published, outside, strict=True):
+            address, _, inside = mapping.rpartition(":")
+            assert int(inside) == port_of(each.bind)
+            # MQTT advertises the container's name, which WebSocket libraries send as their origin.
+            assert address == each.advertised or each.api == "mqtt"
         assert port.startswith("127.0.0.1:")
         assert port.endswith(":" + config.operations_bind.rpartition(":")[2])
         assert seconds(service["stop_grace_period"]) * 1_000 > 2 * config.shutdown_handover_ms

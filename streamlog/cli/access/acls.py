@@ -73,9 +73,21 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
             return made
 
         change(target, alter, output, dry_run=dry_run)
+        for each in mqtt_topics or ():
+            _note_doubtful_filter(each)
 
     add.__doc__ = help_text
     return add
+
+
+def _note_doubtful_filter(name: str) -> None:
+    """Point out a valid filter that probably does not mean what its author intends."""
+    if name.endswith("/"):
+        note(f"{name!r} does not match the topics below it; for those, write '{name}#'")
+    if name.startswith("default/"):
+        note(f"in {name!r}, 'default' is a level of the topic; a virtual host is written as VHOST:")
+    if (vhost := levels_of(name)[0]) != "default" and name != ANY:
+        note(f"{name!r} applies to the virtual host {vhost!r}")
 
 
 async def _note_missing_topics(admin: Admin, names: list[str]) -> None:

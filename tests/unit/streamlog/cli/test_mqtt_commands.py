@@ -52,6 +52,7 @@ def test_acls_on_filters_are_listed_checked_and_kept_in_a_cluster_file(world, tm
     assert (allowed("sensors/d1/t"), allowed("sensors/d2/t")) == (["WRITE"], [])
     assert len(world.json("acl list Role:devices --mqtt-topic sensors/d1/t")) == 1
     assert world.json("acl list Role:devices --mqtt-topic lamps") == []
+    assert "write 'a/#'" in world.type("streamlog acl deny d1 --producer --mqtt-topic a/")
 
 
 def listed(world, line, field):
@@ -72,6 +73,7 @@ def test_a_session_is_described_and_deleted(world):
     assert not any(world.column("exchange", "bindings") + world.column("vhost", "bindings"))
     world.type("streamlog mqtt session delete d --owner admin -y")
     assert (watcher.drain(), len(lamp.ended)) == ([b"gone"], 1)
+    assert "DeleteMqttSession" in str(world.events("change"))
     assert not Device(world).client.is_resumed
 
 
@@ -97,6 +99,7 @@ def test_retained_messages_need_the_permissions_of_their_topics(world):
     assert world.json("mqtt retained describe s/d1")["payload_base64"] == "/w=="
     assert "may not WRITE" in world.refusal("mqtt retained delete s/+ -y")
     assert world.json("mqtt retained delete 's/d1/#' -y") == {"messages": 2}
+    assert "s/d1/#" in str(world.events("change"))
     device.subscribe("#")
     assert len(device.drain()) == 2
 

@@ -1,7 +1,8 @@
-"""Measure streamlog beside Kafka, NATS JetStream and RabbitMQ on this machine.
+"""Measure streamlog beside Kafka, NATS JetStream, RabbitMQ and Mosquitto on this machine.
 
-Each system has three nodes on loopback and a replication factor of 3. The systems take turns, and
-each figure is the median of several rounds. Everything that was written is read back and counted.
+Each system except Mosquitto has three nodes on loopback and a replication factor of 3. The systems
+take turns, and each figure is the median of several rounds.
+Everything that was written is read back and counted.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ SIDES = {
     "platform": suite.STREAMLOG,
     "kafka": suite.KAFKA,
     "kafka-fsync": suite.KAFKA_FSYNC,
+    "mosquitto": suite.MOSQUITTO,
     "nats": suite.NATS,
     "rabbitmq": suite.RABBITMQ,
 }
@@ -89,6 +91,7 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     add("--kafka", action="store_true", help="Run the workloads of Kafka's clients.")
     add("--queues", action="store_true", help="Run the workloads of queues.")
     add("--amqp", action="store_true", help="Run the workloads of AMQP clients.")
+    add("--mqtt", action="store_true", help="Run the workloads of MQTT clients.")
     add("--cleaner", action="store_true", help="Run the workloads of the cleaner.")
     add("--transactions", action="store_true", help="Run the workloads of transactions.")
     add("--rounds", type=int, default=ROUNDS, help="Run this many rounds (default %(default)s).")
@@ -103,6 +106,8 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
         arguments.workloads += suite.QUEUES
     if arguments.amqp:
         arguments.workloads += suite.AMQP
+    if arguments.mqtt:
+        arguments.workloads += suite.MQTT
     if arguments.cleaner:
         arguments.workloads += suite.CLEANER
     if arguments.transactions:

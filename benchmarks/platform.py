@@ -19,7 +19,7 @@ POLL_S_A_PARTITION = 25e-6
 
 
 class Platform(System):
-    """This cluster's nodes have their default settings, and listeners for Kafka and AMQP."""
+    """This cluster's nodes have their default settings, and listeners for Kafka, AMQP and MQTT."""
 
     name = "streamlog"
     clients = "platform"
@@ -31,11 +31,17 @@ class Platform(System):
         super().__init__(directory, nodes)
         forget_client_variables()
         self._cluster = LocalCluster(
-            directory, nodes, secure=self.secure, kafka=True, amqp=True, defaults=self.defaults
+            directory,
+            nodes,
+            secure=self.secure,
+            kafka=True,
+            protocols=["amqp", "mqtt"],
+            defaults=self.defaults,
         )
         self.bootstrap = self._cluster.bootstrap
         self.kafka_bootstrap = self._cluster.kafka_bootstrap
         self.amqp_addresses = list(self._cluster.amqp.values())
+        self.mqtt_addresses = list(self._cluster.listeners["mqtt"].values())
         self.variables = self._cluster.client_environment
 
     def admin(self) -> Admin:

@@ -8,6 +8,7 @@ from benchmarks import (
     amqp,
     compaction,
     kafka_clients,
+    mqtt,
     queue_features,
     queues,
     transactions,
@@ -17,8 +18,9 @@ from benchmarks.cleaners import CleaningKafka, CleaningPlatform, UnthrottledPlat
 from benchmarks.groups.kafka import CLASSIC, NEW, NEW_FASTEST, Variant
 from benchmarks.kafka_drivers import CONFLUENT, JAVA
 from benchmarks.peers.kafka import KafkaWithShareGroups
+from benchmarks.peers.mosquitto import Mosquitto
 from benchmarks.peers.nats import Nats
-from benchmarks.peers.rabbitmq import RabbitMq
+from benchmarks.peers.rabbitmq import RabbitMq, RabbitMqWithMqtt
 from benchmarks.platform import Platform
 from benchmarks.report import Goal, Line
 from benchmarks.rounds import Side, Workload
@@ -27,6 +29,7 @@ STREAMLOG, KAFKA, NATS, RABBITMQ = (
     Side(kind.name, kind) for kind in (Platform, KafkaWithShareGroups, Nats, RabbitMq)
 )
 KAFKA_FSYNC = Side("Kafka with fsync", KafkaWithShareGroups, {"flush.messages": "1"})
+MOSQUITTO, RABBITMQ_MQTT = (Side(kind.name, kind) for kind in (Mosquitto, RabbitMqWithMqtt))
 P99 = Line("  p99 [ms]", "p99_ms")
 
 
@@ -393,12 +396,53 @@ OTHERS = {
     ),
 }
 
+MQTT = {
+    "mqtt-ingest": Workload(
+        mqtt.ingest,
+        [
+            Line(
+                f"QoS 1 from {mqtt.DEVICES:,} devices, stored [messages/s]",
+                "records_per_s",
+                _at_least(1, RABBITMQ_MQTT),
+            ),
+            *_cpu(),
+        ],
+        (STREAMLOG, RABBITMQ_MQTT),
+    ),
+    **{
+        f"mqtt-qos-{qos}": Workload(
+            partial(mqtt.relay, qos=qos),
+            [
+                Line(f"QoS {qos} to subscribers [messages/s]", "records_per_s"),
+                *_cpu(),
+                Line(f"QoS {qos}, one at a time, p50 [ms]", "p50_ms"),
+                P99,
+            ],
+            (STREAMLOG, MOSQUITTO),
+        )
+        for qos in range(3)
+    },
+    "mqtt-connections": Workload(
+        mqtt.connections,
+        [
+            Line(f"a node's memory with {mqtt.CONNECTIONS:,} devices [MB]", "mb", _at_most(400)),
+            Line("  time to set them up [s]", "seconds"),
+            Line("its peak when all devices reconnect [MB]", "peak_mb", _at_most(400)),
+            Line("  time until all have resumed [s]", "reconnect_s"),
+            Line("  attempts that were refused", "retries"),
+        ],
+        (STREAMLOG,),
+        spoils_the_cluster=True,
+        needs_new_cluster=True,
+    ),
+}
 TABLES = {
     "Kafka's clients on both sides": KAFKA_CLIENTS,
     "Transactions": TRANSACTIONS,
     "Each system's own client": NATIVE_CLIENT,
     "Queues": QUEUES,
     "AMQP clients on both sides": AMQP,
+    "MQTT clients on both sides": MQTT,
     "The cleaner": CLEANER,
     "Other workloads": OTHERS,
 }

@@ -38,6 +38,8 @@ class System(ABC):
     """These are the addresses for Kafka's clients, if the system serves them."""
     amqp_addresses: list[str]
     """These are the nodes' addresses for AMQP clients, if the system serves them."""
+    mqtt_addresses: list[str]
+    """These are the nodes' addresses for MQTT clients, if the system serves them."""
 
     def __init__(self, directory: Path, nodes: int) -> None:
         self.directory, self.nodes = directory, nodes

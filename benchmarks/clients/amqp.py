@@ -70,9 +70,16 @@ class Client:
         return found.method
 
 
-async def delete(addresses: Sequence[str], queue: str) -> Figures:
-    await (await Client.connect(addresses[0])).call(Queue.Delete(queue=queue))
+async def bind_quorum_queue(addresses: Sequence[str], queue: str, key: str) -> Figures:
+    client = await Client.connect(addresses[0])
+    await client.call(Queue.Declare(0, queue, durable=True, arguments={"x-queue-type": "quorum"}))
+    await client.call(Queue.Bind(0, queue, "amq.topic", key))
     return {}
+
+
+async def delete(addresses: Sequence[str], queue: str) -> Figures:
+    deleted = await (await Client.connect(addresses[0])).call(Queue.Delete(queue=queue))
+    return {"records": deleted.message_count}
 
 
 async def declare_and_delete(addresses: Sequence[str], seconds: float) -> Figures:
@@ -152,4 +159,4 @@ async def _repeat(once: Callable[[], Awaitable[None]], seconds: float, pids: lis
 
 
 if __name__ == "__main__":
-    main(delete, declare_and_delete, hold, publish_past)
+    main(bind_quorum_queue, delete, declare_and_delete, hold, publish_past)

@@ -37,7 +37,10 @@ async def call(
     return figures
 
 
-def main(*functions: Callable[..., object]) -> None:
+def main(
+    *functions: Callable[..., object],
+    new_loop: Callable[[], asyncio.AbstractEventLoop] | None = None,
+) -> None:
     """Call the function that the command line names, print its result, and exit at once.
 
     Clients may be left open. grpcio looks at all tasks for each channel that it closes, which takes
@@ -49,6 +52,6 @@ def main(*functions: Callable[..., object]) -> None:
     gc.freeze()
     result = {each.__name__: each for each in functions}[name](**json.loads(arguments))
     if asyncio.iscoroutine(result):
-        result = asyncio.Runner().run(result)
+        result = asyncio.Runner(loop_factory=new_loop).run(result)
     print(json.dumps(result), flush=True)
     os._exit(0)

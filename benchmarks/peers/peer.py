@@ -45,6 +45,15 @@ async def install_jars(pom_name: str | Path, folder: str) -> None:
                 jars.rename(libs)
 
 
+async def install_conda(package: str, version: str, prefix: Path) -> None:
+    """Install a package from conda-forge, unless the prefix has it. Raises RuntimeError."""
+    if not any((prefix / "conda-meta").glob(f"{package}-*.json")):
+        require("micromamba", "micromamba")
+        create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix)]
+        source = ["--override-channels", "--channel", "conda-forge", f"{package}={version}"]
+        await output_of("micromamba", [*create, *source])
+
+
 class Peer(System):
     """A peer has servers 1 to `nodes`, each with an address for clients and one for other servers."""
 

@@ -17,7 +17,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from benchmarks.peers.peer import CACHE, Peer, install_jars, require
+from benchmarks.peers.peer import CACHE, Peer, install_conda, install_jars
 from benchmarks.processes import output_of
 from streamlog.tools.local_cluster import HOST, free_ports
 
@@ -30,11 +30,7 @@ LIBS = CACHE / "amqp-client-5.25.0"
 async def install_server() -> Path:
     """Return the directory of RabbitMQ's scripts, and prefer version 4. Raises RuntimeError."""
     try:
-        if not any(CONDA_PREFIX.glob("conda-meta/rabbitmq-server-*.json")):
-            require("micromamba", "micromamba, or Debian's package rabbitmq-server")
-            create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(CONDA_PREFIX)]
-            source = ["--override-channels", "--channel", "conda-forge", "rabbitmq-server=4"]
-            await output_of("micromamba", [*create, *source])
+        await install_conda("rabbitmq-server", "4", CONDA_PREFIX)
     except RuntimeError as error:
         if not (INSTALLED_SCRIPTS / "rabbitmq-server").exists():
             raise
@@ -59,7 +55,8 @@ class RabbitMq(Peer):
         super().__init__(directory, nodes)
         self.amqp_addresses = list(self._addresses.values())
         taken = (*self._addresses.values(), *self._internal_addresses.values())
-        port = next(n for n in free_ports(len(taken) + 1) if f"{HOST}:{n}" not in taken)
+        unused = [n for n in free_ports(len(taken) + 1 + nodes) if f"{HOST}:{n}" not in taken]
+        port, self._plugin_ports = unused[0], unused[1 : 1 + nodes]
         interface = "{" + HOST.replace(".", ",") + "}"
         self._env = [
             "env",
@@ -127,6 +124,21 @@ class RabbitMq(Peer):
 
     async def delete_topic(self, topic: str) -> None:
         pass
+
+
+class RabbitMqWithMqtt(RabbitMq):
+    """This cluster also runs RabbitMQ's MQTT plugin, on loopback."""
+
+    def __init__(self, directory: Path, nodes: int) -> None:
+        super().__init__(directory, nodes)
+        self.mqtt_addresses = [f"{HOST}:{port}" for port in self._plugin_ports]
+
+    async def _configure(self, number: int) -> Sequence[str]:
+        command = await super()._configure(number)
+        (self.directory / f"plugins{number}").write_text("[rabbitmq_mqtt].\n")
+        with (self.directory / f"{number}.conf").open("a") as file:
+            file.write(f"mqtt.listeners.tcp.1 = {self.mqtt_addresses[number - 1]}\n")
+        return command
 
 
 def _name(number: int) -> str:

@@ -12,6 +12,8 @@ import sys
 ISOLATED = [
     *("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"),
     *("sh", "-c", 'PATH="$PATH:/usr/sbin" ip link set lo up && exec "$@"', "isolated"),
+    # A namespace's first process ignores SIGTERM unless it handles it. This one passes it on.
+    *("timeout", "--foreground", "0"),
 ]
 """The words to put before a command."""
 

@@ -1,0 +1,98 @@
+"""Starts the two brokers that every scenario runs against: a real Mosquitto, and streamlog."""
+
+import ssl
+import subprocess
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from benchmarks.peers.mosquitto import PREFIX, Mosquitto
+from streamlog.tools.certs.directory import init
+from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
+from tests.mqtt.install import DEBIAN
+from tests.support.brokers import STREAMLOG, running_peer, running_streamlog
+from tests.support.processes.cli_shell import Shell
+from tests.support.processes.isolated import require_isolation
+
+MOSQUITTO = "mosquitto"
+BROKERS = MOSQUITTO, STREAMLOG
+LOGIN = USER, PASSWORD = "device", "a-password-for-tests"
+"""On a secured broker, this user may read and write `allowed/#`, and read `read-only/#`."""
+
+
+@dataclass(frozen=True)
+class Broker:
+    name: str
+    addresses: dict[str, list[str]]
+    """The nodes' addresses for each transport, which is "mqtt" or "ws"."""
+    ca_file: Path | None = None
+    """If this is set, both transports need TLS and a login."""
+    cluster: LocalCluster | None = None
+
+    def address(self, transport="mqtt", node=1):
+        """Return a node's host and port. Numbers beyond the last node start again at the first."""
+        addresses = self.addresses[transport]
+        return HOST, int(addresses[(node - 1) % len(addresses)].rpartition(":")[2])
+
+    def url(self, transport, node=1):
+        host, port = self.address(transport, node)
+        return f"{transport}{'s' if self.ca_file else ''}://{host}:{port}/mqtt"
+
+    @property
+    def tls(self):
+        return self.ca_file and ssl.create_default_context(cafile=self.ca_file)
+
+
+def running(name, directory, secure=False):
+    require_isolation()
+    return (_mosquitto if name == MOSQUITTO else _streamlog)(directory, secure)
+
+
+@contextmanager
+def _streamlog(directory, secure):
+    options = {"secure": secure, "kafka": True, "protocols": ["amqp", "mqtt"]}
+    with running_streamlog(directory, 1 if secure else 3, **options) as cluster:
+        if secure:
+            shell = Shell(cluster.bootstrap, directory)
+            shell.environment |= cluster.client_environment
+            (file := directory / "password").write_text(PASSWORD)
+            file.chmod(0o600)
+            shell.ok("user", "create", USER, "--new-password-file", str(file))
+            for operations, topics in ("read,write", "allowed/#"), ("read", "read-only/#"):
+                shell.ok("acl", "allow", USER, "--operation", operations, "--mqtt-topic", topics)
+        tcp, web = (list(cluster.listeners[each].values()) for each in ("mqtt", "mqtt-ws"))
+        yield Broker(
+            STREAMLOG, {"mqtt": tcp, "ws": web}, cluster.ca_file if secure else None, cluster
+        )
+    for node in cluster.addresses:
+        assert "Traceback" not in cluster.log_of(node).read_text(), cluster.log_of(node)
+
+
+@contextmanager
+def _mosquitto(directory, secure):
+    """Each transport has its own server, so all clients of a scenario must use the same one."""
+    tcp, web = Mosquitto(directory), Mosquitto(directory / "ws")
+    web.directory.mkdir()
+    tcp.settings = _security(directory) if secure else ["allow_anonymous true"]
+    web.settings = ["protocol websockets", "socket_domain ipv4", *tcp.settings]
+    # This version does not start with only a WebSocket listener.
+    web.settings += [f"listener {free_ports(1)[0]} {HOST}"]
+    libraries = ":".join(map(str, DEBIAN.glob("usr/lib/*-linux-*")))
+    web.command = ["env", f"LD_LIBRARY_PATH={libraries}", f"{DEBIAN}/usr/sbin/mosquitto"]
+    with running_peer(tcp), running_peer(web):
+        addresses = {"mqtt": tcp.mqtt_addresses, "ws": web.mqtt_addresses}
+        yield Broker(MOSQUITTO, addresses, directory / "certs" / "ca.crt" if secure else None)
+
+
+def _security(directory):
+    """Write Mosquitto's certificate, users and ACLs, and return the settings that name them."""
+    init(directory / "certs", {1: [HOST]})
+    users, acls, node = directory / "users", directory / "acls", directory / "certs" / "node-1"
+    subprocess.run([PREFIX / "bin" / "mosquitto_passwd", "-c", "-b", users, *LOGIN], check=True)
+    acls.write_text(f"user {USER}\ntopic readwrite allowed/#\ntopic read read-only/#\n")
+    return [
+        f"certfile {node}/server.crt",
+        f"keyfile {node}/server.key",
+        f"password_file {users}",
+        f"acl_file {acls}",
+    ]

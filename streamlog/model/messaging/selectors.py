@@ -1,0 +1,266 @@
+"""Compiles the message selectors of JMS (Jakarta Messaging 3.1, section 3.8.1) into functions.
+
+A selector is a condition in a subset of SQL, over a message's headers and standard properties. None
+stands for SQL's NULL and for "unknown", and a message is selected only if the result is True.
+
+Invariant: a compiled selector never raises, and never backtracks over a header's value.
+"""
+
+from __future__ import annotations
+
+import operator
+import re
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.values import Scalar
+
+SELECTOR_CHARACTERS_MAX: Final = 4_096
+DEPTH_MAX: Final = 32
+LIKE_STEPS_MAX: Final = 1 << 20
+"""LIKE is unknown if the lengths of the value and of the pattern multiply to more than this."""
+
+Expression = Callable[[Envelope], Any]
+_TOKEN: Final = re.compile(
+    r"""'(?:[^']|'')*+'|"(?:[^"]|"")*+"|0[xX][0-9a-fA-F]+[lL]?"""
+    r"|(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]+)?[lLfFdD]?|[\w$]+|<>|<=|>=|\S"
+)
+_CONSTANTS: Final = {"TRUE": True, "FALSE": False, "NULL": None}
+_KEYWORDS: Final = ("AND", "OR", "NOT", "BETWEEN", "LIKE", "IN", "IS", "ESCAPE")
+_PROPERTIES: Final = {
+    "JMSCorrelationID": ("correlation_id", None),
+    "JMSMessageID": ("message_id", None),
+    "JMSPriority": ("priority", 4),
+    "JMSTimestamp": ("created_at_ms", 0),
+    "JMSType": ("type", None),
+    "JMSXGroupID": ("group_id", None),
+    "JMSXUserID": ("user_id", None),
+}
+_COMPARISONS: Final = {
+    "=": operator.eq, "<>": operator.ne, "<": operator.lt,
+    "<=": operator.le, ">": operator.gt, ">=": operator.ge,
+}  # fmt: skip
+
+
+def compile_selector(text: str) -> Callable[[Envelope], bool]:
+    """Return the function that says whether a message is selected. Raises INVALID_REQUEST."""
+    if len(text) > SELECTOR_CHARACTERS_MAX:
+        why = f"it has {len(text):,} characters, and the limit is {SELECTOR_CHARACTERS_MAX:,}"
+        raise StreamlogError(Reason.INVALID_REQUEST, f"invalid selector: {why}")
+    parser = _Parser(text)
+    condition = parser.disjunction()
+    parser.expect("", "an operator or the end")
+    return lambda message: condition(message) is True
+
+
+class _Parser:
+    """Parses by recursive descent. Its methods go from the weakest operator to the strongest."""
+
+    def __init__(self, text: str) -> None:
+        self._text, self._depth = text, 0
+        self._tokens: list[str] = ["", *reversed(_TOKEN.findall(text))]
+
+    def disjunction(self) -> Expression:
+        return self._chain(partial(self._chain, self._negation, {"AND": _and}), {"OR": _or})
+
+    def _chain(
+        self, operand: Callable[[], Expression], operators: Mapping[str, Callable[[Any, Any], Any]]
+    ) -> Expression:
+        first, rest = operand(), []
+        while token := self._take(*operators):
+            rest.append((operators[token], operand()))
+
+        def evaluate(message: Envelope) -> Any:
+            value = first(message)
+            for combine, each in rest:
+                value = combine(value, each(message))
+            return value
+
+        return evaluate if rest else first
+
+    def _negation(self) -> Expression:
+        return _negated(self._nested(self._negation)) if self._take("NOT") else self._comparison()
+
+    def _comparison(self) -> Expression:
+        left = self._sum()
+        if sign := self._take(*_COMPARISONS):
+            right = self._sum()
+            return lambda message: _compare(sign, left(message), right(message))
+        if self._take("IS"):
+            is_not = bool(self._take("NOT"))
+            self.expect("NULL")
+            return lambda message: (left(message) is None) != is_not
+        if not self._take("NOT"):
+            return self._membership(left) or left
+        if (test := self._membership(left)) is None:
+            raise self._unexpected("BETWEEN, IN or LIKE")
+        return _negated(test)
+
+    def _membership(self, left: Expression) -> Expression | None:
+        if self._take("BETWEEN"):
+            low = self._sum()
+            self.expect("AND")
+            high = self._sum()
+            return lambda m: _and(_compare(">=", v := left(m), low(m)), _compare("<=", v, high(m)))
+        if self._take("IN"):
+            self.expect("(")
+            texts = {self._string()}
+            while self._take(","):
+                texts.add(self._string())
+            self.expect(")")
+            return partial(_test_text, left, texts.__contains__)
+        if self._take("LIKE"):
+            pattern, escape = self._string(), self._string() if self._take("ESCAPE") else None
+            if escape is not None and len(escape) != 1:
+                raise self._invalid(f"ESCAPE needs one character, and has {escape!r}")
+            return partial(_test_text, left, _like(pattern, escape))
+        return None
+
+    def _sum(self) -> Expression:
+        products = {"*": partial(_calculate, operator.mul), "/": partial(_calculate, _divide)}
+        sums = {"+": partial(_calculate, operator.add), "-": partial(_calculate, operator.sub)}
+        return self._chain(partial(self._chain, self._operand, products), sums)
+
+    def _operand(self) -> Expression:
+        if sign := self._take("+", "-"):
+            signed, factor = self._nested(self._operand), int(sign + "1")
+            return lambda message: _calculate(operator.mul, factor, signed(message))
+        if self._take("("):
+            inner = self._nested(self.disjunction)
+            self.expect(")")
+            return inner
+        token, value = self._tokens[-1], object()
+        if word := self._take(*_CONSTANTS):
+            value = _CONSTANTS[word]
+        elif token.startswith("'"):
+            value = self._string()
+        elif re.match(r"\.?[0-9]", token):
+            value = self._number()
+        elif token.startswith('"') and len(token) > 1:
+            return _variable(self._tokens.pop()[1:-1].replace('""', '"'))
+        elif re.match(r"[\w$]", token) and token.upper() not in _KEYWORDS:
+            return _variable(self._tokens.pop())
+        else:
+            raise self._unexpected("a name or a value")
+        return lambda _: value
+
+    def _number(self) -> float:
+        """Read a literal as Java does, where a leading zero means octal."""
+        text = self._tokens.pop().lower()
+        try:
+            if "x" not in text and re.search("[.efd]", text):
+                return float(text.rstrip("fd"))
+            value = int(text.rstrip("l"), 16 if "x" in text else 8 if text[0] == "0" else 10)
+            if value <= 1 << 63:
+                return value
+        except ValueError:
+            pass
+        raise self._invalid(f"{text[:40]} is not a 64-bit number")
+
+    def _string(self) -> str:
+        if not self._tokens[-1].startswith("'") or len(self._tokens[-1]) < 2:
+            raise self._unexpected("text between single quotes")
+        return self._tokens.pop()[1:-1].replace("''", "'")
+
+    def _nested(self, part: Callable[[], Expression]) -> Expression:
+        self._depth += 1
+        if self._depth > DEPTH_MAX:
+            raise self._invalid(f"it is nested more than {DEPTH_MAX} levels deep")
+        result = part()
+        self._depth -= 1
+        return result
+
+    def _take(self, *choices: str) -> str:
+        return self._tokens.pop().upper() if self._tokens[-1].upper() in choices else ""
+
+    def expect(self, token: str, description: str = "") -> None:
+        if self._tokens[-1].upper() != token:
+            raise self._unexpected(description or repr(token))
+        self._tokens.pop()
+
+    def _unexpected(self, wanted: str) -> StreamlogError:
+        found = ascii(self._tokens[-1][:40]) if self._tokens[-1] else "the end"
+        return self._invalid(f"expected {wanted}, but found {found}")
+
+    def _invalid(self, why: str) -> StreamlogError:
+        return StreamlogError(
+            Reason.INVALID_REQUEST, f"invalid selector {self._text[:200]!a}: {why}"
+        )
+
+
+def _variable(name: str) -> Expression:
+    if name == "JMSDeliveryMode":
+        return lambda m: (
+            "PERSISTENT" if m.properties.get("delivery_mode") == 2 else "NON_PERSISTENT"
+        )
+    if name in _PROPERTIES:
+        return lambda message: message.properties.get(*_PROPERTIES[name])
+
+    def header(message: Envelope) -> Any:
+        value = (message.headers or {}).get(name)
+        return value.value if isinstance(value, Scalar) else value
+
+    return header
+
+
+def _and(left: Any, right: Any) -> bool | None:
+    return False if left is False or right is False else (left is True and right is True) or None
+
+
+def _or(left: Any, right: Any) -> bool | None:
+    return _not(_and(_not(left), _not(right)))
+
+
+def _not(value: Any) -> bool | None:
+    return not value if isinstance(value, bool) else None
+
+
+def _negated(condition: Expression) -> Expression:
+    return lambda message: _not(condition(message))
+
+
+def _are_numbers(left: Any, right: Any) -> bool:
+    return type(left) in (int, float) and type(right) in (int, float)
+
+
+def _compare(sign: str, left: Any, right: Any) -> bool | None:
+    """Compare two values. Values of unlike types are neither equal nor unequal."""
+    if left is None or right is None:
+        return None
+    is_alike = type(left) is type(right) and (isinstance(left, str) or sign in ("=", "<>"))
+    return (is_alike or _are_numbers(left, right)) and _COMPARISONS[sign](left, right)
+
+
+def _calculate(function: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
+    """Calculate as Java does, where integers wrap around at 64 bits."""
+    result = function(left, right) if _are_numbers(left, right) else None
+    return (result + (1 << 63)) % (1 << 64) - (1 << 63) if isinstance(result, int) else result
+
+
+def _divide(left: float, right: float) -> float | None:
+    """Divide without rounding, as ActiveMQ does."""
+    return left / right if right else None
+
+
+def _test_text(
+    left: Expression, test: Callable[[str], bool | None], message: Envelope
+) -> bool | None:
+    return None if (value := left(message)) is None else isinstance(value, str) and test(value)
+
+
+def _like(pattern: str, escape: str | None) -> Callable[[str], bool | None]:
+    pieces, characters = [""], iter(pattern)
+    for each in characters:
+        if each == escape:
+            pieces[-1] += re.escape(next(characters, each))
+        elif each == "%":
+            pieces.append("")
+        else:
+            pieces[-1] += "." if each == "_" else re.escape(each)
+    # The first place where a middle piece fits is always right, so its group is atomic.
+    middle = "".join(f"(?>.*?{each})" for each in pieces[1:-1])
+    whole = re.compile(pieces[0] + middle + f".*{pieces[-1]}" * (len(pieces) > 1), re.DOTALL)
+    return lambda v: bool(whole.fullmatch(v)) if len(v) * len(pattern) <= LIKE_STEPS_MAX else None

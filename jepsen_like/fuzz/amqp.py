@@ -37,7 +37,8 @@ def sample_envelope(rng: Random) -> Envelope:
     """Return random properties and headers."""
     values: dict[str, Any] = {name: rng.choice(_TEXTS) for name in TEXT_PROPERTIES}
     values |= {name: mutate_number(rng, 1, 0, end) for name, end in NUMBER_PROPERTIES.items()}
-    del values["client_id"], values["qos"], values["retain"]  # AMQP 0-9-1 does not have these.
+    for name in ("client_id", "qos", "retain", "group_id", "created_at_ms", "delay_ms"):
+        del values[name]  # AMQP 0-9-1 does not have these.
     properties = dict(rng.sample(list(values.items()), rng.randrange(4)))
     return Envelope("", "", properties, rng.choice((None, _field(rng, "F"))))
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, Protocol
 
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.flow import Flow
-from streamlog.messaging.guard import NATIVE_QUEUE
+from streamlog.messaging.guard import NATIVE_QUEUE, source_of
 from streamlog.messaging.link import Link, Outcome
 from streamlog.messaging.publisher import Publisher
 from streamlog.messaging.v1 import catalog_pb2 as catalog
@@ -31,6 +31,7 @@ UNSETTLED_MAX: Final = 25_000
 WINDOW_MESSAGES: Final = 1_000
 WINDOW_BYTES: Final = 1 << 20
 """A host sends a consumer at most this much, plus one batch, that its connection has not taken."""
+_UNLIMITED: Final = 1 << 62
 
 
 class Listener(Protocol):
@@ -40,9 +41,18 @@ class Listener(Protocol):
         """Take note that all destinations have stored these messages, or that one has refused them."""
 
     def deliver(
-        self, consumer: Subscription, first: int, records: Sequence[Record], *, redelivered: bool
+        self,
+        consumer: Subscription,
+        first: int,
+        records: Sequence[Record],
+        *,
+        redelivered: bool,
+        failures: int,
     ) -> None:
-        """Send messages to the client. They are numbered from `first`, and may be changed."""
+        """Send messages to the client. They are numbered from `first`, and may be changed.
+
+        `failures` counts their earlier deliveries, without those that were settled as "unseen".
+        """
 
     def cancelled(self, consumer: Subscription) -> None:
         """Take note that a consumer has ended because its queue is gone."""
@@ -76,6 +86,8 @@ class Subscription:
         self.told, self.auto_ack = told, auto_ack
         self.prefetch = self.unsettled = self._received = self._received_bytes = 0
         self.timeout_ms, self.is_running = link.options.consumer_timeout_ms, False
+        self.allowance = _UNLIMITED
+        """How many more messages the client has asked for, in a protocol where it asks."""
         self._untold = 0.0
         """The part of the window that was used since the credit was renewed."""
         self.waiting: list[pb.Delivery] = []
@@ -86,10 +98,26 @@ class Subscription:
         self.prefetch, self.is_running = prefetch, True
         self.link.renew_credit(self)
 
+    def allow(self, count: int) -> None:
+        """Start the consumer if necessary, and let only this many further messages flow."""
+        self.allowance = count
+        self.start(self.prefetch)
+
+    async def drain(self) -> None:
+        """Deliver the messages that the queue has now, within the allowance, and then set that to 0."""
+        while before := self.allowance:
+            self.link.renew_credit(self)
+            if (
+                not (await self.link.call(query=pb.QUERY_COUNT)).messages
+                or self.allowance == before
+            ):
+                break
+        self.allow(0)
+
     def credit(self, *, is_new_link: bool = False) -> pb.Credit:
         if is_new_link:
             self._received = self._received_bytes = 0
-        room, channel, self._untold = WINDOW_MESSAGES, self._channel, 0
+        room, channel, self._untold = min(WINDOW_MESSAGES, self.allowance), self._channel, 0
         if not self.auto_ack:
             room = min(room, channel.room, (self.prefetch or UNSETTLED_MAX) - self.unsettled)
         if self.waiting or not (self.is_running and channel.flow.may_receive()):
@@ -104,6 +132,8 @@ class Subscription:
         self._received += len(delivery.receipts)
         self._received_bytes += delivery.size_bytes
         self.told.was_active = True
+        if delivery.buckets:
+            self.told.buckets[:] = sorted({*self.told.buckets, *delivery.buckets})
         self._channel.session.guard.charge(Usage.FETCH, delivery.size_bytes)
         self.waiting.append(delivery)
         self._channel.hand_over(self)
@@ -159,6 +189,7 @@ class Channel:
         auto_ack: bool = False,
         exclusive: bool = False,
         arguments: Table | None = None,
+        keeps_groups: bool = False,
     ) -> Subscription:
         """Add a consumer to a queue. The tag is only a label for the adapter and for operators."""
         core, given = self._core, arguments or {}
@@ -170,6 +201,7 @@ class Channel:
         else:
             queue = await self.session.find(name, "take from", may_be_native=True)
         told = pb.Consumer(id=next(core.destinations.ids), priority=priority, exclusive=exclusive)
+        told.keeps_groups = keeps_groups
         consumer = Subscription(self, core.destinations.link(queue), tag, told, auto_ack=auto_ack)
         consumer.timeout_ms, link = timeout_ms or consumer.timeout_ms, consumer.link
         try:
@@ -227,14 +259,25 @@ class Channel:
             except StreamlogError as error:
                 self.fail(error)
                 return
-            delivery, count = consumer.waiting[0], None if consumer.auto_ack else self.room
+            if not consumer.allowance:  # The client has withdrawn it, so others may have these.
+                link.settle(consumer.waiting.pop(0).receipts[:], "unseen")
+                continue
+            delivery = consumer.waiting[0]
+            count = consumer.allowance if consumer.auto_ack else min(consumer.allowance, self.room)
             receipts, records = delivery.receipts[:count], delivery.records[:count]
             if len(receipts) == len(delivery.receipts):
                 consumer.waiting.pop(0)
             else:
                 del delivery.receipts[:count], delivery.records[:count]
+            consumer.allowance -= len(receipts)
             first = self._number(link, consumer, receipts, auto_ack=consumer.auto_ack)
-            self.listener.deliver(consumer, first, records, redelivered=delivery.redelivered)
+            self.listener.deliver(
+                consumer,
+                first,
+                records,
+                redelivered=delivery.redelivered,
+                failures=delivery.failures,
+            )
 
     async def get(self, name: str, *, auto_ack: bool = False) -> Got | None:
         """Take one message from a queue, or return None if it has none."""
@@ -261,6 +304,9 @@ class Channel:
             raise link.failure or StreamlogError(Reason.INVALID_REQUEST, "the channel is closed")
         if queue.queue_id:
             guard.check("take from", QUEUE, queue.name)
+            if guard.user and queue.name.startswith(names.OWN_PREFIX):  # It has no ACL to revoke.
+                for to in self._core.mirror.topology.bindings_to(*queue[:2]):
+                    guard.check("take from", *source_of(to.source, to.key))
         elif not queue.node:
             guard.check("take from", NATIVE_QUEUE, queue.name.removeprefix(names.NATIVE_PREFIX))
             for each in link.topics:

@@ -6,7 +6,7 @@ through failovers, and raise StreamlogError.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -14,7 +14,14 @@ from replication.ports import Call
 from streamlog.messaging.catalog.decisions import locked
 from streamlog.messaging.catalog.topology import Topology, unknown_queue
 from streamlog.messaging.core import Core
-from streamlog.messaging.guard import NATIVE_QUEUE, PATTERN, Guard, check_owner, check_topic
+from streamlog.messaging.guard import (
+    NATIVE_QUEUE,
+    PATTERN,
+    Guard,
+    check_owner,
+    check_topic,
+    source_of,
+)
 from streamlog.messaging.v1 import catalog_pb2 as catalog
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import is_temporary, retrying
@@ -145,9 +152,10 @@ class Definitions:
             queue = queue._replace(node=mirror.caller.node, member=mirror.caller.member)
         if given and queue[:2] not in topology.queues:
             _check_not_reserved(QUEUE, name)
-        return await self._create(queue._replace(owner_roles=guard.roles * bool(uses)), uses)
+        return await self.create_queue(queue._replace(owner_roles=guard.roles * bool(uses)), uses)
 
-    async def _create(self, queue: Queue, uses: list[_Use]) -> QueueCounts:
+    async def create_queue(self, queue: Queue, uses: Sequence[_Use] = ()) -> QueueCounts:
+        """Create a queue whose name and permissions have been checked. Adapters do not call this."""
         mirror = self.core.mirror
 
         async def attempt() -> QueueCounts:
@@ -219,8 +227,7 @@ class Definitions:
         return Queue(names.DEFAULT_VHOST, name)
 
     def _usable(self, topology: Topology, name: str) -> Queue:
-        if (queue := topology.queues.get((self.vhost, name))) is None or queue.forward_to:
-            raise unknown_queue(self.vhost, name)
+        queue = topology.require_queue(self.vhost, name)
         if queue.session not in (0, self.id):
             raise locked(queue)
         return queue
@@ -242,7 +249,7 @@ class Definitions:
         await require_topics(self.core.view, [name for _, of, name in uses if of == TOPIC])
         is_new = key_of(entry) not in self.core.mirror.topology.entries
         if isinstance(entry, Queue):
-            await self._create(entry, uses)
+            await self.create_queue(entry, uses)
             return is_new
         await self._change(catalog.ACTION_DECLARE, entry)
         known = self.core.mirror.topology.entries.get(key_of(entry))
@@ -269,9 +276,7 @@ class Definitions:
         source, guard = source.removeprefix(names.TOPIC_PREFIX), self.guard
         uses = [("take from", origin, source), ("send to", kind, destination)]
         if origin == EXCHANGE:
-            uses[1] = _feeding(kind, destination)
-            if source == names.TOPIC_EXCHANGE:
-                uses[0] = ("take from", PATTERN, key)
+            uses = [("take from", *source_of(source, key)), _feeding(kind, destination)]
         topology = await self._begin(*uses)
         for _, of, name in uses:
             if of == TOPIC:
@@ -317,7 +322,7 @@ class Definitions:
             self.guard.changed(verb, entry)
         return has_changed
 
-    async def _adopt(self, known: Queue | Binding, uses: list[_Use]) -> None:
+    async def _adopt(self, known: Queue | Binding, uses: Sequence[_Use]) -> None:
         """Make the caller an entry's owner if its owner has lost a permission that it needs."""
         with suppress(StreamlogError):
             for each in uses:

@@ -14,15 +14,22 @@ from typing import Final
 from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
 from streamlog.messaging.catalog.mirror import Mirror
-from streamlog.messaging.catalog.router import delay_ms, route
+from streamlog.messaging.catalog.router import delay_ms, keys_of, route
 from streamlog.messaging.destinations import Destinations
-from streamlog.messaging.guard import check_owner, check_owner_route, check_topic
+from streamlog.messaging.guard import (
+    KEY,
+    check_destination,
+    check_owner,
+    check_owner_route,
+    check_topic,
+)
 from streamlog.messaging.outlets import Refusals
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import DELAY_HEADER, queue_options
 from streamlog.model.messaging.deaths import TOO_LONG, dead_letter
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Queue
 from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.names import DELAY_PREFIX, TOPIC_EXCHANGE
 from streamlog.v1.record_pb2 import Record
 
 FORWARDED: Final = "forwarded"
@@ -86,6 +93,8 @@ class Forwarder:
     ) -> dict[Binding, list[bytes]]:
         topology, options = self._mirror.topology, queue_options(queue.arguments)
         queue = topology.queues.get(queue[:2], queue)  # It may have another owner by now.
+        if queue.name.startswith(DELAY_PREFIX):
+            return self._routed_after_delay(queue, letters)
         start = queue.forward_to or options.dead_letter_exchange or ""
         if queue.source_topic:
             check_owner(self._view, queue, "take from", TOPIC, queue.source_topic)
@@ -124,6 +133,32 @@ class Forwarder:
                 check_topic(to.destination)
             if to.kind == TOPIC or not to.source:
                 check_owner(self._view, to if to.source else queue, "send to", *to[2:4])
+        return parcels
+
+    def _routed_after_delay(
+        self, queue: Queue, letters: Sequence[tuple[Record, str]]
+    ) -> dict[Binding, list[bytes]]:
+        """Route each message from its own exchange. One that its sender may no longer send is dropped."""
+        topology, view, parcels = self._mirror.topology, self._view, dict[Binding, list[bytes]]()
+        for record, _ in letters:
+            message = Envelope.of(record)
+            message.properties.pop("delay_ms", None)
+            start, data = message.exchange, message.record(record.value)
+            uses = (
+                [(KEY, key) for key in keys_of(message)]
+                if start == TOPIC_EXCHANGE
+                else [(EXCHANGE, start)]
+            )
+            for to in route(topology, queue.vhost, message, start):
+                try:
+                    for each in uses if start else [to[2:4]]:
+                        check_owner(view, queue, "send to", *each)
+                    check_owner_route(view, topology, queue, message, start)
+                    check_destination(view, to)
+                except StreamlogError as error:
+                    self._destinations.refused(to, 1, error)
+                else:
+                    parcels.setdefault(Binding(to.vhost, "", *to[2:4]), []).append(data)
         return parcels
 
 

@@ -55,7 +55,20 @@ def needed(vhost: str, verb: str, kind: str, name: str) -> tuple[Right, str]:
 def check_owner(view: ClusterView, entry: Queue | Binding, verb: str, kind: str, name: str) -> None:
     """Raise PERMISSION_DENIED unless an entry's owner may still do this."""
     owner = Owner(user=entry.owner, given_roles=entry.owner_roles)
-    _require_of(view, owner, *needed(entry.vhost, verb, kind, name))
+    if not _needs_no_acl(entry.owner, kind, name):
+        _require_of(view, owner, *needed(entry.vhost, verb, kind, name))
+
+
+def _needs_no_acl(user: str, kind: str, name: str) -> bool:
+    """Return whether the thing is a temporary queue, or the queue of the user's own subscription."""
+    return kind == QUEUE and name.startswith(
+        (names.TEMPORARY_PREFIX, names.own_queue_name(user, ""))
+    )
+
+
+def source_of(exchange: str, key: str) -> tuple[str, str]:
+    """Return the kind and the name of the thing that a binding takes from."""
+    return (PATTERN, key) if exchange == names.TOPIC_EXCHANGE else (EXCHANGE, exchange)
 
 
 def check_owner_key(
@@ -126,7 +139,8 @@ class Guard:
         if self._policy is not self._view.policy or len(self._allowed) > ALLOWED_MAX:
             self._forget()
         if (verb, kind, name) not in self._allowed:
-            require(self.call, *needed(self._vhost, verb, kind, name))
+            if not _needs_no_acl(self.user, kind, name):
+                require(self.call, *needed(self._vhost, verb, kind, name))
             self._allowed.add((verb, kind, name))
 
     def check_key(self, verb: str, key: str) -> None:

@@ -222,10 +222,12 @@ class DelayOutlet(Outlet):
 
         async def schedule(index: int) -> None:
             record = Record.FromString(records[index])
+            message = Envelope.of(record)
+            wait_ms = message.properties.get("delay_ms") or delay_ms(message.headers or {})
             request = ScheduleRequest(
                 topic=self._topic,
                 id=f"{self._random.getrandbits(96):x}",
-                due=DueTime(delay_ms=min(delay_ms(Envelope.of(record).headers or {}), 1 << 62)),
+                due=DueTime(delay_ms=min(wait_ms, 1 << 62)),
                 key=record.key or None,
                 value=record.value,
                 headers=record.headers,

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import groupby
 
-from streamlog.messaging.catalog.router import COPIES_MAX, route
+from streamlog.messaging.catalog.router import COPIES_MAX, DELAY, route
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.flow import Flow
 from streamlog.messaging.guard import check_destination
@@ -109,6 +109,8 @@ class Publisher:
             # An address for direct replies is a secret, and whoever knows it may use it.
             if guard.user and not to.source and not names.node_of_reply_queue(to.destination):
                 guard.check("send to", to.kind, to.destination)
+        if message.properties.get("delay_ms") and (destinations or message.exchange):
+            return [Binding(vhost, "", DELAY, names.delay_queue_name(guard.user))]
         return destinations
 
     def _prepared(self, message: Envelope) -> Envelope:

@@ -21,6 +21,7 @@ from replication.ports import Call
 from streamlog.messaging.channel import Channel, Got, Listener, Subscription
 from streamlog.messaging.core import Core
 from streamlog.messaging.definitions import Definitions, QueueCounts
+from streamlog.messaging.endpoints import Endpoints, Interest
 from streamlog.messaging.flow import Flow
 from streamlog.messaging.hub.client import Client, ClientListener, Filter, Terms, Will
 from streamlog.messaging.hub.inbox import Delivery
@@ -32,8 +33,8 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import Queue
 
 __all__ = [
-    "Channel", "Client", "ClientListener", "Delivery", "Filter", "Got", "Listener", "Message",
-    "Outcome", "QueueCounts", "Session", "Sessions", "Subscription", "Terms", "Will",
+    "Channel", "Client", "ClientListener", "Delivery", "Endpoints", "Filter", "Got", "Interest",
+    "Listener", "Message", "Outcome", "QueueCounts", "Session", "Sessions", "Subscription", "Terms", "Will",
 ]  # fmt: skip
 
 

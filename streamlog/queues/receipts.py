@@ -29,6 +29,11 @@ def receipts_of(queue_id: int, ids: range, lease: int) -> list[bytes]:
     return list(map(_RECEIPT.pack, repeat(queue_id), ids, repeat(lease)))
 
 
+def message_of(receipt: bytes) -> bytes:
+    """Return the part of a receipt that is the same for all leases of its message."""
+    return receipt[:16]
+
+
 def leases_in(receipts: Sequence[bytes], own_queue_id: int) -> list[Leased]:
     """Decode receipts, and join those of consecutive messages. Raises INVALID_REQUEST."""
     if not {*map(len, receipts)} <= {_RECEIPT.size}:

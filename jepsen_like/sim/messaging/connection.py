@@ -259,7 +259,13 @@ class Connection:
             self._settle_later([got.number])
 
     def deliver(
-        self, consumer: Subscription, first: int, records: Sequence[Record], *, redelivered: bool
+        self,
+        consumer: Subscription,
+        first: int,
+        records: Sequence[Record],
+        *,
+        redelivered: bool,
+        failures: int,
     ) -> None:
         """Record deliveries, and have them settled."""
         self._served.add(consumer)

@@ -33,6 +33,7 @@ from streamlog.model.messaging.entries import (
     key_of,
 )
 from streamlog.model.messaging.names import DEFAULT_VHOST, forwarder_name
+from streamlog.model.messaging.selectors import binding_condition
 from streamlog.model.shares import Shares
 
 ENTRIES_MAX: Final = 100_000
@@ -120,6 +121,7 @@ class Draft:
                 topology.require_exchange(entry.vhost, entry.destination)
             elif entry.kind == QUEUE and (entry.vhost, entry.destination) not in topology.queues:
                 raise unknown_queue(entry.vhost, entry.destination)
+            binding_condition(entry.arguments)
             if exchange_options(source.type, source.arguments)[0] == "headers":
                 header_conditions(entry.arguments)
         elif isinstance(entry, Queue):

@@ -40,6 +40,8 @@ def route(
             matched = [each for key in keys for each in _implied(topology, vhost, key)]
         elif matcher := topology.matchers.get((vhost, name)):
             matched = [each for key in keys for each in matcher.match(key, headers)]
+            if conditions := topology.conditions:
+                matched = [e for e in matched if e not in conditions or conditions[e](message)]
         else:
             matched = []
         if not matched:

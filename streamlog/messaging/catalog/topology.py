@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final
 
 from streamlog.messaging.catalog.matchers import MATCHERS, Matcher
@@ -11,6 +12,7 @@ from streamlog.model.messaging.arguments import exchange_options
 from streamlog.model.messaging.entries import (
     EXCHANGE,
     KINDS,
+    QUEUE,
     Binding,
     Entry,
     Exchange,
@@ -18,7 +20,9 @@ from streamlog.model.messaging.entries import (
     VirtualHost,
     key_of,
 )
+from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.names import BUILT_IN, DEFAULT_VHOST
+from streamlog.model.messaging.selectors import binding_condition
 
 _ORDER: Final = list(KINDS)
 _Parent = tuple[str | int, ...]
@@ -44,6 +48,7 @@ class Topology:
         self.queues: dict[tuple[str, str], Queue] = {}
         self.matchers: dict[tuple[str, str], Matcher] = {}
         """The bindings of each exchange that has any."""
+        self.conditions: dict[Binding, Callable[[Envelope], bool]] = {}
         self._children: dict[_Parent, dict[bytes, None]] = {}
         for each in in_order(entries):
             self.put(each)
@@ -61,6 +66,17 @@ class Topology:
                 Reason.UNKNOWN_EXCHANGE, f"no exchange {name!r} in vhost {vhost!r}"
             )
         return found
+
+    def require_queue(self, vhost: str, name: str) -> Queue:
+        """Return a queue that clients may name. Raises UNKNOWN_QUEUE."""
+        if (queue := self.queues.get((vhost, name))) is None or queue.forward_to:
+            raise unknown_queue(vhost, name)
+        return queue
+
+    def bindings_to(self, vhost: str, queue: str) -> list[Binding]:
+        """Return the bindings whose destination is a queue."""
+        entries = map(self.entries.get, self.children(QUEUE, vhost, queue))
+        return [each for each in entries if isinstance(each, Binding)]
 
     def require_vhost(self, vhost: str) -> None:
         """Raise UNKNOWN_VIRTUAL_HOST unless the virtual host exists."""
@@ -91,6 +107,9 @@ class Topology:
                     type_, _ = exchange_options(source.type, source.arguments)
                     self.matchers[entry[:2]] = MATCHERS[type_]()
                 self.matchers[entry[:2]].add(entry)
+                with suppress(StreamlogError):  # Older releases took any arguments.
+                    if condition := binding_condition(entry.arguments):
+                        self.conditions[entry] = condition
         return replaced
 
     def remove(self, key: bytes) -> Entry | None:
@@ -110,6 +129,7 @@ class Topology:
                 del self.queues[entry[:2]]
             case Binding():
                 self.matchers[entry[:2]].remove(entry)
+                self.conditions.pop(entry, None)
                 if ("source", *entry[:2]) not in self._children:
                     del self.matchers[entry[:2]]
         return entry

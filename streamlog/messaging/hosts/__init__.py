@@ -5,6 +5,7 @@ the node that declared it.
 
 - `hosts` starts and ends a node's hosts, and `storage` creates and deletes their topics.
 - `host` answers the links to one queue, and `consumers` decides whose turn it is.
+- `groups` keeps each message group with one consumer.
 - `backlog` applies a queue's limits, expiry and dead-lettering to either kind of store.
 - `store` is the interface of `log_store` and `memory_store`.
 """

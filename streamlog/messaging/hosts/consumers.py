@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import groupby, islice
+from operator import attrgetter
 from typing import Final, TypeVar
 
+from streamlog.messaging.hosts.store import Taken
 from streamlog.messaging.v1 import links_pb2 as pb
 
 ONE_BY_ONE: Final = 32
@@ -46,6 +48,8 @@ class Consumer:
     messages_max: int = 0
     size_bytes: int = 0
     size_bytes_max: int = 0
+    new_buckets: list[int] = field(default_factory=list)
+    """The buckets of message groups that its node has yet to hear of."""
 
     @property
     def credit(self) -> int:
@@ -91,6 +95,20 @@ class Consumers:
         elif not line:
             del self._lines[consumer.priority]
 
+    def send(self, hands: dict[Consumer, list[Taken]]) -> None:
+        """Deliver each consumer's messages, with one response for each node."""
+        responses: dict[Attachment, pb.CarryResponse] = {}
+        for consumer, hand in hands.items():
+            to = consumer.attachment
+            response = responses.setdefault(to, pb.CarryResponse(link=to.link))
+            consumer.messages += len(hand)
+            consumer.size_bytes += hand_over(to, response, consumer.id, hand)
+            while consumer.new_buckets:
+                response.deliveries[-1].buckets.append(consumer.new_buckets.pop())
+            self.review(consumer, was_served=True)
+        for to, response in responses.items():
+            to.send(response)
+
     def next(self, count: int) -> list[Consumer]:
         """Return up to `count` consumers whose turn it is."""
         if self._single_active:
@@ -113,3 +131,21 @@ def deal(messages: Sequence[T], consumers: Sequence[Consumer]) -> dict[Consumer,
         if len(hand) < consumer.credit:
             turns.append(consumer)
     return hands
+
+
+def hand_over(
+    to: Attachment, response: pb.CarryResponse, consumer: int, messages: Sequence[Taken]
+) -> int:
+    """Add messages to a response, and return their size."""
+    size_bytes = 0
+    for (redelivered, deliveries), group in groupby(
+        messages, attrgetter("redelivered", "deliveries")
+    ):
+        receipts, records, *_ = zip(*group, strict=True)
+        to.held |= dict.fromkeys(receipts)
+        added = response.deliveries.add(
+            consumer=consumer, receipts=receipts, records=records, redelivered=redelivered
+        )
+        added.failures, added.size_bytes = max(int(redelivered), deliveries - 1), added.ByteSize()
+        size_bytes += added.size_bytes
+    return size_bytes

@@ -3,17 +3,15 @@
 Publishes are stored as they arrive. All other requests are handled one after another, by a task that
 exists only while there is work. No consumer can therefore come or go in the middle of a delivery.
 
-Invariant: every taken message is held by one attachment, or is leaving through the backlog.
+Invariant: every taken message is held by one attachment, is parked, or is leaving through the backlog.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from functools import partial
-from itertools import groupby
 from math import inf
-from operator import attrgetter
 from typing import Final, Protocol
 
 from replication.ports import Clock
@@ -21,12 +19,14 @@ from replication.tasks import TaskOwner
 from streamlog.messaging.catalog.leader import SILENCE_S, log_failure
 from streamlog.messaging.forwarding import Forwarder
 from streamlog.messaging.hosts.backlog import Backlog
-from streamlog.messaging.hosts.consumers import Attachment, Consumers, deal
-from streamlog.messaging.hosts.store import Store, Taken
+from streamlog.messaging.hosts.consumers import Attachment, Consumers, deal, hand_over
+from streamlog.messaging.hosts.groups import Groups
+from streamlog.messaging.hosts.store import Store
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
 from streamlog.model.messaging.entries import Queue
+from streamlog.model.messaging.names import OWN_PREFIX
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.serving.error_mapping import to_proto
 from streamlog.v1 import queue_service_pb2 as native
@@ -49,6 +49,8 @@ class Surroundings(Protocol):
 
     async def open_store(self, queue: Queue, wake: Callable[[], None]) -> Store: ...
 
+    def fullest_subscription(self, user: str) -> Host: ...
+
     def delete_soon(self, queue: Queue) -> None: ...
 
     def ended(self, host: Host, error: StreamlogError) -> None: ...
@@ -63,6 +65,7 @@ class Host:
         self.queue, self._node, self._clock = queue, node, node.clock
         self._options = queue_options(queue.arguments)
         self.consumers = Consumers(single_active=self._options.single_active_consumer)
+        self.groups: Groups | None = None
         self.attachments: dict[Attachment, None] = {}
         self.tasks = TaskOwner(log_failure)
         self._inbox: list[Callable[[], Awaitable[None]]] = []
@@ -79,6 +82,11 @@ class Host:
     def backlog(self) -> Backlog | None:
         """The queue's messages, once its store is open."""
         return self._backlog if self._is_open else None
+
+    @property
+    def ready(self) -> int:
+        """The number of messages that no consumer has. The store must be open."""
+        return self._backlog.store.ready + (self.groups.parked if self.groups else 0)
 
     def receive(self, attachment: Attachment, request: pb.CarryRequest) -> None:
         """Take a link's next request."""
@@ -184,28 +192,37 @@ class Host:
 
     async def _deliver(self) -> None:
         store, now_ms = self._backlog.store, self._clock.wall_ms()
+        if groups := self.groups:
+            self.consumers.send(groups.unpark())
         while store.has_offers and (turn := self.consumers.next(store.ready)):
+            if groups and groups.is_full:
+                break
             count = min(sum([each.credit for each in turn]), DELIVERY_MESSAGES)
             as_of_ms = int(max(min(self._waiting_since_ms, now_ms), now_ms - STORING_MS))
             if not (taken := await self._backlog.take(count, as_of_ms)):
                 self._wake_at(self._clock.monotonic_ms() + RETRY_MS)  # It may be paused.
                 break
             self._check_store()
-            responses: dict[Attachment, pb.CarryResponse] = {}
-            for consumer, hand in deal(taken, turn).items():
-                to = consumer.attachment
-                response = responses.setdefault(to, pb.CarryResponse(link=to.link))
-                consumer.messages += len(hand)
-                consumer.size_bytes += _hand_over(to, response, consumer.id, hand)
-                self.consumers.review(consumer, was_served=True)
-            for to, response in responses.items():
-                to.send(response)
+            self.consumers.send((groups.deal if groups else deal)(taken, turn))
             if store.has_offers:
                 await asyncio.sleep(0)
         is_waiting = bool(self.consumers.next(1))
         self._waiting_since_ms = min(self._waiting_since_ms, now_ms) if is_waiting else inf
 
+    async def _return_parked(self) -> None:
+        """Put the parked messages back, behind any earlier ones that return too."""
+        if self.groups and self.groups.parked:
+            await self._backlog.settle(self.groups.receipts(), native.DISPOSITION_RELEASE)
+            self.groups.forget_parked()
+
     # Links.
+
+    def _add(self, attachment: Attachment, told: pb.Consumer) -> bool:
+        is_added = self.consumers.add(attachment, told)
+        if is_added and (told.keeps_groups or told.buckets):
+            self.groups = self.groups or Groups()
+            self.groups.restore(attachment.consumers[told.id], told.buckets)
+        return is_added
 
     async def _attach(self, attachment: Attachment, request: pb.CarryRequest) -> None:
         told, store = request.attach, self._backlog.store
@@ -215,11 +232,13 @@ class Host:
                 earlier.held = {r: None for r in earlier.held if r not in attachment.held}
                 await self._detach(earlier)
         await store.claim(told.held[:])
-        refused = [each.id for each in told.consumers if not self.consumers.add(attachment, each)]
+        refused = [each.id for each in told.consumers if not self._add(attachment, each)]
         self._was_consumed |= bool(told.consumers)
         self._reply(attachment, request, pb.CarryResponse(topics=store.topics, cancelled=refused))
 
     async def _detach(self, attachment: Attachment) -> None:
+        if attachment.consumers or attachment.held:
+            await self._return_parked()
         for consumer in list(attachment.consumers.values()):
             self.consumers.remove(consumer)
             self._used_ms = self._clock.monotonic_ms()
@@ -232,6 +251,8 @@ class Host:
     async def _update(self, attachment: Attachment, update: pb.Update) -> None:
         if attachment not in self.attachments:
             return
+        if self.groups and (update.cancelled or update.requeued or update.unseen):
+            await self._return_parked()
         for consumer in filter(None, map(attachment.consumers.get, update.cancelled)):
             self.consumers.remove(consumer)
             self._used_ms = self._clock.monotonic_ms()
@@ -304,6 +325,11 @@ class Host:
         self._publishes += 1
         try:
             return await self._backlog.publish(request.publish)
+        except StreamlogError as error:
+            if error.reason is Reason.QUEUE_FULL and self.is_subscription:
+                self._node.fullest_subscription(self.queue.owner).give_up()
+                raise unavailable("a subscriber that is too slow is being cancelled") from None
+            raise
         finally:
             self._publishes -= 1
             if self._backlog.store.has_offers:
@@ -319,22 +345,39 @@ class Host:
         await store.catch_up()
         await self._deliver()
         await backlog.tidy()
+        if request.query == pb.QUERY_PURGE or request.HasField("seal"):
+            await self._return_parked()
         if request.query == pb.QUERY_PURGE:
             self._confirm(to, request, pb.CarryResponse(messages=backlog.purge()))
             return None
         if request.HasField("seal"):
             self._seal(request.seal)
         elif request.HasField("consume"):
-            if not self.consumers.add(to, request.consume):
+            if not self._add(to, request.consume):
                 raise self._refusal(Reason.RESOURCE_RESERVED, "in exclusive use")
             self._was_consumed = True
         elif request.query == pb.QUERY_GET:
-            _hand_over(to, response, 0, await backlog.take(1, self._clock.wall_ms()))
+            hand_over(to, response, 0, await backlog.take(1, self._clock.wall_ms()))
             self._check_store()
-        self._used_ms, response.messages = self._clock.monotonic_ms(), store.ready
+        self._used_ms, response.messages = self._clock.monotonic_ms(), self.ready
         return response
 
     # The end of the queue.
+
+    @property
+    def is_subscription(self) -> bool:
+        """Whether the queue holds one connection's subscription, which must not stop publishers."""
+        return (
+            bool(self.queue.node)
+            and self.queue.auto_delete
+            and self.queue.name.startswith(OWN_PREFIX)
+        )
+
+    def give_up(self) -> None:
+        """Have the queue deleted, which cancels its consumers."""
+        if not self.is_sealed:
+            self._node.forwarder.counters["dropped"] += self.ready
+            self._seal(pb.Seal())
 
     def _end_if_unused(self) -> None:
         if self.consumers.all or self.is_sealed:
@@ -362,19 +405,3 @@ class Host:
     def _refusal(self, reason: Reason, why: str) -> StreamlogError:
         queue = self.queue
         return StreamlogError(reason, f"queue {queue.name!r} in vhost {queue.vhost!r} {why}")
-
-
-def _hand_over(
-    to: Attachment, response: pb.CarryResponse, consumer: int, messages: Sequence[Taken]
-) -> int:
-    """Add messages to a response, and return their size."""
-    size_bytes = 0
-    for redelivered, group in groupby(messages, attrgetter("redelivered")):
-        receipts, records, *_ = zip(*group, strict=True)
-        to.held |= dict.fromkeys(receipts)
-        added = response.deliveries.add(
-            consumer=consumer, receipts=receipts, records=records, redelivered=redelivered
-        )
-        added.size_bytes = added.ByteSize()
-        size_bytes += added.size_bytes
-    return size_bytes

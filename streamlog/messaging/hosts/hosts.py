@@ -115,6 +115,15 @@ class Hosts:
         self.failures.pop(native_name(queue), None)
         return store
 
+    def fullest_subscription(self, user: str) -> Host:
+        sizes = {
+            each: each.backlog.store.size_bytes
+            for each in self.running.values()
+            if each.is_subscription and each.queue.owner == user
+            if each.backlog and isinstance(each.backlog.store, MemoryStore)
+        }
+        return max(sizes, key=sizes.__getitem__)
+
     def delete_soon(self, queue: Queue) -> None:
         """Delete a queue from the catalog, however long that takes."""
 

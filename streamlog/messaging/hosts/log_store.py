@@ -15,10 +15,11 @@ from streamlog.model.partitioning import PartitionId
 from streamlog.queues.deliveries import Delivered
 from streamlog.queues.local_worker import GRACE_MS
 from streamlog.queues.queue import Queue
+from streamlog.queues.receipts import message_of
 from streamlog.queues.rows import numbered, priority_of
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.queues_pb2 import Outbox
-from streamlog.v1.queue_service_pb2 import Disposition
+from streamlog.v1.queue_service_pb2 import DISPOSITION_RELEASE, Disposition
 from streamlog.v1.record_pb2 import Record
 
 TRIM_S: Final = 5.0
@@ -61,6 +62,10 @@ class LogStore(Store):
         self._worker, self.topics = queue.local_worker(wake), queue.topics
         self._pace, self._taken_bytes = pace, 0
         self._trimmed_to, self._is_trim_due = 0, False
+        self._seen: set[bytes] = set()
+        """The receipts of the taken messages that a client may have had before."""
+        self._unseen: set[bytes] = set()
+        """The messages that have returned without reaching a client. The native queue marks those too."""
         self._grace: asyncio.TimerHandle | None = None
         if self._worker.may_have_inherited:
             loop, grace_s = asyncio.get_running_loop(), GRACE_MS / 1_000
@@ -94,7 +99,16 @@ class LogStore(Store):
     async def take(self, count: int) -> list[Taken]:
         runs = await self._worker.lease(count)
         self._taken_bytes += sum([len(run.records) * run.records[0].ByteSize() for run in runs])
-        return [each for run in runs for each in _one_by_one(run)]
+        taken = [each for run in runs for each in _one_by_one(run)]
+        return [self._with_mark(each) if each.redelivered else each for each in taken]
+
+    def _with_mark(self, taken: Taken) -> Taken:
+        was_unseen = (message := message_of(taken.receipt)) in self._unseen
+        self._unseen.discard(message)
+        if was_unseen and taken.deliveries == 1:
+            return taken._replace(redelivered=False)
+        self._seen.add(taken.receipt)
+        return taken
 
     async def peek(self, count: int) -> list[tuple[Record, int]]:
         return [each for _, each in numbered(await self._worker.peek(count))]
@@ -104,10 +118,15 @@ class LogStore(Store):
         return found and next(iter(_one_by_one(found)))
 
     def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
+        if how == DISPOSITION_RELEASE and self._own is not None:
+            self._unseen.update(message_of(each) for each in receipts if each not in self._seen)
+        if self._seen:
+            self._seen.difference_update(receipts)
         self._worker.settle(receipts, how)
         self._trim_soon()
 
     def purge(self) -> None:
+        self._unseen.clear()
         self._worker.purge()
         self._taken_bytes += SMALL_TRIM_BYTES
         self._trim_soon()
@@ -134,6 +153,7 @@ class LogStore(Store):
         commits.soon(at_once=at_once)
 
     async def claim(self, receipts: Sequence[bytes]) -> None:
+        self._seen.update(receipts)
         await self._worker.claim(receipts)
 
     async def catch_up(self) -> None:

@@ -42,7 +42,7 @@ class MemoryStore(Store):
         self._ready: SortedList[_Message] = SortedList()
         self._taken: dict[int, _Message] = {}
         self._epochs: dict[int, int] = {}
-        self._last_id = self._size_bytes = 0
+        self._last_id = self.size_bytes = 0
 
     @property
     def ready(self) -> int:
@@ -53,7 +53,7 @@ class MemoryStore(Store):
             return
         encoded = [each.SerializeToString() for each in records]
         size = sum(map(len, encoded)) + OVERHEAD_BYTES * len(encoded)
-        if self._size_bytes + size > QUEUE_BYTES_MAX or not self._memory.fits(self._owner, size):
+        if self.size_bytes + size > QUEUE_BYTES_MAX or not self._memory.fits(self._owner, size):
             raise StreamlogError(
                 Reason.QUEUE_FULL,
                 f"a transient queue holds at most {QUEUE_BYTES_MAX >> 20} MiB, and those of one node"
@@ -116,12 +116,12 @@ class MemoryStore(Store):
         return sum(len(Record.FromString(each.data).value) for each in self._ready)
 
     def close(self) -> None:
-        self._count(-self._size_bytes)
+        self._count(-self.size_bytes)
         self._ready.clear()
         self._taken.clear()
 
     def _count(self, size_bytes: int) -> None:
-        self._size_bytes += size_bytes
+        self.size_bytes += size_bytes
         self._memory.take(self._owner, size_bytes)
 
 
@@ -129,4 +129,4 @@ def _as_taken(message: _Message) -> Taken:
     record = Record.FromString(message.data)
     stored_at_ms = record.timestamp_delta_ms
     receipt = _RECEIPT.pack(*message[:2], message.takes)
-    return Taken(receipt, record, stored_at_ms, message.deliveries + 1, message.takes > 0)
+    return Taken(receipt, record, stored_at_ms, message.deliveries + 1, message.deliveries > 0)

@@ -68,16 +68,20 @@ class Publish(_message.Message):
     def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Consumer(_message.Message):
-    __slots__ = ("id", "priority", "exclusive", "was_active")
+    __slots__ = ("id", "priority", "exclusive", "was_active", "keeps_groups", "buckets")
     ID_FIELD_NUMBER: _ClassVar[int]
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     WAS_ACTIVE_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_GROUPS_FIELD_NUMBER: _ClassVar[int]
+    BUCKETS_FIELD_NUMBER: _ClassVar[int]
     id: int
     priority: int
     exclusive: bool
     was_active: bool
-    def __init__(self, id: _Optional[int] = ..., priority: _Optional[int] = ..., exclusive: bool = ..., was_active: bool = ...) -> None: ...
+    keeps_groups: bool
+    buckets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, id: _Optional[int] = ..., priority: _Optional[int] = ..., exclusive: bool = ..., was_active: bool = ..., keeps_groups: bool = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Credit(_message.Message):
     __slots__ = ("consumer", "messages", "size_bytes")
@@ -116,18 +120,22 @@ class Seal(_message.Message):
     def __init__(self, if_unused: bool = ..., if_empty: bool = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("consumer", "receipts", "records", "redelivered", "size_bytes")
+    __slots__ = ("consumer", "receipts", "records", "redelivered", "size_bytes", "failures", "buckets")
     CONSUMER_FIELD_NUMBER: _ClassVar[int]
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     REDELIVERED_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    FAILURES_FIELD_NUMBER: _ClassVar[int]
+    BUCKETS_FIELD_NUMBER: _ClassVar[int]
     consumer: int
     receipts: _containers.RepeatedScalarFieldContainer[bytes]
     records: _containers.RepeatedCompositeFieldContainer[_record_pb2.Record]
     redelivered: bool
     size_bytes: int
-    def __init__(self, consumer: _Optional[int] = ..., receipts: _Optional[_Iterable[bytes]] = ..., records: _Optional[_Iterable[_Union[_record_pb2.Record, _Mapping]]] = ..., redelivered: bool = ..., size_bytes: _Optional[int] = ...) -> None: ...
+    failures: int
+    buckets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, consumer: _Optional[int] = ..., receipts: _Optional[_Iterable[bytes]] = ..., records: _Optional[_Iterable[_Union[_record_pb2.Record, _Mapping]]] = ..., redelivered: bool = ..., size_bytes: _Optional[int] = ..., failures: _Optional[int] = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CarryResponse(_message.Message):
     __slots__ = ("link", "call", "error", "deliveries", "settled", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled")

@@ -12,7 +12,7 @@
 | the types that are not text | the header `streamlog.types`, as a JSON object |
 | headers whose names are taken or invalid, or that are too many | `streamlog.headers`, as JSON |
 
-Invariant: the expiration is the first header, so that a queue finds it without a search.
+Invariant: the expiration and the group id are the first headers, so a queue finds them without a search.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ TEXT_BYTES_MAX: Final = 255
 OWN_HEADERS_MAX: Final = 200
 """The most application headers that become headers of their own. A record can have 255 in all."""
 TEXT_PROPERTIES: Final = (
-    *("expiration", "content_type", "content_encoding", "correlation_id", "reply_to"),
+    *("expiration", "group_id", "content_type", "content_encoding", "correlation_id", "reply_to"),
     *("message_id", "type", "user_id", "app_id", "cluster_id", "client_id"),
 )
 NUMBER_PROPERTIES: Final = {
@@ -40,13 +40,15 @@ NUMBER_PROPERTIES: Final = {
     "timestamp": 1 << 64,
     "qos": 3,
     "retain": 2,
+    "created_at_ms": 1 << 63,
+    "delay_ms": 1 << 62,
 }
 """The exclusive upper bound of each numeric property."""
 
 _HEADER_OF: Final = {name: f"streamlog.{name}" for name in (*TEXT_PROPERTIES, *NUMBER_PROPERTIES)}
 _HEADER_OF["priority"] = PRIORITY_HEADER
 _PROPERTY_OF: Final = {header: name for name, header in _HEADER_OF.items()}
-_EXPIRATION: Final = _HEADER_OF["expiration"]
+_EXPIRATION, _GROUP_ID = _HEADER_OF["expiration"], _HEADER_OF["group_id"]
 _EXCHANGE, _TYPES, _MORE = "streamlog.exchange", "streamlog.types", "streamlog.headers"
 _DIED, _ORIGINAL = "streamlog.died", "streamlog.original"
 _TAKEN: Final = frozenset((*_PROPERTY_OF, _DIED, _ORIGINAL, _EXCHANGE, _TYPES, _MORE, ""))
@@ -143,4 +145,12 @@ def expiration_ms(record: Record) -> int | None:
     """Return how long the record's message may wait in a queue, or None if it does not say."""
     if (headers := record.headers) and (first := headers[0]).name == _EXPIRATION:
         return int(digits) if (digits := first.value[:20]).isdigit() else None
+    return None
+
+
+def group_id(record: Record) -> bytes | None:
+    """Return the message group of a record's message, or None if it has none."""
+    for each in record.headers[:2]:
+        if each.name == _GROUP_ID:
+            return each.value
     return None

@@ -21,6 +21,12 @@ NATIVE_PREFIX: Final = "streamlog.queue."
 """With this prefix, a consumer names a native queue."""
 FORWARDER_PREFIX: Final = "streamlog.forward."
 """The prefix of the core's own queues, which feed an exchange from a topic or after a delay."""
+DELAY_PREFIX: Final = f"{FORWARDER_PREFIX}@"
+"""The prefix of the queue that holds one user's delayed messages for any exchange."""
+OWN_PREFIX: Final = "amq.user."
+"""The prefix of the queues behind a user's subscriptions, which that user may use without an ACL."""
+TEMPORARY_PREFIX: Final = "amq.temp."
+"""The prefix of temporary queues. Their random names take the place of permissions."""
 GENERATED_PREFIX: Final = "amq.gen-"
 REPLY_TO: Final = "amq.rabbitmq.reply-to"
 RESERVED_PREFIXES: Final = ("amq.", TOPIC_PREFIX, NATIVE_PREFIX, FORWARDER_PREFIX)
@@ -74,6 +80,16 @@ def exchange_resource(vhost: str, exchange: str) -> str:
 def forwarder_name(exchange: str, topic: str = "") -> str:
     """Return the name of the queue that feeds an exchange from a topic, or else after a delay."""
     return f"{FORWARDER_PREFIX}{topic}:{exchange}"
+
+
+def delay_queue_name(user: str) -> str:
+    """Return the name of the queue for a user's delayed messages."""
+    return DELAY_PREFIX + _legal(user, "a-zA-Z0-9_-", 45)
+
+
+def own_queue_name(user: str, *parts: str) -> str:
+    """Return the name of one of a user's own queues. With one empty part, return their prefix."""
+    return OWN_PREFIX + ".".join(_legal(each, "a-zA-Z0-9_-", 45) for each in (user, *parts))
 
 
 def reply_queue_name(node_id: int, random_bits: int) -> str:

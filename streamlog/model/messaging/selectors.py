@@ -8,6 +8,7 @@ Invariant: a compiled selector never raises, and never backtracks over a header'
 
 from __future__ import annotations
 
+import json
 import operator
 import re
 from collections.abc import Callable, Mapping
@@ -18,6 +19,9 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.values import Scalar
 
+SELECTOR: Final = "x-streamlog-selector"
+NO_LOCAL: Final = "x-streamlog-not-from"
+"""A binding with these arguments takes only selected messages, or none of this client id."""
 SELECTOR_CHARACTERS_MAX: Final = 4_096
 DEPTH_MAX: Final = 32
 LIKE_STEPS_MAX: Final = 1 << 20
@@ -43,6 +47,15 @@ _COMPARISONS: Final = {
     "=": operator.eq, "<>": operator.ne, "<": operator.lt,
     "<=": operator.le, ">": operator.gt, ">=": operator.ge,
 }  # fmt: skip
+
+
+def binding_condition(arguments: str) -> Callable[[Envelope], bool] | None:
+    """Return what a binding of any exchange asks of a message besides its key, if it asks anything."""
+    if SELECTOR not in arguments and NO_LOCAL not in arguments:
+        return None
+    given = json.loads(arguments)
+    selects, excluded = compile_selector(str(given.get(SELECTOR, "TRUE"))), given.get(NO_LOCAL)
+    return lambda message: message.properties.get("client_id", "") != excluded and selects(message)
 
 
 def compile_selector(text: str) -> Callable[[Envelope], bool]:

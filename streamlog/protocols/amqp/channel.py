@@ -208,7 +208,13 @@ class Channel:
         self._publishing.confirmed(numbers, refusal)
 
     def deliver(
-        self, consumer: Subscription, first: int, records: Sequence[Record], *, redelivered: bool
+        self,
+        consumer: Subscription,
+        first: int,
+        records: Sequence[Record],
+        *,
+        redelivered: bool,
+        failures: int,
     ) -> None:
         self._consuming.deliver(consumer.tag, first, records, redelivered=redelivered)
 

@@ -20,6 +20,7 @@ class Received(NamedTuple):
     envelope: Envelope
     redelivered: bool
     tag: str = ""
+    failures: int = 0
 
 
 class MessagingWorld(QueueWorld):
@@ -124,10 +125,12 @@ class Client:
         assert self.outcomes.keys().isdisjoint(numbers)
         self.outcomes |= dict.fromkeys(numbers, refusal.reason.name if refusal else "OK")
 
-    def deliver(self, consumer, first, records, *, redelivered):
+    def deliver(self, consumer, first, records, *, redelivered, failures):
         for number, each in enumerate(records, first):
             envelope = Envelope.of(each)
-            self.received.append(Received(number, each.value, envelope, redelivered, consumer.tag))
+            self.received.append(
+                Received(number, each.value, envelope, redelivered, consumer.tag, failures)
+            )
 
     def cancelled(self, consumer):
         self.ended.append("cancelled")

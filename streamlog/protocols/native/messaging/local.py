@@ -87,7 +87,7 @@ class LocalInspector:
         waiting = len(backlog.leaving) + (backlog.store.ready if host.queue.forward_to else 0)
         problem = f"{counted(waiting, 'message')} cannot be forwarded yet: {backlog.problem}"
         return pb.MessagingQueueSummary(
-            ready=backlog.store.ready,
+            ready=host.ready,
             unacknowledged=sum(len(each.held) for each in host.attachments) + len(backlog.leaving),
             consumers=len(host.consumers.all),
             problems={"not_forwarded": _text(problem)} if backlog.problem else None,

@@ -56,7 +56,9 @@ def test_every_type_of_value_is_encoded_as_pamqp_expects():
 
 def test_every_property_is_encoded_as_pamqp_does():
     values: dict[str, Any] = {
-        name: name for name in TEXT_PROPERTIES if name not in {"type", "cluster_id", "client_id"}
+        name: name
+        for name in TEXT_PROPERTIES
+        if name not in {"type", "cluster_id", "client_id", "group_id"}
     }
     values |= {"delivery_mode": 2, "priority": 9}
     moment = datetime.fromtimestamp(5, UTC)

@@ -1,0 +1,90 @@
+"""Sends all messages of a message group to the same consumer, for as long as that consumer stays.
+
+Groups are hashed into a fixed number of buckets, so any number of groups takes little memory. A
+message whose consumer is busy is *parked*, so that it does not hold up the other groups.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import deque
+from collections.abc import Iterable, Sequence
+from itertools import cycle
+from typing import Final
+
+from streamlog.messaging.hosts.consumers import Consumer
+from streamlog.messaging.hosts.store import Taken
+from streamlog.model.messaging.envelope import group_id
+
+BUCKETS: Final = 4_096
+PARKED_MAX: Final = 1_000
+PARKED_BYTES_MAX: Final = 4 << 20
+"""The queue waits for its busy consumers once it has parked either amount."""
+
+
+class Groups:
+    """The message groups of one queue."""
+
+    def __init__(self) -> None:
+        self._owners: dict[int, Consumer] = {}
+        self._parked: dict[Consumer, deque[Taken]] = {}
+        self.parked = self._parked_bytes = 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether no further messages should be taken."""
+        return self.parked >= PARKED_MAX or self._parked_bytes >= PARKED_BYTES_MAX
+
+    def restore(self, consumer: Consumer, buckets: Iterable[int]) -> None:
+        """Give a consumer the buckets that it had at the former host, unless others have them now."""
+        for each in buckets:
+            if self._owner(each) is None:
+                self._owners[each] = consumer
+
+    def deal(
+        self, messages: Sequence[Taken], free: Sequence[Consumer]
+    ) -> dict[Consumer, list[Taken]]:
+        """Divide messages, for all of which the free consumers have credit."""
+        hands: dict[Consumer, list[Taken]] = {}
+        turns = (each for each in cycle(free) if len(hands.get(each, ())) < each.credit)
+        for each in messages:
+            if (group := group_id(each.record)) is None:
+                to = next(turns)
+            elif owner := self._owner(bucket := zlib.crc32(group) % BUCKETS):
+                to = owner
+            else:
+                to = self._owners[bucket] = next(turns)
+                to.new_buckets.append(bucket)
+            if to not in self._parked and len(hands.get(to, ())) < to.credit:
+                hands.setdefault(to, []).append(each)
+            else:
+                self._parked.setdefault(to, deque()).append(each)
+                self._count([each], 1)
+        return hands
+
+    def unpark(self) -> dict[Consumer, list[Taken]]:
+        """Return the parked messages for which their consumers now have credit."""
+        hands = {}
+        for to, waiting in list(self._parked.items()):
+            if to.credit:
+                hands[to] = [waiting.popleft() for _ in range(min(to.credit, len(waiting)))]
+                self._count(hands[to], -1)
+            if not waiting:
+                del self._parked[to]
+        return hands
+
+    def receipts(self) -> list[bytes]:
+        """Return the receipts of all parked messages."""
+        return [each.receipt for waiting in self._parked.values() for each in waiting]
+
+    def forget_parked(self) -> None:
+        """Take note that the parked messages have returned to the queue."""
+        self._parked, self.parked, self._parked_bytes = {}, 0, 0
+
+    def _owner(self, bucket: int) -> Consumer | None:
+        owner = self._owners.get(bucket)
+        return owner if owner and owner.attachment.consumers.get(owner.id) is owner else None
+
+    def _count(self, messages: Sequence[Taken], sign: int) -> None:
+        self.parked += sign * len(messages)
+        self._parked_bytes += sign * sum([each.record.ByteSize() for each in messages])

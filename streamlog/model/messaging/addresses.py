@@ -1,0 +1,61 @@
+"""Reads the destinations of STOMP and AMQP 1.0, in ActiveMQ's and in RabbitMQ's spelling.
+
+| destination | meaning |
+|---|---|
+| `/queue/NAME`, `queue://NAME` | a queue, which is created on first use |
+| `/amq/queue/NAME`, `/queues/NAME`, `/reply-queue/NAME`, `/remote-temp-queue/NAME` | an existing queue |
+| `/topic/KEY`, `topic://KEY` | a routing key or a pattern of `amq.topic` |
+| `/exchange/NAME/KEY`, `/exchanges/NAME/KEY` | a routing key or a binding key of any exchange |
+| `NAME` | a queue, unless the client says that it is a topic |
+
+The two forms in the plural are percent-encoded. In the others with slashes, `%2F` is a slash.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+from urllib.parse import unquote
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.names import RESERVED_PREFIXES, TOPIC_EXCHANGE, check_name
+
+_FORM: Final = re.compile(
+    "(?:/(queues?|amq/queue|reply-queue|remote-temp-queue|topic|exchanges?)/|(queue|topic)://|(?!/))(.+)",
+    re.DOTALL,
+)
+
+
+class Address(NamedTuple):
+    """An exchange and a key. With the default exchange, the key is a queue's name."""
+
+    exchange: str
+    key: str
+    creates_queue: bool = False
+
+    @property
+    def pattern(self) -> str:
+        """The key for a binding. ActiveMQ's wildcard `>` at the end of a topic becomes `#`."""
+        is_wild = self.exchange == TOPIC_EXCHANGE and self.key.rpartition(".")[2] == ">"
+        return self.key[:-1] + "#" if is_wild else self.key
+
+
+def parse_address(text: str, *, is_topic: bool = False) -> Address:
+    """Return the meaning of a destination. Raises INVALID_REQUEST."""
+    if (found := _FORM.fullmatch(text)) is None:
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            f"unknown destination {text[:300]!a}; use /queue/NAME, /topic/KEY, /amq/queue/NAME or"
+            " /exchange/NAME/KEY",
+        )
+    kind, parts = found[1] or found[2] or ("topic" if is_topic else "queue"), ["", found[3]]
+    if kind.startswith("exchange"):
+        parts = list(found[3].partition("/")[::2])
+    if kind.endswith("s"):
+        parts = [unquote(each, errors="surrogateescape") for each in parts]
+    elif found[1]:
+        parts = [each.replace("%2F", "/") for each in parts]
+    for each in parts:
+        check_name("destination", each)
+    exchange, key = TOPIC_EXCHANGE if kind == "topic" else parts[0], parts[1]
+    return Address(exchange, key, kind == "queue" and not key.startswith(RESERVED_PREFIXES))

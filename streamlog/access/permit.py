@@ -20,7 +20,6 @@ from streamlog.access.authenticator import Identity
 from streamlog.access.quotas import Quotas
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import ANY, USER, resource_text
-from streamlog.model.access.policy import Policy
 from streamlog.model.access.rules import Right, Rule, Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.redaction import redacted_start
@@ -45,7 +44,7 @@ class UserPermit(Permit):
         self.identity, self.method = identity, call.method
         self._call, self._rule, self._view, self._audit = call, rule, view, audit
         self._quotas = quotas
-        self._policy: Policy | None = None
+        self._edition: object = None
         self._principals: list[str] = []
         self._allowed: set[str | int] = set()
         self._needed: dict[Right, list[str | int]] = {}
@@ -54,7 +53,7 @@ class UserPermit(Permit):
         self._changed: Callable[[], None] | None = None
 
     def allows(self, resource: str | int) -> bool:
-        if self._policy is self._view.policy and resource in self._allowed:
+        if self._edition is self._view.policy.edition and resource in self._allowed:
             return True
         name = self._name_of(resource)
         if name is None or not self._has(self._each, name):
@@ -127,8 +126,8 @@ class UserPermit(Permit):
 
     def _has(self, right: Right, name: str) -> bool:
         policy = self._view.policy
-        if policy is not self._policy:
-            self._policy, self._allowed = policy, set()
+        if policy.edition is not self._edition:
+            self._edition, self._allowed = policy.edition, set()
             self._principals = policy.principals_of(self.identity.user, self.identity.given_roles)
         return policy.decide(
             self._principals, right.operation, right.resource_type, name, prefixed=right.is_pattern

@@ -128,7 +128,7 @@ class Guard:
         self._quotas, self._audit = access.quotas, access.audit
         owner = owner_of(call) or Owner()
         self.user, self.roles = owner.user, tuple(owner.given_roles)
-        self._policy: Policy | None = None
+        self._edition: object = None
         self._allowed: set[tuple[str, str, str]] = set()
         self._has_all_keys: dict[str, bool] = {}
 
@@ -136,7 +136,7 @@ class Guard:
         """Raise PERMISSION_DENIED, and audit that, unless the caller may do this."""
         if not self.user:
             return
-        if self._policy is not self._view.policy or len(self._allowed) > ALLOWED_MAX:
+        if self._edition is not self._view.policy.edition or len(self._allowed) > ALLOWED_MAX:
             self._forget()
         if (verb, kind, name) not in self._allowed:
             if not _needs_no_acl(self.user, kind, name):
@@ -147,7 +147,7 @@ class Guard:
         """Check that the caller may "send to" or "take from" a routing key of `amq.topic`."""
         if not self.user:
             return
-        if self._policy is not self._view.policy:
+        if self._edition is not self._view.policy.edition:
             self._forget()
         if verb not in self._has_all_keys:
             self._has_all_keys[verb] = self.may(verb, PATTERN, "#")
@@ -181,7 +181,7 @@ class Guard:
         return decision.allowed or not self.user
 
     def _forget(self) -> None:
-        self._policy, self._allowed, self._has_all_keys = self._view.policy, set(), {}
+        self._edition, self._allowed, self._has_all_keys = self._view.policy.edition, set(), {}
 
     def is_within(self, usage: Usage) -> bool:
         """Return whether the caller need not wait for this quota."""

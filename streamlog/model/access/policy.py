@@ -73,6 +73,8 @@ class Policy:
     """An immutable index of a cluster's access entries, which answers permission checks."""
 
     def __init__(self, entries: Iterable[AccessEntry] = ()) -> None:
+        self.edition = object()
+        """Identifies the policy in a cache, so that idle connections do not keep old policies alive."""
         self.users: dict[str, User] = {}
         self.api_keys: dict[str, ApiKey] = {}
         self._roles: dict[str, list[str]] = {}

@@ -1,5 +1,7 @@
 """The hub keeps sessions within its limits, and works together with the rest of the core."""
 
+import weakref
+
 import pytest
 
 from replication.multiraft.settings import ReplicationSettings
@@ -217,3 +219,11 @@ def test_a_replica_accepts_the_snapshot_of_a_full_hub(world):
     rows = state.shares.limit + state.subscriptions.shares.limit
     total = ceiling(sum(limits) + mailboxes.CURRENT_BYTES_MAX + 1_500 * rows)
     assert total < ReplicationSettings().install_snapshot_bytes_max
+
+
+def test_an_idle_device_keeps_no_old_policy_alive(world):
+    Device(world).publish(b"m")
+    old = weakref.ref(world.parts(1).cluster.view.policy)
+    world.user("new")
+    world.run(1)
+    assert old() is None

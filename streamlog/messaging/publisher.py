@@ -46,14 +46,15 @@ class Publisher:
     ) -> None:
         self._session, self._core, self.confirm = session, session.core, confirm
         self._flow, self._loop = flow, asyncio.get_running_loop()
-        self.published = self._unstored = self._version = 0
+        self.published = self._unstored = 0
         self.connection = 0
         """The number of the publisher's connection at the hub, if it has one."""
         self.reply_queue = ""
         """The channel's address for direct replies, while it consumes them."""
         self._parcel: _Parcel | None = None
         self._last: Envelope | None = None
-        """The envelope of the previous message of this turn, which need not be routed again."""
+        """The envelope of the previous message, which is not routed again while `_grounds` stay the same."""
+        self._grounds: object = None
         self._stored_as, self._destinations = Envelope(), list[Binding]()
 
     def publish(self, message: Envelope, body: bytes) -> bool:
@@ -62,12 +63,13 @@ class Publisher:
         `Flow.may_publish` must have been true since the message arrived. The message is confirmed
         only after this call has returned, even if it has no destination.
         """
-        if message is not self._last or self._version != self._core.mirror.version:
+        grounds = self._core.mirror.version, self._core.view.policy.edition, self.reply_queue
+        if message is not self._last or grounds != self._grounds:
             self._destinations, self._stored_as = (
                 self.destinations_of(message),
                 self._prepared(message),
             )
-            self._last, self._version = message, self._core.mirror.version
+            self._last, self._grounds = message, grounds
         parcel = self._parcel
         if (
             parcel is None
@@ -135,7 +137,7 @@ class Publisher:
 
     def send_now(self) -> None:
         """Send the messages so far, which otherwise happens at the end of the event loop's turn."""
-        parcel, self._parcel, self._last = self._parcel, None, None
+        parcel, self._parcel = self._parcel, None
         if parcel is not None:
             self._send(parcel)
 

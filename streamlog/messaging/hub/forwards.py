@@ -22,11 +22,10 @@ from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals, St
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, TOPIC, Binding
-from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.envelope import opened
 from streamlog.model.shares import Shares
 from streamlog.serving.error_mapping import to_proto
 from streamlog.v1.error_pb2 import Error
-from streamlog.v1.record_pb2 import Record
 
 FORWARDS_BYTES_MAX: Final = 64 << 20
 """The limit for the forwards and the receipts together."""
@@ -91,7 +90,7 @@ class Forwards:
         self, session: Session, record: bytes, receipt: Receipt | None, only: tuple[str, ...] = ()
     ) -> Work[None]:
         """Route a session's message. Without a receipt it is a will."""
-        envelope, message = Envelope.of(Record.FromString(record)), Message(record)
+        envelope, message = opened(record)[0], Message(record)
         vhost, user = session.vhost, session.user
         for to in route(self._node.topology, vhost, envelope, envelope.exchange):
             yield

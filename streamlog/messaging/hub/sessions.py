@@ -30,11 +30,10 @@ from streamlog.messaging.hub.rows import (
 from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.envelope import opened
 from streamlog.model.shares import Shares
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.serving.error_mapping import to_proto
-from streamlog.v1.record_pb2 import Record
 
 SESSIONS_MAX: Final = 100_000
 WILL_BYTES: Final = 2 * ROW_BYTES
@@ -307,7 +306,7 @@ class Sessions:
 
 def _lasts(record: bytes) -> bool:
     """Return whether a message is retained, or is one that its client repeats without an answer."""
-    properties = Envelope.of(Record.FromString(record)).properties
+    properties = opened(record)[0].properties
     return bool(properties.get("qos") or properties.get("retain"))
 
 

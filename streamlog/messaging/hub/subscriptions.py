@@ -26,7 +26,7 @@ from streamlog.messaging.hub.rows import (
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
-from streamlog.model.messaging.envelope import Envelope, expiration_ms
+from streamlog.model.messaging.envelope import expiration_ms, opened
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.model.shares import Shares
 from streamlog.partitions.leader_calls import unavailable
@@ -155,12 +155,15 @@ class Subscriptions:
 
         A repeated message is not sent with QoS 0, because that must never arrive twice.
         """
-        envelope, message = Envelope.of(record := Record.FromString(data)), Message(data)
+        (envelope, body), message = opened(data), Message(data)
         key, properties = envelope.routing_key, envelope.properties
         qos, retain = int(properties.get("qos", 1)), bool(properties.get("retain"))
-        if (ttl_ms := expiration_ms(record)) is not None:
+        if (
+            "expiration" in properties
+            and (ttl_ms := expiration_ms(Record.FromString(data))) is not None
+        ):
             message.expires_at_ms = min(self._rows.now_ms + ttl_ms, _TIME_MS_MAX)
-        if retain and record.value:
+        if retain and body:
             self.retained.put(Retained(vhost, key, user, message, qos))
         elif retain and (old := self.retained.get(vhost, key)):
             self.retained.delete(old)

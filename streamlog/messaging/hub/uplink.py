@@ -22,10 +22,9 @@ from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import MessageRow
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.envelope import opened
 from streamlog.partitions.leader_calls import LeaderCalls, ResponseT, unavailable
 from streamlog.serving.error_mapping import from_proto
-from streamlog.v1.record_pb2 import Record
 
 RETRY_S: Final = 0.05
 _EMPTY: Final = pb.Result()
@@ -39,8 +38,7 @@ class Message:
     __slots__ = ("_clock", "_expires_at_ms", "body", "encoded", "envelope", "holders", "size_bytes")
 
     def __init__(self, row: MessageRow, clock: Clock) -> None:
-        record = Record.FromString(data := row.record)
-        self.envelope, self.body, self.size_bytes = Envelope.of(record), record.value, len(data)
+        (self.envelope, self.body), self.size_bytes = opened(data := row.record), len(data)
         self._expires_at_ms, self._clock, self.holders = row.expires_at_ms, clock, 0
         self.encoded: dict[Any, Any] = {}
         """A place where adapters may keep their encodings of the message."""

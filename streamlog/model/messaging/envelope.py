@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, Final
 
 from streamlog.model.messaging.values import Table, plain, to_bytes, to_text, type_of, typed
@@ -52,6 +53,7 @@ _EXPIRATION, _GROUP_ID = _HEADER_OF["expiration"], _HEADER_OF["group_id"]
 _EXCHANGE, _TYPES, _MORE = "streamlog.exchange", "streamlog.types", "streamlog.headers"
 _DIED, _ORIGINAL = "streamlog.died", "streamlog.original"
 _TAKEN: Final = frozenset((*_PROPERTY_OF, _DIED, _ORIGINAL, _EXCHANGE, _TYPES, _MORE, ""))
+_CACHED_BYTES_MAX: Final = 400
 _to_json = json.JSONEncoder(separators=(",", ":")).encode
 
 
@@ -124,6 +126,20 @@ class Envelope:
                 del raw[header]
         key, headers = to_text(record.key[:TEXT_BYTES_MAX]), _headers_of(raw) if raw else None
         return cls(to_text(exchange[:TEXT_BYTES_MAX]), key, properties, headers, has_died, original)
+
+
+def opened(data: bytes) -> tuple[Envelope, bytes]:
+    """Return the envelope and the body of a serialized record. Similar records share an envelope."""
+    body = (record := Record.FromString(data)).value
+    if len(data) - len(body) > _CACHED_BYTES_MAX:
+        return Envelope.of(record), body
+    record.ClearField("value")
+    return _cached(record.SerializeToString()), body
+
+
+@lru_cache(maxsize=4_096)
+def _cached(data: bytes) -> Envelope:
+    return Envelope.of(Record.FromString(data))
 
 
 def _headers_of(raw: dict[str, bytes | None]) -> Table:

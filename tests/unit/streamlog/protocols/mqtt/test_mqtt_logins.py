@@ -4,6 +4,7 @@ from streamlog.model.access.entries import Quota, User
 from streamlog.protocols.mqtt import packets
 from tests.support.simulated.closed_world import PASSWORD
 from tests.support.simulated.mqtt_world import (
+    GOODBYE,
     SecuredMqttWorld,
     connect,
     publish,
@@ -63,3 +64,13 @@ def test_only_a_client_that_is_being_read_can_miss_its_keep_alive(start):
     world.run(1.3)
     assert not ann.received
     assert ann.next().code == 0x8D
+
+
+def test_a_disconnect_counts_although_a_message_before_it_is_held_up(start):
+    world = start(SecuredMqttWorld)
+    watcher, ann = world.mqtt("will", secret=world.admin), held_up(world, will="will")
+    ann.send(publish() + GOODBYE)
+    ann.hang_up()
+    world.run(1)
+    ann.drop()  # A listener cancels the handler some seconds after its client has left.
+    assert watcher.is_quiet()

@@ -61,6 +61,9 @@ def service(resources: Resources, connections: Connections) -> Service:
 class MqttConnection(Connection[MqttError]):
     """One MQTT connection. It is the listener of the core's client."""
 
+    # With too many attributes outside of slots, each instance would get a dictionary of 1.6 KB.
+    __slots__ = ("_answers", "_client", "_delivering", "_order", "_publishing", "_shared")
+
     # These exist only while `_is_connected`.
     _client: Client
     _publishing: Publishing

@@ -127,6 +127,8 @@ class TcpListener(Acceptor):
         self, accepted: socket.socket, host: str, context: ssl.SSLContext | None
     ) -> None:
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if self._listener.api == MQTT:  # Otherwise the kernel holds megabytes for each slow client.
+            accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MQTT_UNSENT_BYTES_MAX)
         peer = f"{_grpc_peer_name(host)}:{accepted.getpeername()[1]}"
         # The stream is made first, because with TLS uvloop returns a protocol of its own.
         stream = LengthPrefixedStream() if self._listener.api == KAFKA else SocketStream()

@@ -40,7 +40,7 @@ async def test_a_slow_reader_pushes_back_and_gets_everything(server, monkeypatch
     stream.on_writable = lambda: resumed.append(stream.unsent_bytes)
     while not sent or stream.write(sent[-1]):
         sent.append(rng.randbytes(rng.choice([1, 3_000, 40_000])))
-        assert len(sent) < 5_000
+        assert sum(map(len, sent)) < 1 << 20, "the kernel holds little too"
     if is_closing:
         server.may_read.set()
         assert await reader.read() == b"".join(sent)

@@ -298,7 +298,7 @@ def test_mqtt_is_served_at_the_printed_urls_although_its_port_is_taken(tmp_path)
     ):
         printed, url = until_greeted(process), f"ws://127.0.0.1:{port + 7}/mqtt"
         assert f"(port {port + 6} is not available)\nMQTT clients on WebSocket: {url}\n" in printed
-        address = re.search(r"mqtt://(.+):(\d+)", printed).groups()
+        address = re.findall(r"mqtt://(.+):(\d+)", printed)[0]
         with (
             socket.create_connection(address) as plain,
             connect(url, proxy=None, open_timeout=None) as web,

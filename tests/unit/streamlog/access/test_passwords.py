@@ -17,7 +17,9 @@ class Checker(Worker):
     def __init__(self):
         self.jobs, self.may_hash = 0, asyncio.Event()
         self.may_hash.set()
-        self.passwords = passwords.Passwords(random.Random(1), self, TaskOwner(pytest.fail))
+        self.passwords = passwords.Passwords(
+            random.Random(1), self, TaskOwner(lambda error: pytest.fail(str(error)))
+        )
 
     async def run(self, work):
         self.jobs += 1

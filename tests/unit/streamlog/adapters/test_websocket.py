@@ -47,7 +47,10 @@ class Wire(asyncio.Transport):
         self.closed = self.paused = False
         self.layer = WebSocket(self.stream, upgrades, self.faults.append)
         self.layer.connection_made(self)
-        self.feed, self.write = self.layer.data_received, self.sent.append
+        self.feed = self.layer.data_received
+
+    def write(self, data):
+        self.sent.append(data)
 
     def is_closing(self):
         return self.closed
@@ -220,7 +223,11 @@ async def test_any_cut_gives_the_same_bytes_and_damage_raises_nothing(seed):
             wire.feed(bytes(data[: (size := rng.choice([1, 2, 30, 500]))]))
             del data[:size]
         if not damage:
-            assert (wire.stream.buffer, wire.faults, wire.closed) == (b"".join(parts), [], True)
+            assert (bytes(wire.stream.buffer), wire.faults, wire.closed) == (
+                b"".join(parts),
+                [],
+                True,
+            )
         assert len(wire.faults) <= wire.closed
         wire.layer.connection_lost(None)
         assert wire.stream.is_closed

@@ -32,9 +32,10 @@ async def test_a_cancelled_waiter_leaves_nothing_behind(is_granted):
     await (turns := Turns(1, 1)).take("a")
     waiter = asyncio.ensure_future(turns.take("b"))
     await asyncio.sleep(0)
-    steps = [waiter.cancel, lambda: turns.give("a")]
-    for step in reversed(steps) if is_granted else steps:
-        step()
+    if not is_granted:
+        waiter.cancel()
+    turns.give("a")
+    waiter.cancel()
     await asyncio.wait([waiter])
     assert "b" not in turns
     await turns.take("c")

@@ -10,6 +10,7 @@ from streamlog.access import control, login
 from streamlog.adapters.grpc import connection_limits
 from streamlog.adapters.grpc import options as grpc_options
 from streamlog.adapters.http import operations_server
+from streamlog.adapters.tcp import pool, websocket_upgrade
 from streamlog.backup import cuts, erasures
 from streamlog.cli.node import dev
 from streamlog.client.produce import record_encoder
@@ -225,6 +226,12 @@ CONSTANTS = {
     "Streams of consumer group members": membership.STREAMS_MAX,
     "`Subscribe` streams": subscribe.SUBSCRIPTIONS_MAX,
     "Partitions per `Fetch` stream": fetch.PARTITIONS_PER_STREAM_MAX,
+    "Connections per protocol that wait for their login to be checked": connections.QUEUED_MAX,
+    "Connections that have sent over 4 KiB before a required login": pool.LARGE_BEFORE_LOGIN_MAX,
+    "Connections that wait for a handshake": pool.OPENING_MAX,
+    "TLS handshakes in progress per node": pool.TLS_HANDSHAKES_MAX,
+    "TLS handshakes in progress per address": pool.TLS_HANDSHAKES_PER_ADDRESS_MAX,
+    "Size of the HTTP request that opens a WebSocket": websocket_upgrade.REQUEST_BYTES_MAX,
     "Kafka connections that have not logged in": connections.BEFORE_LOGIN_MAX,
     "Idle time of a Kafka connection": kafka_connection.IDLE_MS,
     "Connections to `operations.bind`": operations_server.CONNECTIONS_MAX,

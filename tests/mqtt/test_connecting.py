@@ -147,14 +147,6 @@ def test_refused_login_has_no_effect(dial, secured, log_in, topic):
     assert owner.drain() == []
 
 
-@checks(v3="3.3.5-2")
-def test_forbidden_message_is_acknowledged_or_closes_the_connection(log_in):
-    subscriber, client = log_in().subscribe("read-only/a"), log_in()
-    client.send(client.packets.publish("read-only/a"))
-    assert (answer := client.read()) is None or answer.kind == PUBACK
-    assert subscriber.drain() == []
-
-
 @checks(v5="3.4.2-1 3.5.2-1 4.3.3-9")
 @pytest.mark.parametrize("qos", [1, 2])
 def test_forbidden_message_frees_its_packet_id(log_in, topic, qos):

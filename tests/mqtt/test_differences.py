@@ -6,7 +6,8 @@ deviations.py lists those in which Mosquitto departs from the specification.
 import pytest
 
 from streamlog.client.sync import Client
-from tests.mqtt.packets import PUBREC, V3
+from tests.mqtt.brokers import USER
+from tests.mqtt.packets import PUBACK, PUBREC, V3, Packet
 from tests.mqtt.statements import checks
 from tests.mqtt.wire import text, unique
 from tests.support.brokers import STREAMLOG
@@ -41,6 +42,30 @@ def test_forbidden_filter_is_refused(log_in, topic, version, ours):
     refusal = 0x80 if version == V3 else 0x87
     codes = log_in().try_subscribe(("forbidden/a", 1), (topic, 2)).codes
     assert codes == [refusal if ours else 1, 2]
+
+
+@checks(v3="3.3.5-2")
+def test_forbidden_message_closes_the_connection(log_in, ours):
+    subscriber, client = log_in().subscribe("read-only/a"), log_in()
+    client.send(client.packets.publish("read-only/a"))
+    assert client.read() == (None if ours else Packet(PUBACK, 1))
+    assert subscriber.drain() == []
+
+
+@checks(v3="", v5="3.2.2-8")
+def test_wrong_password_has_its_own_code(dial, secured, version, ours):
+    wrong_password, not_authorized = (4, 5) if version == V3 else (0x86, 0x87)
+    assert dial(secured).connect(login=(USER, "no")).code == (
+        wrong_password if ours else not_authorized
+    )
+
+
+@checks(v3="3.1.3-9", v5="3.1.3-8")
+def test_client_ids_have_at_most_255_bytes(connect, dial, version, ours):
+    connect("a" * 255)
+    client, refusal = dial(), 0x02 if version == V3 else 0x85
+    assert client.connect("a" * 256).code == (refusal if ours else 0)
+    assert not ours or client.read() is None
 
 
 def test_there_are_no_statistics_under_sys(client, ours):

@@ -1,6 +1,7 @@
 """Runs each scenario once against Mosquitto and once against streamlog. See README.md."""
 
 import itertools
+import re
 from contextlib import ExitStack, closing
 from fnmatch import fnmatchcase
 from functools import partial
@@ -22,6 +23,9 @@ def pytest_configure(config):
 
 
 def pytest_itemcollected(item):
+    # Over WebSocket, Mosquitto takes a tenth of a second for many of its answers.
+    if MOSQUITTO in item.name and re.search(r"\bws\b|mqtt_js", item.name):
+        item.add_marker(pytest.mark.exhaustive)
     for pattern, reason in DEVIATIONS.items():
         if MOSQUITTO in item.name and fnmatchcase(item.name, f"test_{pattern}*"):
             item.add_marker(pytest.mark.xfail(reason=reason, strict=True))

@@ -118,12 +118,7 @@ def _last(evidence: Evidence, topic: str, moment: int) -> list[Message]:
     """Return the messages that a topic may retain at this moment or later."""
     retained = [each for each in evidence.messages.values() if each.retain and each.topic == topic]
     stored = [each for each in retained if each.acknowledged < moment]
-    return [
-        each
-        for each in retained
-        # A copy from a former connection may still be on its way.
-        if each.copies_max > 1 or not any(_follows(later, each) for later in stored)
-    ]
+    return [each for each in retained if not any(_follows(later, each) for later in stored)]
 
 
 def _retained_missing(evidence: Evidence, name: str, receiver: Receiver) -> Iterator[str]:

@@ -39,13 +39,13 @@ def remains(nodes: Sequence[NodeParts]) -> Iterator[str]:
 
 
 def _at_hub(state: Sessions, members: list[int]) -> Iterator[str]:
-    """The hub may remember only the last batch of each running node."""
+    """The hub may remember only the last batch of each node, and that of a dead one must expire."""
     rows, audiences = state.rows.all.values(), state.audiences.items()
     for what, found in {
         "rows": [
             type(each).__name__
             for each in rows
-            if not (isinstance(each, Sender) and each.member in members)
+            if not (isinstance(each, Sender) and (each.member in members or each.due_ms))
         ],
         "audiences": [
             n for n, each in audiences if n not in members or each.sessions or each.ready

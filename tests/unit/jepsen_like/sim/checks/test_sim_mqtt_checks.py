@@ -86,7 +86,7 @@ def test_the_retained_message_is_one_that_may_be_the_last():
     got, visit = [Arrival(1, is_retained=True)], Visit("lamp", Terms(), 5, 6)
     assert judged([old, new], got) == ["wrong retained message"]
     assert not judged([old, replace(new, acknowledged=8)], got)
-    assert not judged([replace(old, qos=1, sends=2), new], got)
+    assert judged([replace(old, qos=1, sends=2), new], got) == ["wrong retained message"]
     assert judged([old], visit=visit) == ["lost"]
     assert not judged([old, replace(new, is_empty=True)], visit=visit)
 

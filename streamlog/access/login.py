@@ -8,6 +8,7 @@ limits how fast one address can guess passwords.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
@@ -74,8 +75,8 @@ class Logins:
         self._authenticator, self._audit = authenticator, audit
         self._passwords = passwords
         self._turns = Turns(TURNS_MAX, TURNS_PER_ADDRESS_MAX)
-        self._queued: set[tuple[str, str]] = set()
-        """The listener and the peer of each connection that is within `queued`."""
+        self._queued: Counter[tuple[str, str]] = Counter()
+        """The logins within `queued`, by listener and peer. A new connection may reuse a port."""
         self._failures: dict[str, int] = {}
         """The failures since the last success of each address that has queued logins."""
         self._open = Shares(LOGINS_MAX)
@@ -100,7 +101,7 @@ class Logins:
     async def queued(self, call: Call) -> AsyncIterator[None]:
         """Wait for a login slot and occupy it, for protocols that cannot ask a client to retry."""
         address, has_turn = address_of(call), False
-        self._queued.add((call.listener, call.peer))
+        self._queued[key := (call.listener, call.peer)] += 1
         try:
             await self._turns.take(address)
             has_turn = True
@@ -113,7 +114,9 @@ class Logins:
             self._failures[address] = self._failures.get(address, 0) + 1
             raise
         finally:
-            self._queued.discard((call.listener, call.peer))
+            self._queued[key] -= 1
+            if not self._queued[key]:
+                del self._queued[key]
             if has_turn:
                 self._turns.give(address)
             if address not in self._turns:

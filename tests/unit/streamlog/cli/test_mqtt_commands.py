@@ -154,6 +154,7 @@ def test_a_topic_that_holds_up_qos_2_is_reported():
         device = Device(world, node=hub)
         for number in range(1, 10):
             device.send(b"m", key=f"k{number}", qos=2, first_id=number)
+        del device  # It would keep the nodes alive beyond this block.
         world.run(15)
         (found,) = [each for each in world.findings() if each.check == "mqtt_not_forwarded"]
         assert "the topic 'lone' has not stored" in found.problem

@@ -58,10 +58,10 @@ def looks_like(output: str, shown: str) -> bool:
 class Tour:
     """Somebody with two terminals."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, ports: int = 11) -> None:
         self.directory = directory
-        port = int(free_addresses(11)[0].rpartition(":")[2])
-        self.ports = {str(9092 + n): str(port + n) for n in range(11)}
+        port = int(free_addresses(ports)[0].rpartition(":")[2])
+        self.ports = {str(9092 + n): str(port + n) for n in range(ports)}
         self.environment = {
             **os.environ,
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",

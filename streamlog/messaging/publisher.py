@@ -92,6 +92,11 @@ class Publisher:
         """Wait until all messages so far are confirmed or refused."""
         await self._core.destinations.changes.until(lambda: not self._unstored)
 
+    def check(self, message: Envelope) -> None:
+        """Raise the StreamlogError that `publish` would raise, without sending anything."""
+        self.destinations_of(message)
+        self._prepared(message)
+
     def destinations_of(self, message: Envelope) -> list[Binding]:
         """Route a message. Raises StreamlogError unless the client may publish it."""
         topology, vhost, guard = (

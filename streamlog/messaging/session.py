@@ -27,6 +27,7 @@ from streamlog.messaging.hub.client import Client, ClientListener, Filter, Terms
 from streamlog.messaging.hub.inbox import Delivery
 from streamlog.messaging.hub.uplink import Message
 from streamlog.messaging.link import Outcome
+from streamlog.messaging.publisher import Publisher
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.model.cluster_version import DEVICES
 from streamlog.model.errors import StreamlogError
@@ -34,7 +35,8 @@ from streamlog.model.messaging.entries import Queue
 
 __all__ = [
     "Channel", "Client", "ClientListener", "Delivery", "Endpoints", "Filter", "Got", "Interest",
-    "Listener", "Message", "Outcome", "QueueCounts", "Session", "Sessions", "Subscription", "Terms", "Will",
+    "Listener", "Message", "Outcome", "Publisher", "QueueCounts", "Session", "Sessions", "Subscription",
+    "Terms", "Will",
 ]  # fmt: skip
 
 

@@ -4,5 +4,6 @@
 - `connection` runs a connection from its first byte to its end. An adapter subclasses it.
 - `login` checks a password, a token or a certificate.
 - `output` gathers and writes what a client is sent.
+- `transaction` buffers messages and acknowledgements until their commit.
 - `errors` has the reasons to end a connection, and `replies` the addresses for replies.
 """

@@ -17,7 +17,8 @@ def transaction(client):
     transaction = Transaction(client.channel, Holding(Shares(2_000), ""))
     transaction.settle([client.do(client.channel.get, "q").number], "acknowledged")
     transaction.send(Envelope("", "q"), b"out")
-    return transaction
+    yield transaction
+    vars(transaction).clear()  # pytest keeps the object, which must not keep the nodes.
 
 
 def test_nothing_happens_before_the_commit_which_frees_the_memory(client, transaction):

@@ -4,6 +4,7 @@
 - `kafka` is Kafka's binary protocol.
 - `amqp` is AMQP 0-9-1, the protocol of RabbitMQ's clients.
 - `mqtt` is MQTT, the protocol of devices.
+- `stomp` is STOMP, the text protocol of browsers and scripts.
 - `messaging` has what the protocols of message brokers share.
 - `connections` and `byte_streams` serve all protocols that run directly on TCP.
 

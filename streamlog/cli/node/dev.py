@@ -66,7 +66,8 @@ def dev(
             meaning="The port of the first node. The following ports go to the other nodes, "
             "then to the metrics endpoints, the Kafka listeners, the console, the schema "
             "registry, the AMQP listeners and those of --protocols. With the default port, AMQP "
-            "begins at 5672 instead, MQTT at 1883, and MQTT on WebSocket at 8083.",
+            "begins at 5672 instead, MQTT at 1883 (8083 on WebSocket), and STOMP at 61613 "
+            "(15674 on WebSocket).",
         ),
     ] = PORT,
     secure: Annotated[

@@ -6,6 +6,7 @@ UTF-8 is kept with Python's "surrogateescape" error handler, so it returns as it
 
 from __future__ import annotations
 
+import json
 from base64 import b64decode, b64encode
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -54,6 +55,12 @@ def plain(value: Value) -> Any:
     if isinstance(value, list):
         return [plain(each) for each in value]
     return b64encode(value).decode() if isinstance(value, bytes) else value
+
+
+def as_text(value: Value) -> str:
+    """Return the value for a protocol whose headers are only text."""
+    simple = "" if value is None else plain(value)
+    return simple if isinstance(simple, str) else json.dumps(simple, separators=(",", ":"))
 
 
 def type_of(value: Value) -> Any:

@@ -74,6 +74,14 @@ APIS: Final = (
     Api("kafka", "Kafka's clients"),
     Api("amqp", "RabbitMQ's clients", 5672),
     Api("mqtt", "MQTT clients", 1883, WebSocketRules(("mqtt", "mqttv3.1"), 8083, "/mqtt")),
+    Api(
+        "stomp",
+        "STOMP clients",
+        61613,
+        WebSocketRules(
+            ("v12.stomp", "v11.stomp", "v10.stomp", "stomp"), 15674, "/ws", has_text=True
+        ),
+    ),
 )
 PROTOCOLS: Final = {
     protocol.name: protocol

@@ -84,7 +84,7 @@ class Connection(ABC, Generic[RefusalT]):
 
     async def _open_session(self, vhost: str, details: Mapping[str, str]) -> Session:
         """End the login, and open the session as `Sessions.open` does. Raises StreamlogError."""
-        if (user := self._login.session.user) and not self._stream.claim(user):
+        if self.must_log_in and (user := self._login.session.user) and not self._stream.claim(user):
             raise TooManyConnections(user)
         self.must_log_in = False
         call = self._login.session_call(details["name"])

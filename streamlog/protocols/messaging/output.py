@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from replication.ports import ByteStream
@@ -88,6 +88,11 @@ class Output:
         if self._size >= WRITE_BYTES:
             self._write_frames()
 
+    def write_apart(self, frames: Iterable[bytes]) -> None:
+        """Write each frame now, as a WebSocket message of its own. Do not mix this with `pull`."""
+        self._write_frames()
+        self._write(*frames)
+
     def pull(self, source: Callable[[], None]) -> None:
         """Call `source` once, as soon as the client has room. Only it may call `add_shared`."""
         if self._on_change is not None:
@@ -148,9 +153,12 @@ class Output:
         elif data:
             self._write(data)
 
-    def _write(self, data: bytes) -> None:
-        self.written_bytes += len(data)
-        if self._on_change is not None and not self._stream.write(data):
+    def _write(self, *pieces: bytes) -> None:
+        has_room = True
+        for data in pieces:
+            self.written_bytes += len(data)
+            has_room = self._on_change is None or self._stream.write(data)
+        if self._on_change is not None and not has_room:
             self.is_full = True
             self._on_change()
 

@@ -57,8 +57,7 @@ class Transaction:
 
     def discard(self) -> None:
         """Drop the messages and the outcomes. The deliveries stay unsettled. This may be repeated."""
-        if self._size:
-            self._holding.give(self._size)
+        self._holding.give(self._size)
         self._records, self.outcomes, self._size = [], {}, 0
 
     async def _store(self) -> None:

@@ -6,7 +6,6 @@ also kept in the envelope's `original`, in MQTT's own encoding, and MQTT subscri
 
 from __future__ import annotations
 
-import json
 from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import quote, unquote
@@ -15,7 +14,7 @@ from streamlog.model.messaging.arguments import DELAY_HEADER, TTL_MS_MAX
 from streamlog.model.messaging.envelope import OWN_HEADERS_MAX, TEXT_BYTES_MAX, Envelope
 from streamlog.model.messaging.mqtt_topics import key_of_topic, topic_of_key
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
-from streamlog.model.messaging.values import Table, Value, plain, to_bytes, to_text
+from streamlog.model.messaging.values import Table, as_text, to_bytes, to_text
 from streamlog.model.settings.queue import PRIORITY_HEADER
 from streamlog.protocols.messaging.replies import TOPIC_REPLY, reply_target
 from streamlog.protocols.mqtt.errors import Code, MqttError, violation
@@ -86,7 +85,7 @@ def properties_of(envelope: Envelope) -> Properties:
     elif "correlation_id" in properties:
         found["correlation_data"] = to_bytes(properties["correlation_id"])
     if headers:
-        found["user"] = [(name, _as_text(value)) for name, value in headers.items()]
+        found["user"] = [(name, as_text(value)) for name, value in headers.items()]
     if envelope.original.startswith(ORIGINAL):
         with suppress(MqttError):  # Any producer can write the original.
             kept = Reader(envelope.original.removeprefix(ORIGINAL)).properties(PUBLISH)
@@ -111,8 +110,3 @@ def _header_name(name: str) -> str:
     if is_reserved or not (name.isprintable() and _is_short(name)):
         return f"x-mqtt-{quote(name)}"[:TEXT_BYTES_MAX]
     return name
-
-
-def _as_text(value: Value) -> str:
-    simple = "" if value is None else plain(value)
-    return simple if isinstance(simple, str) else json.dumps(simple, separators=(",", ":"))

@@ -1,0 +1,147 @@
+"""Decodes and encodes STOMP's frames: a command, headers, a blank line, a body and a null byte.
+
+Line ends between frames are heart-beats. Headers are escaped from version 1.1 on, except in CONNECT
+and CONNECTED. If a header is repeated, its first value counts.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.envelope import BODY_BYTES_MAX
+
+VERSIONS: Final = ("1.0", "1.1", "1.2")
+HEAD_BYTES_MAX: Final = 64 << 10
+HEADERS_MAX: Final = 1_000
+ID_LENGTH_MAX: Final = 1_024
+
+_HEART_BEATS: Final = re.compile(rb"[\r\n]+")
+_HEAD_END: Final = re.compile(rb"\n\r?\n|\0")
+_ESCAPE: Final = re.compile(r"\\.?")
+_UNESCAPED: Final = {r"\n": "\n", r"\r": "\r", r"\c": ":", r"\\": "\\"}
+_ESCAPES: Final = {
+    version: {0: "?"} | {ord(raw): code for code, raw in _UNESCAPED.items() if raw in escaped}
+    for version, escaped in zip(VERSIONS, ("\n", "\n:\\", "\n:\\\r"), strict=True)
+}
+"""No version can express a null, nor 1.0 a line end, but these must not break the frame."""
+
+
+def invalid(why: str) -> StreamlogError:
+    """Return the error for a frame that is malformed or not allowed."""
+    return StreamlogError(Reason.INVALID_REQUEST, why)
+
+
+@dataclass(slots=True)
+class Frame:
+    """A client's frame. Its methods read the first of some synonymous headers that it has."""
+
+    command: str
+    headers: dict[str, str]
+    body: bytes = b""
+
+    def text(self, *names: str, default: str | None = None) -> str:
+        """Return a short header. Without a default, it is required."""
+        for name in names:
+            if (value := self.headers.get(name)) is not None:
+                if len(value) > ID_LENGTH_MAX:
+                    raise invalid(f"the header {name} has more than {ID_LENGTH_MAX:,} characters")
+                return value
+        if default is None:
+            raise invalid(f"{self.command} needs the header {names[0]}")
+        return default
+
+    def number(self, *names: str, end: int = 1 << 62) -> int:
+        """Return a header that is a whole number below `end`, or 0 if it is absent."""
+        value = self.text(*names, default="0").strip()
+        if not (value.isdecimal() and int(value) < end):
+            raise invalid(f"{' or '.join(names)} is {value[:40]!a}, but must be 0 to {end - 1:,}")
+        return int(value)
+
+    def flag(self, *names: str, default: bool = False) -> bool:
+        """Return a header that is true or false."""
+        if (value := self.text(*names, default=str(default)).lower()) not in ("true", "false"):
+            raise invalid(f"{' or '.join(names)} is {value[:40]!a}, but must be true or false")
+        return value == "true"
+
+
+class Decoder:
+    """Takes frames out of a connection's buffer, without searching its bytes again as it grows."""
+
+    def __init__(self) -> None:
+        self.version = ""
+        """The negotiated version, which is empty until CONNECT has been read."""
+        self.frame: Frame | None = None
+        """The frame whose body is incomplete."""
+        self._searched = 0
+
+    def take(self, buffer: bytearray) -> Frame | None:
+        """Return the next frame, or None if it is incomplete. Raises StreamlogError."""
+        frame = self.frame = self.frame or self._take_head(buffer)
+        if frame is None:
+            return None
+        limit = BODY_BYTES_MAX if frame.command == "SEND" and self.version else ID_LENGTH_MAX
+        if "content-length" in frame.headers:
+            size = frame.number("content-length", end=limit + 1)
+        elif (size := buffer.find(0, self._searched, limit + 1)) < 0:
+            size = self._searched = len(buffer)
+        if size > limit:
+            raise invalid(f"the body has more than {limit:,} bytes")
+        if size >= len(buffer):
+            return None
+        if buffer[size]:
+            raise invalid(f"the body does not end after its content-length of {size:,} bytes")
+        frame.body, self.frame, self._searched = bytes(buffer[:size]), None, 0
+        del buffer[: size + 1]
+        return frame
+
+    def _take_head(self, buffer: bytearray) -> Frame | None:
+        if beats := _HEART_BEATS.match(buffer):
+            del buffer[: beats.end()]
+        if buffer and not buffer[:1].isupper():
+            raise invalid(f"expected a STOMP command, but got the byte {buffer[0]:#04x}")
+        if (end := _HEAD_END.search(buffer, max(0, self._searched - 2), HEAD_BYTES_MAX)) is None:
+            if len(buffer) >= HEAD_BYTES_MAX:
+                raise invalid(f"the headers have more than {HEAD_BYTES_MAX:,} bytes")
+            self._searched = len(buffer)
+            return None
+        if end[0] == b"\0":
+            raise invalid("a frame has a null byte before the blank line that ends its headers")
+        try:
+            command, *lines = buffer[: end.end()].decode().replace("\r\n", "\n").split("\n")[:-2]
+        except UnicodeDecodeError:
+            raise invalid("the headers are not valid UTF-8") from None
+        if not (self.version or command in ("CONNECT", "STOMP")):
+            raise invalid(f"expected STOMP's CONNECT, but got {command.split()[0][:20]!a}")
+        if len(lines) > HEADERS_MAX:
+            raise invalid(f"a frame has {len(lines):,} headers, and the limit is {HEADERS_MAX:,}")
+        del buffer[: end.end()]
+        frame, self._searched = Frame(command, {}), 0
+        for line in lines:
+            frame.headers.setdefault(*self._header(line))
+        return frame
+
+    def _header(self, line: str) -> tuple[str, str]:
+        name, colon, value = line.partition(":")
+        if not (name and colon):  # The line is not quoted, because it may hold a password.
+            raise invalid("a header does not have the form NAME:VALUE")
+        if self.version == "1.0":
+            return name, value.strip(" ")
+        if self.version and "\\" in line:
+            return _ESCAPE.sub(_unescaped, name), _ESCAPE.sub(_unescaped, value)
+        return name, value
+
+
+def _unescaped(found: re.Match[str]) -> str:
+    if found[0] not in _UNESCAPED:
+        raise invalid(f"a header has the unknown escape {found[0]!a}; double each backslash")
+    return _UNESCAPED[found[0]]
+
+
+def encode(version: str, command: str, headers: dict[str, str], body: bytes = b"") -> bytes:
+    """Return a frame, escaped for this version."""
+    values, names = _ESCAPES[version or "1.0"], _ESCAPES[max(version, "1.1")]
+    lines = [f"{name.translate(names)}:{each.translate(values)}" for name, each in headers.items()]
+    return b"%b\n\n%b\0" % ("\n".join((command, *lines)).encode(errors="replace"), body)

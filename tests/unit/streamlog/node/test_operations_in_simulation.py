@@ -186,6 +186,7 @@ def test_what_was_written_and_read_is_told_by_the_nodes_that_did_it(world: World
                 "group",
                 "queue_",
                 "messaging_",
+                "mqtt_",
                 "registry_",
                 "certificate_",
             )

@@ -33,7 +33,7 @@ async def install_server() -> Path:
         await install_conda("rabbitmq-server", "4", CONDA_PREFIX)
     except RuntimeError as error:
         if not (INSTALLED_SCRIPTS / "rabbitmq-server").exists():
-            raise
+            raise RuntimeError(f"{error}, or Debian's package rabbitmq-server") from error
         print(f"The installed RabbitMQ is used, because {error}.", file=sys.stderr)
         return INSTALLED_SCRIPTS
     return CONDA_PREFIX / "lib" / "rabbitmq" / "sbin"

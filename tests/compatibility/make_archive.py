@@ -38,6 +38,7 @@ from streamlog.client import (
 from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType, RoleMember, User
 from streamlog.tools.local_cluster import LocalCluster
 from streamlog.v1 import log_service_pb2 as log
+from tests.compatibility.stored_devices import fill_devices
 from tests.compatibility.stored_history import COMPACTED, fill_compacted
 from tests.compatibility.stored_messaging import fill_messaging
 from tests.compatibility.stored_queue import DEAD_LETTERS, fill_queue
@@ -369,13 +370,14 @@ def commit_as_kafka(cluster: LocalCluster, upto: int) -> None:
 async def make(directory: Path) -> Contents:
     """Write `stopped` and `killed` into the directory; returns what is in them."""
     work = directory / "work"
-    cluster = LocalCluster(work, nodes=3, kafka=True, amqp=True)
+    cluster = LocalCluster(work, nodes=3, kafka=True, amqp=True, protocols=["mqtt"])
     found: Contents = {}
     writer = Writer(cluster.bootstrap)
     try:
         await cluster.start()
         keys = {"early": await add_user(cluster.bootstrap, "early")}
         fill_messaging(cluster)
+        found["packet_ids"] = fill_devices(cluster)
         await fill(writer, cluster.bootstrap)
         await fill_transactions(cluster)
         committed = await _read(cluster.bootstrap, TRANSACTIONAL, 0)

@@ -11,13 +11,16 @@ from streamlog.cli.backup.session import repository_at
 from streamlog.tools.local_cluster import LocalCluster
 from tests.compatibility.make_archive import SETTINGS, contents, scheduled
 from tests.compatibility.stored_history import COMPACTED
+from tests.compatibility.stored_devices import check_restored_devices
 from tests.compatibility.stored_messaging import check_messaging
 from tests.compatibility.stored_queue import check_queue
 from tests.compatibility.stored_transactions import check_transactions
 from tests.support.processes.cli_shell import Shell
 
 
-@pytest.fixture(params=["version-13", "version-14"])
+@pytest.fixture(
+    params=["version-13", pytest.param("version-14", marks=pytest.mark.exhaustive), "version-15"]
+)
 def stored(request, tmp_path):
     """Unpack an archive, and return what its backup holds."""
     with tarfile.open(Path(__file__).parent / f"stored/{request.param}.tar.xz") as packed:
@@ -26,8 +29,8 @@ def stored(request, tmp_path):
 
 
 @asynccontextmanager
-async def cluster_in(directory, *, amqp=False):
-    cluster = LocalCluster(directory, nodes=3, defaults=SETTINGS, amqp=amqp)
+async def cluster_in(directory, **listeners):
+    cluster = LocalCluster(directory, nodes=3, defaults=SETTINGS, **listeners)
     try:
         await cluster.start()
         yield cluster, Shell(cluster.bootstrap, directory)
@@ -36,8 +39,9 @@ async def cluster_in(directory, *, amqp=False):
 
 
 async def test_a_stored_backup_is_restored_whole(stored, tmp_path):
-    has_messaging = "has_messaging" in json.loads((tmp_path / "contents.json").read_text())
-    async with cluster_in(tmp_path / "new", amqp=has_messaging) as (cluster, shell):
+    listed = json.loads((tmp_path / "contents.json").read_text())
+    amqp, mqtt = "has_messaging" in listed, ["mqtt"] * ("packet_ids" in listed)
+    async with cluster_in(tmp_path / "new", amqp=amqp, protocols=mqtt) as (cluster, shell):
         shell.ok("backup", "restore", str(tmp_path / "backup"))
         found = await contents(cluster.bootstrap)
         for name, topic in found["topics"].items():
@@ -47,8 +51,10 @@ async def test_a_stored_backup_is_restored_whole(stored, tmp_path):
         assert await scheduled(cluster.bootstrap) == stored["scheduled"]
         await check_queue(cluster.bootstrap)
         await check_transactions(cluster)
-        if has_messaging:
+        if amqp:
             check_messaging(cluster)
+        if mqtt:
+            check_restored_devices(cluster)
 
 
 @pytest.mark.usefixtures("stored")

@@ -22,6 +22,7 @@ from tests.compatibility.make_archive import (
     scheduled,
     send_again,
 )
+from tests.compatibility.stored_devices import check_devices
 from tests.compatibility.stored_history import COMPACTED, check_compacted
 from tests.compatibility.stored_messaging import check_messaging
 from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
@@ -34,7 +35,7 @@ from tests.support.processes.raw_client import RawNode
 from tests.support.tiers import tiered
 
 ARCHIVES = sorted((Path(__file__).parent / "stored").glob("*.tar.xz"))
-NOT_IN_CI = ("format-4.", "version-7.", "version-11.", "version-13.")
+NOT_IN_CI = ("format-4.", "version-7.", "version-11.", "version-13.", "version-14.")
 """CI opens another archive of the same data format instead of each of these."""
 HEALTHY = {"ok", "normal after a crash"}
 
@@ -65,7 +66,11 @@ async def test_stored_data_opens_whole(
     verify(directory)
 
     cluster = LocalCluster(
-        directory, nodes=3, kafka="kafka" in stored["topics"], amqp="has_messaging" in listed
+        directory,
+        nodes=3,
+        kafka="kafka" in stored["topics"],
+        amqp="has_messaging" in listed,
+        protocols=["mqtt"] * ("packet_ids" in listed),
     )
     try:
         await cluster.start()
@@ -76,6 +81,8 @@ async def test_stored_data_opens_whole(
             await check_as_kafka(cluster, stored)
         if cluster.amqp:
             check_messaging(cluster)
+        if "packet_ids" in listed:
+            check_devices(cluster, listed["packet_ids"])
         if DEAD_LETTERS in stored["topics"]:
             await check_queue(cluster.bootstrap)
         if stored["topics"].pop(COMPACTED, None):
@@ -115,7 +122,7 @@ def test_each_data_format_has_its_archive() -> None:
     That of cluster version 7 was made at the last commit without dense offsets, and that of format 4
     at the first commit whose archives have a compacted topic. That of cluster version 11 is the first
     with transactions and schemas, and that of version 13 is the first with a backup. That of version 14
-    is the first with a messaging catalog.
+    is the first with a messaging catalog, and that of version 15 is the first with MQTT sessions.
     """
     told = {
         "format-1.tar.xz": "3487d84",
@@ -126,6 +133,7 @@ def test_each_data_format_has_its_archive() -> None:
         "version-11.tar.xz": "3cabfcb8",
         "version-13.tar.xz": "3fee46b9",
         "version-14.tar.xz": "71b9d781",
+        "version-15.tar.xz": "cb615ff6",
         "version-7.tar.xz": "6ca5eca3",
     }
     page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()

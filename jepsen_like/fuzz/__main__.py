@@ -19,6 +19,7 @@ from jepsen_like.fuzz import (
     requests,
     scram,
     settings,
+    stomp,
     tokens,
 )
 from jepsen_like.fuzz.runner import Target, run
@@ -30,6 +31,7 @@ TARGETS: Final = (
     Target("kafka", kafka.prepare, 4_000),
     Target("amqp", amqp.prepare, 3_000),
     Target("mqtt", mqtt.prepare, 3_000),
+    Target("stomp", stomp.prepare, 1_500),
     Target("scram", scram.prepare, 3_000),
     Target("settings", settings.prepare, 1_000),
     Target("tokens", tokens.prepare, 1_500),

@@ -81,4 +81,6 @@ A listener's position decides its node port, so add new ones at the end. */}}
 - {name: amqp, protocol: amqp-tls, port: 5671}
 - {name: mqtt, protocol: mqtt-tls, port: 8883}
 - {name: mqtt-ws, protocol: mqtt-wss, port: 8084}
+- {name: stomp, protocol: stomp-tls, port: 61614}
+- {name: stomp-ws, protocol: stomp-wss, port: 15673}
 {{- end }}

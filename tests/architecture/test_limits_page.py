@@ -73,6 +73,10 @@ from streamlog.protocols.mqtt import requests as mqtt_requests
 from streamlog.protocols.native import access as access_service
 from streamlog.protocols.native.log import fetch
 from streamlog.protocols.native.records import subscribe
+from streamlog.protocols.stomp import connection as stomp_connection
+from streamlog.protocols.stomp import frames as stomp_frames
+from streamlog.protocols.stomp import sending as stomp_sending
+from streamlog.protocols.stomp import subscriptions as stomp_subscriptions
 from streamlog.queues import allowance
 from streamlog.queues.core import definition, dispatcher, state
 from streamlog.queues.schedule import decisions
@@ -253,6 +257,13 @@ CONSTANTS = {
     "Messages in flight from an MQTT 5": mqtt_publishing.RECEIVE_MAX,
     "Unanswered packets of an MQTT": mqtt_connection.UNANSWERED_MAX,
     "Messages in flight to an MQTT 3": mqtt_connection.OLD_IN_FLIGHT_MAX,
+    "Size of a STOMP message's body": stomp_frames.BODY_BYTES_MAX,
+    "Size of a STOMP frame's headers": stomp_frames.HEAD_BYTES_MAX,
+    "Headers per STOMP frame": stomp_frames.HEADERS_MAX,
+    "Characters in the id of a subscription": stomp_frames.ID_LENGTH_MAX,
+    "Open transactions per STOMP": stomp_sending.TRANSACTIONS_MAX,
+    "Temporary queues per STOMP": stomp_subscriptions.TEMPORARY_MAX,
+    "Pending receipts per STOMP": stomp_connection.RECEIPTS_MAX,
     "Large Kafka responses": kafka_service.ANSWER_BYTES_MAX,
     "Partitions that a node copies from": group_members.COPIES_MAX,
     "Partitions that drains move": drain.MOVING_MAX,

@@ -228,6 +228,9 @@ def test_it(streamlog_cluster, kind):
     with socket.create_connection(streamlog_cluster.mqtt_address) as device:
         device.sendall(b"\x10\x0d\0\4MQTT\4\0\0\0\0\1d")
         assert device.recv(4) == b"\x20\2\0\0", "no session is present"
+    with socket.create_connection(streamlog_cluster.stomp_address) as script:
+        script.sendall(b"CONNECT\n\n\0")
+        assert script.recv(9) == b"CONNECTED"
     url = f"{streamlog_cluster.amqp_url}?stack_timeout=100"
     with pika.BlockingConnection(pika.URLParameters(url)) as connection:
         channel = connection.channel()

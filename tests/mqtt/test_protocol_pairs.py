@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from streamlog.client.sync import Client
 from tests.mqtt.device import Device
+from tests.stomp.client import StompClient
 from tests.support.brokers import WAIT_S
 from tests.support.patience import PATIENT, deadline
 from tests.support.processes.sqs_gateway import gateway
@@ -172,7 +173,34 @@ def mqtt(broker, client):
         yield send, receive
 
 
-PROTOCOLS = {"native": native, "Kafka": kafka, "SQS": sqs, "AMQP 0-9-1": amqp, "MQTT": mqtt}
+def stomp(broker, client):
+    def send(message):
+        properties = {
+            "content_type": message.content_type,
+            "correlation_id": message.correlation_id,
+        }
+        script.send(f"/topic/{message.key}", message.body, **properties, **message.headers)
+
+    def receive():
+        headers = (got := script.receive()).headers
+        for name in ("subscription", "message-id", "redelivered", "content-length"):
+            headers.pop(name, None)
+        key, *properties = map(headers.pop, ("destination", "content-type", "correlation-id"))
+        return Message(key.removeprefix("/topic/"), got.body, *properties, headers)
+
+    with closing(StompClient(broker.cluster.listeners["stomp"][1])) as script:
+        script.subscribe(f"/topic/{KEY}")
+        yield send, receive
+
+
+PROTOCOLS = {
+    "native": native,
+    "Kafka": kafka,
+    "SQS": sqs,
+    "AMQP 0-9-1": amqp,
+    "MQTT": mqtt,
+    "STOMP": stomp,
+}
 
 
 def test_streamlog_carries_a_message_between_every_pair_of_protocols(streamlog):

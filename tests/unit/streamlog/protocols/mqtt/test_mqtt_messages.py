@@ -47,12 +47,16 @@ def test_user_properties_survive_and_do_not_route(world):
     assert watcher.next().properties == {"UserProperty": pairs, "PayloadFormatIndicator": 1}
 
 
-def test_an_amqp_client_answers_an_mqtt_request(world):
+@pytest.mark.parametrize("data", [b"7", b"\xff" * 186, b"base64:/w==", b"base64:?"], ids=len)
+def test_an_amqp_client_answers_an_mqtt_request(world, data):
     (amqp := bound(world)).ok("basic.consume", queue="q", no_ack=True)
-    (client := world.mqtt("re/v1.5")).ask(publish(response_topic="re/v1.5", correlation_data=b"7"))
+    (client := world.mqtt("re/v1.5")).ask(publish(response_topic="re/v1.5", correlation_data=data))
     asked = amqp.next().properties
     amqp.send(message(asked["reply_to"], b"yes", correlation_id=asked["correlation_id"]))
-    assert ((got := client.next()).body, got.properties) == (b"yes", {"CorrelationData": "37"})
+    assert ((got := client.next()).body, got.properties) == (
+        b"yes",
+        {"CorrelationData": data.hex()},
+    )
 
 
 @pytest.mark.parametrize("queue", ["amq.rabbitmq.reply-to", "a/#"])

@@ -45,15 +45,15 @@ class Login:
             call,
         )
 
-    async def start(self, user: str, secret: str | None) -> None:
+    async def start(self, user: str, secret: str | None, client_id: str = "") -> None:
         """Log in as far as the node requires it. Without a secret, the certificate is used."""
         self.user, authentication = user, self._config.authentication
         if authentication == "required" or (authentication == "optional" and user != GUEST):
-            await self.prove(secret)
+            await self.prove(secret, client_id)
 
-    async def prove(self, secret: str | None) -> None:
+    async def prove(self, secret: str | None, client_id: str = "") -> None:
         """Check a secret or the certificate. A later secret must belong to the same user."""
-        call = replace(self._call, method=f"/{self._protocol}/Login")
+        call = replace(self._call, method=f"/{self._protocol}/Login", client_id=client_id)
         if secret is None:
             await self.session.admit(call.method)
         else:

@@ -154,7 +154,7 @@ class MqttConnection(Connection[MqttError]):
             raise MqttError(Code.PACKET_TOO_LARGE, why)
         terms, (vhost, _, user) = self._terms(connect), connect.user.rpartition(":")
         self._give_up_if_gone()
-        await self._login.start(user, connect.password)
+        await self._login.start(user, connect.password, name)
         details = {"protocol": requests.VERSIONS[answers.version], "name": name, "client": ""}
         session = await self._open_session(vhost or DEFAULT_VHOST, details)
         self._give_up_if_gone()

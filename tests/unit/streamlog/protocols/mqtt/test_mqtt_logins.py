@@ -16,7 +16,8 @@ WRITE = "WRITE exchange default/amq.topic"
 
 def test_passwords_and_api_keys_are_checked_and_audited(start):
     world = start(SecuredMqttWorld)
-    world.mqtt(user="/:admin", secret=PASSWORD, version=4)
+    world.mqtt(user="/:admin", secret=PASSWORD, version=4, name="lamp")
+    assert world.events("login")[-1]["client_id"] == "lamp"
     world.mqtt(secret=world.admin)
     for version, user, secret, code in (
         (5, "admin", "wrong", 0x86),

@@ -8,9 +8,10 @@ from typing import Final
 from replication.intervals import run_rounds
 from replication.ports import Call
 from streamlog.messaging.core import Core
-from streamlog.messaging.session import Session
+from streamlog.messaging.session import STOPPING, Session
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import Entry, Queue, VirtualHost
+from streamlog.model.messaging.names import check_name
 from streamlog.partitions.leader_calls import unavailable
 
 TIDY_MS: Final = 5_000
@@ -33,7 +34,7 @@ class Messaging:
     async def stop(self) -> None:
         """End the sessions and the hosts, and leave the catalog."""
         for session in list(self.sessions.values()):
-            session.end(unavailable("the node is stopping"))
+            session.end(unavailable(STOPPING))
         await self.core.destinations.changes.until(
             lambda: not self.core.destinations.unstored.used, STOP_S
         )
@@ -50,8 +51,9 @@ class Messaging:
         on_end: Callable[[StreamlogError], None],
     ) -> Session:
         """Implement `streamlog.messaging.session.Sessions`."""
-        session = Session(self.core, self.sessions, call, vhost, details, on_end)
+        check_name("virtual host", vhost)
         (await self.core.current()).require_vhost(vhost)
+        session = Session(self.core, self.sessions, call, vhost, details, on_end)
         self.sessions[session.id] = session
         return session
 

@@ -15,7 +15,7 @@ minute.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Protocol
+from typing import Final, Protocol
 
 from replication.ports import Call
 from streamlog.messaging.channel import Channel, Got, Listener, Subscription
@@ -38,6 +38,10 @@ __all__ = [
     "Listener", "Message", "Outcome", "Publisher", "QueueCounts", "Session", "Sessions", "Subscription",
     "Terms", "Will",
 ]  # fmt: skip
+
+STOPPING: Final = "the node is stopping"
+CLOSED_BY_OPERATOR: Final = "closed by an operator"
+"""The error that ends a session begins with one of these, for protocols that have a code for it."""
 
 
 class Sessions(Protocol):

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Final, Generic, TypeVar, cast
 
 from replication.ports import ByteStream
-from streamlog.messaging.session import Session
+from streamlog.messaging.session import STOPPING, Session
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.protocols.messaging.errors import HangUp, MemoryExceeded, Refusal, TooManyConnections
 from streamlog.protocols.messaging.login import Login
@@ -135,7 +135,7 @@ class Connection(ABC, Generic[RefusalT]):
 
     def _finish(self) -> None:
         if self._end is None:  # The task was cancelled.
-            stopping = StreamlogError(Reason.LEADER_NOT_AVAILABLE, "the node is stopping")
+            stopping = StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING)
             self._end = HangUp() if self._stream.is_closed else self._refusal_of(stopping)
         end, session, self._session, self._running = self._end, self._session, None, None
         end.__traceback__ = end.__context__ = end.__cause__ = None

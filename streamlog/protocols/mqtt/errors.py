@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final
 
+from streamlog.messaging.session import CLOSED_BY_OPERATOR, STOPPING
 from streamlog.model import errors
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.protocols.messaging.errors import Refusal
@@ -57,8 +58,8 @@ _BY_REASON: Final = {
     Reason.INTERNAL_ERROR: Code.UNSPECIFIED_ERROR,
 }
 _BY_TEXT: Final = {
-    "the node is stopping": Code.SERVER_SHUTTING_DOWN,
-    "closed by an operator": Code.ADMINISTRATIVE_ACTION,
+    STOPPING: Code.SERVER_SHUTTING_DOWN,
+    CLOSED_BY_OPERATOR: Code.ADMINISTRATIVE_ACTION,
 }
 """These temporary failures have no reason of their own in the core."""
 

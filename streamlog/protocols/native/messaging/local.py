@@ -14,7 +14,7 @@ from streamlog.access.owners import lacking
 from streamlog.cluster.view import ClusterView
 from streamlog.messaging.guard import NATIVE_QUEUE, needed
 from streamlog.messaging.messaging import Messaging
-from streamlog.messaging.session import Session, Subscription
+from streamlog.messaging.session import CLOSED_BY_OPERATOR, Session, Subscription
 from streamlog.messaging.v1.inspection_pb2 import InspectRequest, InspectResponse
 from streamlog.model.access.entries import Operation
 from streamlog.model.errors import Reason, StreamlogError
@@ -165,7 +165,7 @@ class LocalInspector:
     def _close(self, request: pb.CloseConnectionRequest) -> pb.CloseConnectionResponse:
         if session := self._sessions.get(parse_connection_id(request.connection_id)[1]):
             reason = f": {request.reason}" if request.reason else ""
-            session.end(unavailable(f"closed by an operator{reason}"))
+            session.end(unavailable(CLOSED_BY_OPERATOR + reason))
         return pb.CloseConnectionResponse(closed=session is not None)
 
 

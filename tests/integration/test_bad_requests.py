@@ -172,7 +172,7 @@ REFUSED: list[tuple[str, Message, str, tuple[str, ...]]] = [
         "AdminService/CreateTopic",
         admin.CreateTopicRequest(name="t", replication_factor=8),
         "INVALID_REPLICATION_FACTOR",
-        ("8", "1 to 1", "1 nodes"),
+        ("8", "1 to 1", "1 node is"),
     ),
     (
         "AdminService/AlterTopic",

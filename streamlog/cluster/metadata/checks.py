@@ -102,7 +102,7 @@ def check_replication_factor(wanted: int, nodes: int, hosts: int) -> None:
     raise StreamlogError(
         Reason.INVALID_REPLICATION_FACTOR,
         f"replication factor {wanted} is out of range: 1 to {highest}"
-        f" ({nodes} nodes are registered{shared})",
+        f" ({nodes} {'node is' if nodes == 1 else 'nodes are'} registered{shared})",
         {"value": str(wanted), "minimum": "1", "maximum": str(highest), "nodes": str(nodes)},
     )
 

@@ -29,6 +29,7 @@ from streamlog.model.messaging.arguments import DELAY_HEADER, queue_options
 from streamlog.model.messaging.deaths import TOO_LONG, dead_letter
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Queue
 from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.mqtt_topics import key_of_topic
 from streamlog.model.messaging.names import DELAY_PREFIX, TOPIC_EXCHANGE
 from streamlog.v1.record_pb2 import Record
 
@@ -37,6 +38,8 @@ FORWARDED: Final = "forwarded"
 TOPICS_HEADER: Final = "streamlog.topics"
 """It lists the topics from which a message was forwarded. It is not stored in those again."""
 RETRY_S: Final = 1.0
+MISTAKE_S: Final = 900.0
+"""How long a record whose key was written as an MQTT topic is reported to operators."""
 _PASSING: Final = (Reason.UNKNOWN_TOPIC, Reason.RESTORE_IN_PROGRESS, Reason.SCHEDULE_FULL)
 
 
@@ -48,6 +51,8 @@ class Forwarder:
     ) -> None:
         self._view, self._mirror, self._clock = view, mirror, clock
         self._destinations, self.counters = destinations, destinations.counters
+        self.mistaken_keys: set[str] = set()
+        """The stored names of the topic sources that have lately had such a record."""
 
     async def forward(
         self,
@@ -120,6 +125,8 @@ class Forwarder:
                 # The record stays in its topic, and must not hold up the records after it.
                 self._destinations.refused(Binding(queue.vhost, "", EXCHANGE, start), 1, error)
                 continue
+            if queue.source_topic and start == TOPIC_EXCHANGE and "/" in message.routing_key:
+                self._review_key(queue, message.routing_key)
             avoided, data = (
                 {QUEUE: queues, TOPIC: _topics_of(message)},
                 message.record(record.value),
@@ -134,6 +141,16 @@ class Forwarder:
             if to.kind == TOPIC or not to.source:
                 check_owner(self._view, to if to.source else queue, "send to", *to[2:4])
         return parcels
+
+    def _review_key(self, queue: Queue, key: str) -> None:
+        """Take note if a key misses a binding that it would match as an MQTT topic."""
+        matcher = self._mirror.topology.matchers.get((queue.vhost, TOPIC_EXCHANGE))
+        if matcher is None or (name := queue.stored_name) in self.mistaken_keys:
+            return
+        with suppress(StreamlogError):
+            if {*matcher.match(key_of_topic(key), {})} - {*matcher.match(key, {})}:
+                self.mistaken_keys.add(name)
+                asyncio.get_running_loop().call_later(MISTAKE_S, self.mistaken_keys.discard, name)
 
     def _routed_after_delay(
         self, queue: Queue, letters: Sequence[tuple[Record, str]]

@@ -194,15 +194,17 @@ def _report(plan: Plan, erased: int, output: Output, *, dry_run: bool) -> None:
 
     manifest, state = plan.manifest, plan.state
     entries = [Entry.FromString(each).WhichOneof("kind") for each in state.messaging]
+    # Users know the queue that feeds an exchange from a topic as a binding.
+    sources = sum(bool(Entry.FromString(each).queue.source_topic) for each in state.messaging)
     partitions = (each for topic in plan.topics for each in topic.saved.partitions)
     counts = {
         "topic": len(plan.topics),
         "record": sum(chunk.records for each in partitions for chunk in each.chunks) - erased,
         "consumer group": len({each.name for each in state.groups}),
-        "queue": len(state.queues),
+        "queue": max(0, len(state.queues) - sources),
         "virtual host": entries.count("vhost"),
         "exchange": entries.count("exchange"),
-        "binding": entries.count("binding"),
+        "binding": entries.count("binding") + sources,
         "MQTT session": sum(each.HasField("session") for each in state.hub),
         "retained message": sum(each.HasField("retained") for each in state.hub),
         "scheduled message": len(state.scheduled),

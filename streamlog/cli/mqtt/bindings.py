@@ -59,6 +59,9 @@ async def bind(
         note("write record keys with dots: the key commands.d1 goes to the MQTT topic commands/d1")
     elif topic_filter and "*" in topic_filter:
         note("* is an ordinary character in MQTT; + matches one level, and # matches all the rest")
+    topic, found = to_topic or from_topic, await admin.list_mqtt_bindings(vhost=vhost)
+    if topic in {each.to_topic for each in found} & {each.from_topic for each in found}:
+        note(f"{topic} is bound in both directions, so subscribers get its MQTT messages twice")
 
 
 async def unbind(

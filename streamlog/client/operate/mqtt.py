@@ -10,7 +10,7 @@ from streamlog.client.operate.mqtt_views import MqttBinding, MqttSession, MqttUs
 from streamlog.client.operate.views import view
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import EXCHANGE, TOPIC
-from streamlog.model.messaging.mqtt_topics import filter_of_pattern, pattern_of_filter
+from streamlog.model.messaging.mqtt_topics import filter_of_pattern, pattern_of_filter, why_mistaken
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.v1 import mqtt_service_pb2 as pb
 
@@ -39,7 +39,10 @@ class MqttOperations(MessagingOperations):
         Returns:
             Whether the binding is new.
         """
-        return await self.declare_binding(**_ends(topic_filter, to_topic, from_topic), vhost=vhost)
+        ends = _ends(topic_filter, to_topic, from_topic)
+        if topic_filter:
+            _check_filter(topic_filter)
+        return await self.declare_binding(**ends, vhost=vhost)
 
     async def unbind_mqtt(
         self,
@@ -205,6 +208,15 @@ def _absent(message: Any, *fields: str) -> dict[str, None]:
     return {name: None for name in fields if not message.HasField(name)}
 
 
+def _check_filter(text: str) -> None:
+    if why_mistaken(TOPIC_EXCHANGE, meant := filter_of_pattern(text)):
+        raise ValueError(f"{text!r} is written as a binding key; the MQTT filter is {meant!r}")
+    try:
+        pattern_of_filter(text)
+    except StreamlogError as error:
+        raise ValueError(error.message) from None
+
+
 def _ends(topic_filter: str | None, to_topic: str | None, from_topic: str | None) -> dict[str, Any]:
     """Return the arguments of `declare_binding` for either direction."""
     given = given_filters(topic_filter=topic_filter, to_topic=to_topic, from_topic=from_topic)
@@ -213,10 +225,7 @@ def _ends(topic_filter: str | None, to_topic: str | None, from_topic: str | None
         return {"source": from_topic, "destination": TOPIC_EXCHANGE, **kinds}
     if given.keys() != {"topic_filter", "to_topic"}:
         raise ValueError("give topic_filter and to_topic, or only from_topic")
-    try:
-        key = pattern_of_filter(given["topic_filter"])
-    except StreamlogError as error:
-        raise ValueError(error.message) from None
+    key = filter_of_pattern(given["topic_filter"])  # It is its own inverse, and takes any text.
     return {
         "source": TOPIC_EXCHANGE,
         "destination": to_topic,

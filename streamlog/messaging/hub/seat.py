@@ -20,6 +20,7 @@ from streamlog.messaging.hub.rows import Copy, Group, Rows, Session, Subscriptio
 from streamlog.messaging.hub.sessions import Sessions
 from streamlog.messaging.outlets import Epochs
 from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.model.access.entries import OIDC
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
@@ -51,7 +52,7 @@ class Seat:
         self._decisions: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
         cluster.view.on_policy_changed(self._decisions.clear)
-        replicas.duties += [self._lead, self._end_sessions_of_deleted_users]
+        replicas.duties += [self._lead, self._clear_deleted_users]
         mirror.watchers.append(self._follow)
         calls.register("TellHub", pb.TellRequest, lambda _, r: self.running().tell(r))
         calls.register("ListenToHub", pb.ListenRequest, lambda _, r: self.running().listen(r))
@@ -75,7 +76,7 @@ class Seat:
             if self.hub is hub:
                 self.hub = None
 
-    async def _end_sessions_of_deleted_users(self, _: CatalogReplica) -> None:
+    async def _clear_deleted_users(self, _: CatalogReplica) -> None:
         """Keep a later user of the same name from getting a deleted user's messages."""
         view, reviewed = self._view, None
         why = StreamlogError(Reason.PERMISSION_DENIED, "the session's user has been deleted")
@@ -84,12 +85,17 @@ class Seat:
                 await view.changed()
             with suppress(StreamlogError):
                 hub, policy = self.running(), view.policy
-                unknown = hub.state.shares.holdings().keys() - policy.users.keys()
+                queues = [each for each in self.topology.queues.values() if each.ends_with_owner]
+                owners = {*hub.state.shares.holdings(), *(each.owner for each in queues)}
+                unknown = owners - policy.users.keys()
                 if gone := {each for each in unknown if each and not each.startswith(OIDC)}:
                     found = await sessions_of(hub.state, gone)
                     await self._cluster.operations.current_metadata()  # They may be new users.
-                    found = [each for each in found if each.user not in view.policy.users]
-                    await end_sessions(hub, found, why)
+                    gone -= view.policy.users.keys()
+                    await end_sessions(hub, [each for each in found if each.user in gone], why)
+                    for queue in queues:
+                        if queue.owner in gone:
+                            await self._mirror.execute(ACTION_DELETE, queue)
                 reviewed = policy
             await asyncio.sleep(USERS_PAUSE_S)
 

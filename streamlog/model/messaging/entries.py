@@ -11,7 +11,7 @@ import hashlib
 import json
 from typing import Final, NamedTuple
 
-from streamlog.model.messaging.names import stored_name
+from streamlog.model.messaging.names import DELAY_PREFIX, OWN_PREFIX, stored_name
 
 QUEUE: Final = "queue"
 EXCHANGE: Final = "exchange"
@@ -63,6 +63,11 @@ class Queue(NamedTuple):
     """The topic that such a queue reads, if it has no topic of its own."""
     owner: str = ""
     owner_roles: tuple[str, ...] = ()
+
+    @property
+    def ends_with_owner(self) -> bool:
+        """Whether the queue holds a user's subscription or delayed messages, and is deleted with it."""
+        return bool(self.owner) and self.name.startswith((OWN_PREFIX, DELAY_PREFIX))
 
     @property
     def stored_name(self) -> str:

@@ -23,7 +23,12 @@ from streamlog.model.messaging.entries import (
     VirtualHost,
     key_of,
 )
-from streamlog.model.messaging.names import FORWARDER_PREFIX, STORED_PREFIX, is_queue_topic
+from streamlog.model.messaging.names import (
+    DELAY_PREFIX,
+    FORWARDER_PREFIX,
+    STORED_PREFIX,
+    is_queue_topic,
+)
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.v1.queues_pb2 import QueueChange
@@ -91,7 +96,11 @@ class SavedCatalog:
         """Choose the queues of these topics, the bindings around them, and what those depend on."""
         queues = [each for each in self._queues.values() if _topic_of(each) in restored]
         names = {each[:2] for each in queues}
-        fed = {(each.vhost, each.forward_to) for each in queues if each.forward_to}
+        fed = {
+            (each.vhost, each.forward_to)
+            for each in queues
+            if each.forward_to and not each.name.startswith(DELAY_PREFIX)
+        }
         bindings = [
             each
             for each in self._entries

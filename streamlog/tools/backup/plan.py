@@ -13,11 +13,13 @@ from typing import Final
 from streamlog.backup.v1.manifest_pb2 import Manifest, SavedTopic
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.cluster.metadata.stored_access import entries_from_proto
+from streamlog.messaging.catalog.state import decode_entry
 from streamlog.messaging.v1.saved_pb2 import SavedPiece
 from streamlog.model import internal_topics
 from streamlog.model.access.entries import OIDC
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.entries import Queue
 from streamlog.model.messaging.names import FORWARDER_PREFIX
 from streamlog.model.settings.kafka_topic import DECLARED
 from streamlog.model.settings.topic import RESTORE_ID, RESTORE_IN_PROGRESS, UNLIMITED, TopicConfig
@@ -107,8 +109,10 @@ def plan_restore(manifest: Manifest, saved: State, target: Cut, choice: Choice) 
     plan.state.scheduled.extend(each for each in saved.scheduled if each.topic_id in ids)
     _plan_schemas(plan, saved, present, restores="schemas" in choice.kinds)
     _plan_access(plan, saved, present)
+    users = {"", *(each.user.name for each in (*present.access, *plan.state.access))}
+    _check_owners(plan, users)
     if not choice.topics:
-        _plan_hub(plan, saved, present)
+        _plan_hub(plan, saved, present, users)
     return plan
 
 
@@ -256,7 +260,16 @@ def _plan_messaging(plan: Plan, catalog: SavedCatalog, present: State, choice: C
         raise _refusal(why, "delete what is in the way, or add --without messaging") from None
 
 
-def _plan_hub(plan: Plan, saved: State, present: State) -> None:
+def _check_owners(plan: Plan, users: set[str]) -> None:
+    """Refuse the queues that the cluster would delete, because their users do not exist."""
+    entries = map(decode_entry, plan.state.messaging)
+    owners = {each.owner for each in entries if isinstance(each, Queue) and each.ends_with_owner}
+    if unknown := sorted(each for each in owners - users if not each.startswith(OIDC)):
+        why = f"the cluster lacks the user {first_of(unknown)}, who has subscriptions or delayed messages"
+        raise _refusal(why, "create or restore the user, or add --without messaging")
+
+
+def _plan_hub(plan: Plan, saved: State, present: State, users: set[str]) -> None:
     """Add the MQTT sessions and retained messages that the cluster lacks."""
 
     def key_of(piece: SavedPiece) -> tuple[str, ...]:
@@ -264,7 +277,6 @@ def _plan_hub(plan: Plan, saved: State, present: State) -> None:
             return piece.session.vhost, piece.session.user, piece.session.client_id
         return piece.retained.vhost, piece.retained.key
 
-    users = {"", *(each.user.name for each in (*present.access, *plan.state.access))}
     existing, unknown = set(map(key_of, present.hub)), set[str]()
     for piece in saved.hub:
         if (user := piece.session.user) not in users and not user.startswith(OIDC):
@@ -273,6 +285,11 @@ def _plan_hub(plan: Plan, saved: State, present: State) -> None:
             plan.state.hub.append(piece)
         elif piece.copies:  # The hub knows which of these an interrupted restore has left out.
             plan.state.hub.add(message=piece.message, number=piece.number, copies=piece.copies)
+    if any(each.HasField("session") for each in plan.state.hub):
+        plan.notes.append(
+            "an MQTT client resumes its session only as the same user, or again without a login, so"
+            " this cluster must be secured in the same way as the saved one"
+        )
     if unknown:
         plan.notes.append(
             f"the MQTT sessions of {first_of(sorted(unknown))} are left out, because the cluster has"

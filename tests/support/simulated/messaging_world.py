@@ -7,8 +7,10 @@ from typing import NamedTuple
 from replication.ports import ANONYMOUS, Call
 from streamlog.access.authenticator import Identity
 from streamlog.messaging.definitions import Definitions
+from streamlog.messaging.endpoints import Endpoints, Interest
 from streamlog.model.access.rules import Rule
 from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.names import stored_name
 from tests.support.simulated.queue_world import QueueWorld
@@ -137,6 +139,16 @@ class Client:
 
     def failed(self, error):
         self.ended.append(error.reason.name)
+
+
+def subscribe_durably(client):
+    """Give the client's user a durable subscription and a queue for delayed messages, as JMS does."""
+    endpoints, address = Endpoints(client.session), Address("amq.topic", "a")
+    consumer = client.do(
+        endpoints.consume, client.channel, address, "", Interest("s", is_durable=True)
+    )
+    client.do(consumer.start, 0)
+    client.do(endpoints.prepare, address, is_delayed=True)
 
 
 def bodies(messages):

@@ -115,6 +115,7 @@ class Listings:
             )
             if each.name == names.TOPIC_EXCHANGE:
                 summary.bindings -= len(topology.children(SUBSCRIBERS, each.vhost, ""))
+                forwarding.extend((queue, summary) for queue in _delays_of_users(topology, key[0]))
             if delays := topology.queues.get((each.vhost, names.forwarder_name(each.name))):
                 forwarding.append((delays, summary))
             else:
@@ -203,7 +204,8 @@ class Listings:
         async def count() -> None:
             for queue, summary in remaining:
                 with suppress(StreamlogError):
-                    summary.delayed = await self._core.count_scheduled(queue.stored_name)
+                    delayed = await self._core.count_scheduled(queue.stored_name)
+                    summary.delayed += delayed
 
         with suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_MS / 1_000):
@@ -220,6 +222,12 @@ async def _matching(
     keys: list[tuple[str, str]], vhost: str, name: str
 ) -> list[tuple[Key, tuple[str, str]]]:
     return [(k, k) async for k in paced(keys) if vhost in ("", k[0]) and name in ("", k[1])]
+
+
+def _delays_of_users(topology: Topology, vhost: str) -> list[Queue]:
+    """Return the queues of STOMP's and JMS's delayed messages, which appear on `amq.topic`."""
+    found = map(topology.entries.get, topology.children(EXCHANGE, vhost, names.TOPIC_EXCHANGE))
+    return [e for e in found if isinstance(e, Queue) and e.name.startswith(names.DELAY_PREFIX)]
 
 
 def _is_of_hub(entry: Entry) -> bool:

@@ -86,11 +86,19 @@ class LocalInspector:
         # All messages of the core's own queues are to be forwarded, not only those already taken.
         waiting = len(backlog.leaving) + (backlog.store.ready if host.queue.forward_to else 0)
         problem = f"{counted(waiting, 'message')} cannot be forwarded yet: {backlog.problem}"
+        problems = {"not_forwarded": _text(problem)} if backlog.problem else {}
+        if (
+            stored_name in hosts.forwarder.mistaken_keys
+        ):  # The caller may not be allowed to see keys.
+            problems["mistaken_key"] = (
+                "records have lately missed subscribers, because their keys have slashes; the MQTT"
+                " topic a/b needs the key a.b"
+            )
         return pb.MessagingQueueSummary(
             ready=host.ready,
             unacknowledged=sum(len(each.held) for each in host.attachments) + len(backlog.leaving),
             consumers=len(host.consumers.all),
-            problems={"not_forwarded": _text(problem)} if backlog.problem else None,
+            problems=problems,
         )
 
     def _sessions_in(self, vhost: str) -> list[Session]:

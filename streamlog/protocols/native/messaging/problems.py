@@ -40,12 +40,11 @@ def of_binding(view: ClusterView, entry: Binding | Queue) -> dict[str, str]:
     if isinstance(entry, Queue):
         found = _of_owner(view, entry, "take from", TOPIC, topic := entry.source_topic)
         found |= _of_owner(view, entry, "send to", EXCHANGE, entry.forward_to)
-    elif why := why_mistaken(entry.source, entry.key):
-        return {"mistaken_key": why}
-    elif entry.kind == TOPIC:
-        found = _of_owner(view, entry, "send to", TOPIC, topic := entry.destination)
     else:
-        return {}
+        found = {"mistaken_key": why} if (why := why_mistaken(entry.source, entry.key)) else {}
+        if entry.kind != TOPIC:
+            return found
+        found |= _of_owner(view, entry, "send to", TOPIC, topic := entry.destination)
     if view.topic(topic) is None:
         found["missing_topic"] = f"the topic {topic} does not exist"
     return found

@@ -145,7 +145,7 @@ CHECKS: Final = (
     Check(_WARNING, messaging.bound_topic_missing,
           "Messages for the topic are refused, and none come from it."),
     Check(_WARNING, messaging.binding_key_mistaken,
-          "The topic does not get the MQTT messages that it was meant to store."),
+          "Messages do not reach the topic or the subscribers that they were meant for."),
     Check(_WARNING, messaging.owner_lacks_permission,
           "Messages for a topic are refused, and records and dead letters wait."),
     Check(_WARNING, messaging.messages_not_forwarded,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from streamlog.model.messaging.mqtt_topics import filter_of_pattern
 from streamlog.model.text import counted, duration_text, size_text
 from streamlog.tools.doctor.checks.queues import UNATTENDED_MS
 from streamlog.tools.doctor.facts import Facts
@@ -100,9 +101,23 @@ def bound_topic_missing(facts: Facts) -> Iterator[Symptom]:
 
 
 def binding_key_mistaken(facts: Facts) -> Iterator[Symptom]:
-    """Find the bindings to topics whose keys are written as MQTT filters."""
-    for label, why, _ in _having(facts, "mistaken_key"):
-        yield Symptom(f"{label}: {why}", "Delete the binding, and create it with that key.")
+    """Find the binding keys and record keys that are written with MQTT's slashes."""
+    for each in facts.messaging.topic_bindings:
+        if not (why := each.problems.get("mistaken_key")):
+            continue
+        problem = f"{_binding_label(each)}: {why}"
+        if each.source_kind == "topic":
+            yield Symptom(
+                problem,
+                "Make the producers write keys with dots. This warning ends within 15 minutes.",
+            )
+        else:
+            to = {"to_topic": each.destination, "vhost": each.vhost}
+            yield Symptom(
+                problem,
+                f"Delete the binding with the command below. Then run {command('mqtt bind', each.key, **to)}",
+                command("mqtt unbind", filter_of_pattern(each.key), **to),
+            )
 
 
 def owner_lacks_permission(facts: Facts) -> Iterator[Symptom]:

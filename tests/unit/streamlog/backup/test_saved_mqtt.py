@@ -8,6 +8,7 @@ from streamlog.client import ClientError
 from streamlog.model.command_failure import CommandFailed
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.devices import Device, hub_state, will
+from tests.support.simulated.messaging_world import Client, subscribe_durably
 from tests.unit.streamlog.backup import test_saved_messaging
 
 make_world = test_saved_messaging.make_world
@@ -48,7 +49,9 @@ def test_a_restore_says_what_the_cluster_cannot_take(world, make_world, monkeypa
     Device(world).publish(b"m", retain=1)
     world.save()
     target = make_world(source=world)
-    assert "sessions of d1 are left out" in str(target.restore(kinds=["messaging"]).notes)
+    notes = str(target.restore(kinds=["messaging"]).notes)
+    assert "sessions of d1 are left out" in notes
+    assert "only as the same user" in notes
     assert list(hub_state(target).by_vhost["/"]) == [("admin", "d")]
     release_with(monkeypatch, 14)
     with pytest.raises(CommandFailed, match="need cluster version 15"):
@@ -65,3 +68,17 @@ def test_invalid_pieces_are_refused(world):
     ):
         with pytest.raises(ClientError, match=r"INVALID_REQUEST|MALFORMED_MESSAGE"):
             send(world, [piece])
+
+
+@pytest.mark.long
+def test_durable_subscriptions_and_delayed_messages_return_with_their_user(world, make_world):
+    world.user("u", "ALL mqtt_topic #")
+    subscribe_durably(client := Client(world, 1, "u", "/"))
+    client.publish(b"m", exchange="amq.topic", key="a", delay_ms=20_000)
+    world.save()
+    target = make_world(source=world)
+    with pytest.raises(CommandFailed, match="lacks the user u"):
+        target.restore(kinds=["messaging"])
+    target.restore()
+    subscribe_durably(client := Client(target, 1, "u", "/"))
+    assert [each.body for each in client.take(40)] == [b"m"]

@@ -1,12 +1,14 @@
 """An operator manages MQTT with the command line, against whole nodes in virtual time."""
 
+from dataclasses import astuple
+
 import pytest
 
 from streamlog.messaging.hub import inspection, mailboxes
 from tests.support.doctor_commands import proves
 from tests.support.simulated.devices import Device, hub_node, hub_state, will
 from tests.support.simulated.messaging_operator import operated
-from tests.support.simulated.messaging_world import numbered
+from tests.support.simulated.messaging_world import numbered, subscribe_durably
 from tests.unit.streamlog.messaging.test_messaging_metrics import scrape
 
 
@@ -25,15 +27,59 @@ def test_a_filter_is_bound_and_unbound(world):
         listed = [(e["topic_filter"], e["from_topic"]) for e in world.json("mqtt bindings")]
         assert listed == [("v1.5/+/#", None), (None, "dlq")] * is_bound
     assert "has no binding" in world.refusal("mqtt unbind a --to-topic t")
-    assert "whole last level" in world.refusal("mqtt bind 'sensors.#' --to-topic t")
+    assert "whole last level" in world.refusal("mqtt bind 'sensors#' --to-topic t")
+    assert "'x/+/t'" in world.refusal("mqtt bind 'x.*.t' --to-topic t")
+    assert "twice" not in world.type("streamlog mqtt bind a --to-topic t")
+    assert "twice" in world.type("streamlog mqtt bind --from-topic t")
     assert "only --from-topic" in world.refusal("mqtt bind a --from-topic t")
 
 
+@proves("binding_key_mistaken", "mqtt unbind", "mqtt bind")
 def test_a_filter_in_place_of_a_binding_key_is_pointed_out(world):
     refusal = world.refusal("messaging binding create amq.topic --to-topic t --key 'a/#'")
     assert "'a.#'" in refusal
     world.connect().bind("amq.topic", "topic", "t", "a/#")
-    world.finds("binding_key_mistaken")
+    (found,) = world.finds("binding_key_mistaken")
+    bind = "streamlog mqtt bind 'a/#' --to-topic t"
+    assert bind in str(astuple(found))
+    world.type("streamlog topic delete t --yes")
+    assert len(world.json("mqtt bindings")[0]["problems"]) == 2
+    world.type("streamlog topic create t")
+    world.type(found.command)
+    world.type(bind)
+    world.finds()
+
+
+@pytest.mark.long
+def test_records_that_miss_subscribers_for_their_slashes_are_reported(world, monkeypatch):
+    monkeypatch.setattr("streamlog.messaging.forwarding.MISTAKE_S", 30)
+    client, device = world.connect(), Device(world)
+    client.bind("amq.fanout", "topic", "t", "")
+    world.type("streamlog mqtt bind --from-topic t")
+    for pattern in ("commands.#", "#"):
+        device.subscribe(pattern)
+    for key, checks in (("", []), ("commands.v1/5", []), ("commands/d1", ["binding_key_mistaken"])):
+        client.publish(b"m", exchange="amq.fanout", key=key)
+        assert device.drain(1) == [b"m"]
+        world.finds(*checks)
+    world.run(30)
+    world.finds()
+
+
+@pytest.mark.long
+def test_subscriptions_and_delayed_messages_end_with_their_user(world):
+    world.user("u", "ALL mqtt_topic #")
+    for user in ("u", "admin"):
+        subscribe_durably(client := world.connect(user=user))
+        client.publish(b"m", exchange="amq.topic", key="a", delay_ms=600_000)
+    assert sum(world.column("exchange", "delayed")) == len(world.column("queue")) == 2
+    world.finds()
+    world.type("streamlog user delete u --yes")
+    world.run(2)
+    assert (world.column("queue", "owner"), sum(world.column("exchange", "delayed"))) == (
+        ["admin"],
+        1,
+    )
 
 
 def test_acls_on_filters_are_listed_checked_and_kept_in_a_cluster_file(world, tmp_path):

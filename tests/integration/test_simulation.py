@@ -189,7 +189,7 @@ def test_no_seed_breaks_a_promise_of_mqtt(seed: int) -> None:
     """See `jepsen_like.sim.mqtt`."""
     outcome = simulate(seed)
     assert not outcome.violations, failure(outcome, SHRINK_S)
-    assert outcome.counts["confirmed"]
+    assert outcome.counts["published"]
 
 
 @pytest.mark.parametrize(

@@ -59,10 +59,8 @@ def _check(rng: Random) -> str:
         with suppress(StreamlogError):
             record = Record.FromString(envelope_of(each, Address("", "q"), 0).record(each.body))
             stored, body = Envelope.of(record), record.value
-            (got,) = (
-                _decode(version, encode(version, "SEND", headers_of(stored, body), body), 99) or ()
-            )
-            assert got.body == each.body
+            sent = encode(version, "SEND", headers_of(stored, body), body)
+            assert [got.body for got in _decode(version, sent, 99) or ()] == [each.body]
     return "refused" if frames is None else "accepted"
 
 

@@ -36,6 +36,7 @@ def test_all_messages_are_checked_before_any_is_stored(client, transaction):
     transaction.send(Envelope("x"), b"")
     client.do(client.session.delete_exchange, "x")
     assert reason_of(client.do, transaction.commit) == "UNKNOWN_EXCHANGE"
+    client.world.run(1)
     assert client.drain("q") == []
 
 

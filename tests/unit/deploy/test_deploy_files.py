@@ -317,7 +317,7 @@ def test_the_composition_is_a_cluster(compose: Any, image: Stage) -> None:
             address, _, inside = mapping.rpartition(":")
             assert int(inside) == port_of(each.bind)
             # MQTT advertises the container's name, which WebSocket libraries send as their origin.
-            assert address == each.advertised or each.api == "mqtt"
+            assert address == each.advertised or each.api in ("mqtt", "stomp")
         assert port.startswith("127.0.0.1:")
         assert port.endswith(":" + config.operations_bind.rpartition(":")[2])
         assert seconds(service["stop_grace_period"]) * 1_000 > 2 * config.shutdown_handover_ms

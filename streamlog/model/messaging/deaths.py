@@ -55,4 +55,5 @@ def dead_letter(
         headers.pop("CC", None)
     unattended = takewhile(lambda each: each.get("reason") != REJECTED, deaths)
     letter = Envelope(options.dead_letter_exchange or "", key, properties, headers, has_died=True)
+    letter.original = message.original
     return letter, [str(each.get("queue")) for each in unattended]

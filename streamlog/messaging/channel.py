@@ -86,6 +86,7 @@ class Subscription:
         self.told, self.auto_ack = told, auto_ack
         self.prefetch = self.unsettled = self._received = self._received_bytes = 0
         self.timeout_ms, self.is_running = link.options.consumer_timeout_ms, False
+        self._is_paused = False
         self.allowance = _UNLIMITED
         """How many more messages the client has asked for, in a protocol where it asks."""
         self._untold = 0.0
@@ -102,6 +103,12 @@ class Subscription:
         """Start the consumer if necessary, and let only this many further messages flow."""
         self.allowance = count
         self.start(self.prefetch)
+
+    def set_paused(self, *, is_paused: bool) -> None:
+        """Pause or resume this consumer alone. Messages that are under way still arrive."""
+        if is_paused != self._is_paused:
+            self._is_paused = is_paused
+            self.link.renew_credit(self)
 
     async def drain(self) -> None:
         """Deliver the messages that the queue has now, within the allowance, and then set that to 0."""
@@ -120,7 +127,7 @@ class Subscription:
         room, channel, self._untold = min(WINDOW_MESSAGES, self.allowance), self._channel, 0
         if not self.auto_ack:
             room = min(room, channel.room, (self.prefetch or UNSETTLED_MAX) - self.unsettled)
-        if self.waiting or not (self.is_running and channel.flow.may_receive()):
+        if self.waiting or self._is_paused or not (self.is_running and channel.flow.may_receive()):
             room = 0
         return pb.Credit(
             consumer=self.told.id,

@@ -76,6 +76,17 @@ class Endpoints:
         if is_delayed and not self._has_delays:
             await self._create_delays()
 
+    def require(self, address: Address) -> None:
+        """Raise UNKNOWN_QUEUE if an address names a queue or a temporary topic that is gone."""
+        exchange, key, _ = address
+        if exchange:
+            has_queue = exchange == names.TOPIC_EXCHANGE and key.startswith(names.TEMPORARY_PREFIX)
+        else:
+            has_queue = not (key.startswith(names.TOPIC_PREFIX) or names.node_of_reply_queue(key))
+        if has_queue and self._queue(key) is None:
+            self._guard.check("send to", QUEUE, key)
+            self._mirror.topology.require_queue(self._vhost, key)
+
     async def _create_if_missing(self, address: Address, arguments: Table | None) -> None:
         if not self.is_ready(address):
             await self._session.declare_queue(address.key, arguments=arguments)

@@ -3,6 +3,7 @@
 - `native` is streamlog's own gRPC API.
 - `kafka` is Kafka's binary protocol.
 - `amqp` is AMQP 0-9-1, the protocol of RabbitMQ's clients.
+- `amqp1` is AMQP 1.0, the protocol of Qpid JMS. It shares the listeners of `amqp`.
 - `mqtt` is MQTT, the protocol of devices.
 - `stomp` is STOMP, the text protocol of browsers and scripts.
 - `messaging` has what the protocols of message brokers share.

@@ -14,6 +14,8 @@ from streamlog.protocols.amqp.errors import AmqpError, Code
 from streamlog.protocols.amqp.handshake import shake_hands
 from streamlog.protocols.amqp.methods import FRAME_START, HEARTBEAT, frame, method_frame
 from streamlog.protocols.amqp.shared import Shared
+from streamlog.protocols.amqp1.connection import Amqp1Connection
+from streamlog.protocols.amqp1.frames import AMQP_HEADER, SASL_HEADER
 from streamlog.protocols.connections import Connections
 from streamlog.protocols.messaging.connection import Connection
 from streamlog.protocols.messaging.errors import HangUp
@@ -34,7 +36,7 @@ def service(resources: Resources, connections: Connections) -> Service:
 
 
 class AmqpConnection(Connection[AmqpError]):
-    """One AMQP connection."""
+    """One AMQP 0-9-1 connection. It hands a client of AMQP 1.0 over to that adapter."""
 
     def __init__(self, resources: Resources, shared: Shared, stream: ByteStream) -> None:
         super().__init__(SERVICE, stream, resources)
@@ -43,6 +45,9 @@ class AmqpConnection(Connection[AmqpError]):
 
     async def _serve(self) -> None:
         stream, login = self._stream, self._login
+        if await stream.fill(8) and stream.buffer.startswith((AMQP_HEADER, SASL_HEADER)):
+            self.successor = partial(Amqp1Connection, self._resources)
+            return
         terms = await shake_hands(stream, login)
         details = {"protocol": "AMQP 0-9-1", "name": terms.name, "client": terms.software}
         session = await self._open_session(terms.virtual_host, details)

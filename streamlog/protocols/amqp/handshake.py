@@ -75,7 +75,7 @@ async def shake_hands(stream: ByteStream, login: Login) -> Terms:
     if not stream.buffer.startswith(PROTOCOL_HEADER):
         stream.write(PROTOCOL_HEADER)
         other = _OTHER_PROTOCOLS.get(bytes(stream.buffer[:2]), "another protocol")
-        raise HangUp(f"the client speaks {other}, and this listener speaks AMQP 0-9-1")
+        raise HangUp(f"the client speaks {other}, and this listener speaks AMQP 0-9-1 and 1.0")
     del stream.buffer[: len(PROTOCOL_HEADER)]
     mechanisms = " ".join(mechanisms_of(stream.call)).encode()
     stream.write(method_frame(0, "connection.start", 0, 9, _SERVER, mechanisms, b"en_US"))

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Final, Generic, TypeVar, cast
+from typing import Any, Final, Generic, TypeVar, cast
 
 from replication.ports import ByteStream
 from streamlog.messaging.session import STOPPING, Session
@@ -41,6 +41,9 @@ class Connection(ABC, Generic[RefusalT]):
 
     def __init__(self, protocol: str, stream: ByteStream, resources: Resources) -> None:
         self.call, self.must_log_in = stream.call, True
+        self.method = f"{protocol}/Connection"
+        self.successor: Callable[[ByteStream], Connection[Any]] | None = None
+        """Takes over the stream if `_serve` finds that the client speaks another protocol."""
         self._stream, self._resources = stream, resources
         self._login = Login(protocol, resources.access, resources.settings.now, stream.call)
         self._output = Output(stream, resources.writer, self._output_changed)
@@ -143,7 +146,7 @@ class Connection(ABC, Generic[RefusalT]):
         try:
             if not isinstance(end, HangUp):
                 self._send_refusal(end)
-                self._resources.refused(self.call.method.removeprefix("/"), end.code.name)
+                self._resources.refused(self.method, end.code.name)
             self._output.end()
             self._release()
         finally:

@@ -62,7 +62,7 @@ class Login:
 
     def session_call(self, client_id: str) -> Call:
         """Return the connection with its user's permit, with which the core checks each use."""
-        return self.session.call(self._call.method, _NO_RULE, client_id)
+        return self.session.call(f"/{self._protocol}/Connection", _NO_RULE, client_id)
 
     async def _prove_secret(self, call: Call, secret: str) -> None:
         logins = self._logins

@@ -22,14 +22,15 @@ def service_of(
     connections: Connections,
 ) -> Service:
     """Return a service in which each stream is one connection, which `connect` creates."""
-    method = f"{name}/{METHOD}"
 
-    async def serve(stream: ByteStream) -> None:
-        connection = connect(stream)
-        with connections.tracking(connection), resources.counted(method, stream=True):
+    async def serve(create: Callable[[ByteStream], Connection[Any]], stream: ByteStream) -> None:
+        connection = create(stream)
+        with connections.tracking(connection), resources.counted(connection.method, stream=True):
             reason = await connection.run()
         if reason and connections.may_log(stream.call, reason):
             connection.log_closed(reason)
         await connection.linger()
+        if connection.successor is not None:
+            await serve(connection.successor, stream)
 
-    return Service(name, {}, {METHOD: partial(serve_bytes, serve)})
+    return Service(name, {}, {METHOD: partial(serve_bytes, partial(serve, connect))})

@@ -5,16 +5,14 @@ docs/reference/message-properties.md has the mapping.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Any, Final
 
-from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.addresses import Address, parse_address
+from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.arguments import TTL_MS_MAX
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
 from streamlog.model.messaging.values import Table, as_text
-from streamlog.protocols.messaging.replies import TOPIC_REPLY, reply_target
+from streamlog.protocols.messaging.replies import reply_address, reply_target
 from streamlog.protocols.stomp.frames import Frame, invalid
 
 TEXT: Final = b"text:"
@@ -61,19 +59,9 @@ def envelope_of(frame: Frame, address: Address, now_ms: int) -> Envelope:
     if delay_ms := frame.number(_DELAY, end=TTL_MS_MAX + 1):
         properties["delay_ms"] = delay_ms
     if reply_to := given.get("reply-to"):
-        properties["reply_to"] = _reply_address(reply_to)
+        properties["reply_to"] = reply_address(reply_to)
     original = b"" if "content-length" in given else TEXT
     return Envelope(address.exchange, address.key, properties, headers or None, original=original)
-
-
-def _reply_address(text: str) -> str:
-    """Return a queue or a topic as all protocols name it. Other text is passed on unchanged."""
-    with suppress(StreamlogError):
-        exchange, key, _ = parse_address(text)
-        if not key.startswith("/"):
-            text = {"": key, TOPIC_EXCHANGE: TOPIC_REPLY + key}.get(exchange, text)
-    check_name("header reply-to", text)
-    return text
 
 
 def headers_of(envelope: Envelope, body: bytes) -> dict[str, str]:
@@ -85,7 +73,7 @@ def headers_of(envelope: Envelope, body: bytes) -> dict[str, str]:
         headers["persistent"] = "true"
     if to := properties.get("reply_to"):
         headers["reply-to"] = to if to.startswith("/") else destination_of(*reply_target(to))
-    if envelope.original != TEXT or 0 in body:
+    if not envelope.original.startswith(TEXT) or 0 in body:
         headers["content-length"] = str(len(body))
     return headers
 

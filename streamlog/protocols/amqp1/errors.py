@@ -1,0 +1,87 @@
+"""Defines the error conditions, from which Qpid JMS chooses the class of its exception."""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import Final
+
+from streamlog.model import errors
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.protocols.messaging.errors import Refusal
+
+
+class Condition(Enum):
+    """An error condition (AMQP 1.0, sections 2.8.15 to 2.8.18 and 4.5.8)."""
+
+    INTERNAL_ERROR = "amqp:internal-error"
+    NOT_FOUND = "amqp:not-found"
+    UNAUTHORIZED_ACCESS = "amqp:unauthorized-access"
+    DECODE_ERROR = "amqp:decode-error"
+    RESOURCE_LIMIT_EXCEEDED = "amqp:resource-limit-exceeded"
+    INVALID_FIELD = "amqp:invalid-field"
+    NOT_IMPLEMENTED = "amqp:not-implemented"
+    RESOURCE_LOCKED = "amqp:resource-locked"
+    PRECONDITION_FAILED = "amqp:precondition-failed"
+    RESOURCE_DELETED = "amqp:resource-deleted"
+    ILLEGAL_STATE = "amqp:illegal-state"
+    FRAME_SIZE_TOO_SMALL = "amqp:frame-size-too-small"
+    CONNECTION_FORCED = "amqp:connection:forced"
+    FRAMING_ERROR = "amqp:connection:framing-error"
+    HANDLE_IN_USE = "amqp:session:handle-in-use"
+    UNATTACHED_HANDLE = "amqp:session:unattached-handle"
+    MESSAGE_SIZE_EXCEEDED = "amqp:link:message-size-exceeded"
+    UNKNOWN_TRANSACTION = "amqp:transaction:unknown-id"
+    ROLLBACK = "amqp:transaction:rollback"
+
+
+_BY_REASON: Final = {
+    Reason.INVALID_REQUEST: Condition.INVALID_FIELD,
+    Reason.QUEUE_LOCKED: Condition.RESOURCE_LOCKED,
+    Reason.QUOTA_EXCEEDED: Condition.RESOURCE_LIMIT_EXCEEDED,
+    Reason.UNSUPPORTED_VERSION: Condition.NOT_IMPLEMENTED,
+    Reason.INTERNAL_ERROR: Condition.INTERNAL_ERROR,
+}
+_BY_STATUS: Final = {
+    errors.NOT_FOUND: Condition.NOT_FOUND,
+    errors.PERMISSION_DENIED: Condition.UNAUTHORIZED_ACCESS,
+    errors.UNAUTHENTICATED: Condition.UNAUTHORIZED_ACCESS,
+    errors.RESOURCE_EXHAUSTED: Condition.RESOURCE_LIMIT_EXCEEDED,
+}
+
+
+class Amqp1Error(Refusal):
+    """A reason to reject a message, or to end a link or a connection."""
+
+    code: Condition
+
+    def __init__(self, code: Condition, text: str, field: str = "") -> None:
+        super().__init__(text)
+        self.code, self.field = code, field
+
+    @classmethod
+    def of(cls, error: Amqp1Error | StreamlogError) -> Amqp1Error:
+        """Translate a refusal of the core. The result has no traceback, so it may be kept."""
+        if isinstance(error, Amqp1Error):
+            return cls(error.code, str(error), error.field)
+        info = error.reason.info
+        is_temporary = info.retriable or info.indefinite
+        other = Condition.CONNECTION_FORCED if is_temporary else Condition.PRECONDITION_FAILED
+        return cls(_BY_REASON.get(error.reason) or _BY_STATUS.get(info.code, other), error.message)
+
+
+REFUSALS: Final = (Amqp1Error, StreamlogError)
+
+
+def malformed(why: str) -> Amqp1Error:
+    """Return the error for bytes that cannot be decoded."""
+    return Amqp1Error(Condition.DECODE_ERROR, why)
+
+
+def unsupported(why: str) -> Amqp1Error:
+    """Return the error for a feature that nodes do not have."""
+    return Amqp1Error(Condition.NOT_IMPLEMENTED, why)
+
+
+def exceeded(limit: int, things: str) -> Amqp1Error:
+    """Return the error for a limit on the number of something."""
+    return Amqp1Error(Condition.RESOURCE_LIMIT_EXCEEDED, f"the limit is {limit:,} {things}")

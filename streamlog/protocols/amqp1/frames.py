@@ -1,0 +1,172 @@
+"""Encodes and decodes frames, and the composite types that they and messages consist of.
+
+| part of a frame | bytes |
+|---|---|
+| size of the whole frame | 4 |
+| offset of the performative, in units of 4 bytes | 1 |
+| type, which is 0 for AMQP and 1 for SASL | 1 |
+| channel | 2 |
+| performative, and for a transfer a piece of the message | the rest, which a heartbeat lacks |
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from types import SimpleNamespace
+from typing import Any, Final
+
+from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, malformed
+from streamlog.protocols.amqp1.values import (
+    NUMBERS,
+    Array,
+    Described,
+    Reader,
+    Symbol,
+    encode,
+    symbols,
+)
+
+AMQP_HEADER: Final = b"AMQP\x00\x01\x00\x00"
+SASL_HEADER: Final = b"AMQP\x03\x01\x00\x00"
+FRAME_START: Final = Struct(">IBBH")
+HEARTBEAT: Final = FRAME_START.pack(8, 2, 0, 0)
+FRAME_BYTES_MIN: Final = 512
+FRAME_BYTES_MAX: Final = 128 << 10
+SERIAL_MASK: Final = (1 << 32) - 1
+"""Delivery ids and counts wrap around at 32 bits."""
+
+_TYPES: Final[dict[str, type]] = {
+    "B": NUMBERS["uint8"], "H": NUMBERS["uint16"], "I": NUMBERS["uint32"], "Q": NUMBERS["uint64"],
+    "T": NUMBERS["timestamp"], "?": bool, "s": str, "y": Symbol, "b": bytes, "m": dict,
+    "Y": Array, "C": Described, "*": object,
+}  # fmt: skip
+"""In the table below, Y stands for any number of symbols, C for a composite, and ! for mandatory."""
+_TERMINUS: Final = "address:s durable:I expiry_policy:y timeout:I dynamic:? node_properties:m"
+_OFFERS: Final = "offered:Y desired:Y properties:m"
+_COMPOSITES: Final = {
+    0x10: "open container_id:s! hostname:s max_frame_size:I channel_max:H idle_time_out:I"
+    f" outgoing_locales:Y incoming_locales:Y {_OFFERS}",
+    0x11: "begin remote_channel:H next_outgoing_id:I! incoming_window:I! outgoing_window:I!"
+    f" handle_max:I {_OFFERS}",
+    0x12: "attach name:s! handle:I! is_receiver:?! snd_settle_mode:B rcv_settle_mode:B source:C"
+    " target:C unsettled:m incomplete_unsettled:? initial_delivery_count:I max_message_size:Q"
+    f" {_OFFERS}",
+    0x13: "flow next_incoming_id:I incoming_window:I! next_outgoing_id:I! outgoing_window:I!"
+    " handle:I delivery_count:I link_credit:I available:I drain:? echo:? properties:m",
+    0x14: "transfer handle:I! delivery_id:I delivery_tag:b message_format:I settled:? more:?"
+    " rcv_settle_mode:B state:C resume:? aborted:? batchable:?",
+    0x15: "disposition is_receiver:?! first:I! last:I settled:? state:C batchable:?",
+    0x16: "detach handle:I! closed:? error:C",
+    0x17: "end error:C",
+    0x18: "close error:C",
+    0x1D: "error condition:y! description:s info:m",
+    0x23: "received section_number:I section_offset:Q",
+    0x24: "accepted",
+    0x25: "rejected error:C",
+    0x26: "released",
+    0x27: "modified delivery_failed:? undeliverable_here:? annotations:m",
+    0x28: f"source {_TERMINUS} distribution_mode:y filter:m default_outcome:C outcomes:Y"
+    " capabilities:Y",
+    0x29: f"target {_TERMINUS} capabilities:Y",
+    0x30: "coordinator capabilities:Y",
+    0x31: "declare global_id:*",
+    0x32: "discharge txn_id:b! fail:?",
+    0x33: "declared txn_id:b!",
+    0x34: "transactional-state txn_id:b! outcome:C",
+    0x40: "sasl-mechanisms mechanisms:Y",
+    0x41: "sasl-init mechanism:y! response:b hostname:s",
+    0x42: "sasl-challenge challenge:b!",
+    0x43: "sasl-response response:b!",
+    0x44: "sasl-outcome code:B! data:b",
+    0x70: "header durable:? priority:B ttl:I first_acquirer:? delivery_count:I",
+    0x73: "properties message_id:* user_id:b to:s subject:s reply_to:s correlation_id:*"
+    " content_type:y content_encoding:y absolute_expiry_time:T creation_time:T group_id:s"
+    " group_sequence:I reply_to_group_id:s",
+}
+
+
+class Composite(SimpleNamespace):
+    """A decoded composite, with an attribute for each field. An absent field is None or ()."""
+
+    kind: str
+
+
+class _Layout:
+    def __init__(self, code: int, text: str) -> None:
+        self.code, (self.kind, *words) = code, text.split()
+        given = dict(each.split(":") for each in words)
+        self.fields = [(name, _TYPES[form[0]]) for name, form in given.items()]
+        self.mandatory = [name for name, form in given.items() if "!" in form]
+        absent = {name: () if form == "Y" else None for name, form in given.items()}
+        self.new: type[Composite] = type(self.kind, (Composite,), {**absent, "kind": self.kind})
+
+
+_BY_KIND: Final = {each.kind: each for each in map(_Layout, _COMPOSITES, _COMPOSITES.values())}
+_BY_DESCRIPTOR: Final = {
+    key: each for each in _BY_KIND.values() for key in (each.code, f"amqp:{each.kind}:list")
+}
+
+
+def parse(value: Any) -> Composite:
+    """Check the types of a composite's fields, and name them. Raises Amqp1Error."""
+    is_described = type(value) is Described and isinstance(value.descriptor, (int, str))
+    layout = _BY_DESCRIPTOR.get(value.descriptor) if is_described else None
+    if layout is None or type(value.value) is not list:
+        raise malformed(f"{value!a:.80} is not a composite of a known type")
+    found = vars(composite := layout.new())
+    for (name, kind), each in zip(layout.fields, value.value, strict=False):
+        if each is None:
+            continue
+        if kind is Array:
+            found[name] = each.elements if type(each) is Array else [each]
+            is_valid = all(isinstance(one, str) for one in found[name])
+        else:
+            found[name] = parse(each) if kind is Described else each
+            is_valid = isinstance(each, kind)
+        if not is_valid:
+            raise malformed(f"{name} of {layout.kind} is {each!a:.60}, which is no {kind.__name__}")
+    for name in layout.mandatory:
+        if name not in found:
+            raise malformed(f"{layout.kind} lacks the mandatory field {name}")
+    return composite
+
+
+def compose(kind: str, /, **given: Any) -> Described:
+    """Return a composite for `encode`. Each field is converted to its type."""
+    layout, values = _BY_KIND[kind], list[Any]()
+    for name, form in layout.fields:
+        if not given:
+            break
+        if isinstance(value := given.pop(name, None), Composite):
+            value = compose(value.kind, **vars(value))
+        elif not (value is None or isinstance(value, form)):
+            value = symbols(value) if form is Array else form(value)
+        values.append(value)
+    assert not given, given
+    return Described(layout.code, values)
+
+
+def compose_error(error: Amqp1Error) -> Described:
+    """Return an error, which is shortened to fit into the smallest frame."""
+    text = str(error).encode(errors="replace")[:380].decode(errors="ignore")
+    info = {Symbol("invalid-field"): Symbol(error.field)} if error.field else None
+    return compose("error", condition=error.code.value, description=text, info=info)
+
+
+def encode_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any) -> bytes:
+    """Return the frame of a performative."""
+    body = encode(compose(kind, **fields)) + payload
+    return FRAME_START.pack(8 + len(body), 2, kind.startswith("sasl"), channel) + body
+
+
+def decode_frame(data: bytes) -> tuple[int, Composite | None, bytes]:
+    """Return the channel, performative and payload of a whole frame. Raises Amqp1Error."""
+    size, offset, frame_type, channel = FRAME_START.unpack_from(data)
+    if not 8 <= 4 * offset <= size:
+        raise Amqp1Error(Condition.FRAMING_ERROR, f"the data offset {offset} is outside its frame")
+    if 4 * offset == size:
+        return channel, None, b""
+    frame = parse((reader := Reader(data, 4 * offset)).value())
+    if frame_type != frame.kind.startswith("sasl"):
+        raise Amqp1Error(Condition.FRAMING_ERROR, f"{frame.kind} has the frame type {frame_type}")
+    return channel, frame, data[reader.at :]

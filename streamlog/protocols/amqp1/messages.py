@@ -1,0 +1,223 @@
+"""Converts between an encoded message and the core's envelope.
+
+The record's value is the plain text or bytes of the body. The envelope's `original` has the rest of
+the message, from which AMQP 1.0 consumers get the same bytes again. docs/internals/formats.md has
+that format, and docs/reference/message-properties.md has the mapping for other protocols.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any, Final
+from urllib.parse import quote
+from uuid import UUID
+
+from streamlog.model.messaging.addresses import Address
+from streamlog.model.messaging.arguments import TTL_MS_MAX
+from streamlog.model.messaging.envelope import TEXT_BYTES_MAX, Envelope
+from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
+from streamlog.model.messaging.values import INTEGER_RANGES, Scalar, Table, Value, as_text, to_text
+from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, malformed, unsupported
+from streamlog.protocols.amqp1.frames import SERIAL_MASK, compose
+from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION, DATA, VALUE, Sections
+from streamlog.protocols.amqp1.values import (
+    BINARY,
+    NUMBERS,
+    STRING,
+    Described,
+    Reader,
+    Symbol,
+    encode,
+)
+from streamlog.protocols.messaging.replies import reply_address, reply_target
+
+ORIGINAL: Final = b"amqp1:"
+TEXT: Final = b"text:"
+DESTINATION_TYPE, _REPLY_TYPE = Symbol("x-opt-jms-dest"), Symbol("x-opt-jms-reply-to")
+TOPIC_TYPES: Final = (1, 3)
+"""The values of those annotations for a topic and for a temporary topic."""
+_CORRELATION: Final = "x-correlation-id"
+_RESERVED: Final = ("CC", "BCC", "x-delay")
+_SCHEDULES: Final = ("AMQ_SCHEDULED_CRON", "AMQ_SCHEDULED_REPEAT")
+_DEFAULT_PRIORITY: Final = 4
+_TEXTS: Final = {
+    "subject": "type",
+    **{name: name for name in ("message_id", "correlation_id", "user_id", "group_id")},
+    **{name: name for name in ("content_type", "content_encoding")},
+}
+
+
+def stored_form(data: bytes, message: Sections, to: Address, now_ms: int) -> tuple[Envelope, bytes]:
+    """Return the envelope and the value of a message. Raises Amqp1Error and StreamlogError."""
+    given, properties = message.properties, _times_of(message, now_ms)
+    headers: Table = {
+        _header_name(name): _header_value(each)
+        for name, each in message.maps.get(APPLICATION, {}).items()
+    }
+    for field, value in vars(given).items():
+        if field in _TEXTS and (text := _short_text(value)) is not None:
+            properties[_TEXTS[field]] = text
+    check_name("group id", given.group_id or "")
+    if "correlation_id" not in properties and isinstance(given.correlation_id, bytes):
+        headers[_CORRELATION] = given.correlation_id
+    if given.reply_to:
+        is_topic = message.maps.get(ANNOTATIONS, {}).get(_REPLY_TYPE) in TOPIC_TYPES
+        properties["reply_to"] = reply_address(given.reply_to, is_topic=is_topic)
+    priority = message.header.priority
+    properties["priority"] = _DEFAULT_PRIORITY if priority is None else int(priority)
+    properties["delivery_mode"] = 2 if message.header.durable else 1
+    original, body = _cut(data, message)
+    return Envelope(to.exchange, to.key, properties, headers or None, original=original), body
+
+
+def _times_of(message: Sections, now_ms: int) -> dict[str, Any]:
+    given, found = message.properties, dict[str, Any]()
+    notes, own = message.maps.get(ANNOTATIONS, {}), message.maps.get(APPLICATION, {})
+    for name in filter(own.get, _SCHEDULES):
+        raise unsupported(f"the property {name} is not supported; use a delivery delay")
+    delay_ms = notes.get("x-opt-delivery-delay") or own.get("AMQ_SCHEDULED_DELAY") or 0
+    if due_ms := notes.get("x-opt-delivery-time"):
+        delay_ms = due_ms - now_ms if isinstance(due_ms, int) else due_ms
+    if not isinstance(delay_ms, int) or delay_ms > TTL_MS_MAX:
+        why = (
+            f"the delivery delay is {delay_ms!a:.40}, but must be an integer up to {TTL_MS_MAX} ms"
+        )
+        raise Amqp1Error(Condition.INVALID_FIELD, why)
+    if delay_ms > 0:
+        found["delay_ms"] = int(delay_ms)
+    if message.header.ttl or given.absolute_expiry_time:  # The queue counts only after the delay.
+        ttl_ms = (message.header.ttl or given.absolute_expiry_time - now_ms) - max(0, delay_ms)
+        found["expiration"] = str(min(max(0, ttl_ms), TTL_MS_MAX))
+    if (created_ms := int(given.creation_time or 0)) > 0:
+        found["created_at_ms"], found["timestamp"] = created_ms, created_ms // 1_000
+    return found
+
+
+def _short_text(value: Any) -> str | None:
+    if isinstance(value, bytes) and not (value := to_text(value)).isprintable():
+        return None
+    return text if len((text := str(value)).encode()) <= TEXT_BYTES_MAX else None
+
+
+def _header_name(name: Any) -> str:
+    """Rename a property that the cluster would act on, or that is too long for a header's name."""
+    if not isinstance(name, str):
+        raise malformed(f"the name of the application property {name!a:.40} is not a string")
+    if name in _RESERVED or len(name.encode()) > TEXT_BYTES_MAX:
+        return f"x-amqp1-{quote(name)}"[:TEXT_BYTES_MAX]
+    return str(name)
+
+
+def _header_value(value: Any) -> Value:
+    kind = type(value).__name__
+    if value is None or type(value) in (str, bool, int, float, bytes):
+        return value
+    if isinstance(value, float):
+        return Scalar(kind, float(value))
+    if kind == "timestamp" and value >= 0:
+        return Scalar(kind, value // 1_000)
+    if isinstance(value, int) and value < 1 << 63:
+        number = int(value)
+        return Scalar(kind, number) if number in INTEGER_RANGES.get(kind, ()) else number
+    return str(value) if isinstance(value, (str, int, UUID)) else encode(value)
+
+
+def _cut(data: bytes, message: Sections) -> tuple[bytes, bytes]:
+    """Return the message with lengths in place of its body's content, and that content."""
+    pieces, contents, at, prefix = list[Any](), [], message.kept_at, ORIGINAL
+    for start, value_at, content_at, end in message.body:
+        if (code := data[value_at]) in STRING:
+            prefix = TEXT + ORIGINAL
+        cut_at = content_at if code in BINARY or code in STRING or code == 0x40 else start
+        pieces += data[at:cut_at], end - cut_at
+        contents.append(data[cut_at : (at := end)])
+    return prefix + encode([*pieces, data[at:]]), b"".join(contents)
+
+
+def _joined(original: bytes, body: bytes) -> bytes:
+    pieces, at = Reader(original, len(ORIGINAL)).value(), 0
+    for index, each in enumerate(pieces if isinstance(pieces, list) else [None]):
+        if isinstance(each, int) and each >= 0:
+            pieces[index] = body[at : (at := at + each)]
+        elif not isinstance(each, bytes):
+            raise malformed("the original is not a list of bytes and lengths")
+    if at != len(body):
+        raise malformed("the original belongs to another value")
+    return b"".join(pieces)
+
+
+def message_of(envelope: Envelope, body: bytes, failures: int) -> tuple[bytes, int | None]:
+    """Encode a message of any protocol. Also return the time at which it says that it expires."""
+    get = envelope.properties.get
+    header = _header(get("delivery_mode"), get("priority"), get("expiration", ""), failures)
+    if (original := envelope.original.removeprefix(TEXT)).startswith(ORIGINAL):
+        with suppress(Amqp1Error):  # Any producer can write the original.
+            message = Sections(data := _joined(original, body))
+            if envelope.has_died:
+                return header + _dead_letter(envelope, message) + data[message.body_at :], None
+            return header + data[message.kept_at :], message.properties.absolute_expiry_time
+    return header + _converted(envelope, body), None
+
+
+@lru_cache(maxsize=256)
+def _header(mode: int | None, priority: int | None, expiration: str, failures: int) -> bytes:
+    ttl = int(expiration) if expiration.isdecimal() and 0 < int(expiration) <= SERIAL_MASK else None
+    return encode(
+        compose("header", durable=mode == 2, priority=priority, ttl=ttl, delivery_count=failures)
+    )
+
+
+def _dead_letter(envelope: Envelope, message: Sections) -> bytes:
+    """Add the cause of death, and remove the expiry, for which a client would drop the letter."""
+    causes = {
+        name: _property_value(each)
+        for name, each in (envelope.headers or {}).items()
+        if name.startswith(("x-first-death-", "x-last-death-"))
+    }
+    fields = vars(message.properties) | {"absolute_expiry_time": None}
+    return _head(message.maps.get(ANNOTATIONS), fields, message.maps.get(APPLICATION, {}) | causes)
+
+
+def _converted(envelope: Envelope, body: bytes) -> bytes:
+    properties, notes, byte = envelope.properties, {}, NUMBERS["int8"]
+    own = {name: _property_value(each) for name, each in (envelope.headers or {}).items()}
+    fields = {field: properties[name] for field, name in _TEXTS.items() if name in properties}
+    if "user_id" in fields:
+        fields["user_id"] = fields["user_id"].encode(errors="replace")
+    for name in fields.keys() & {"content_type", "content_encoding"}:  # Symbols are ASCII.
+        fields[name] = fields[name].encode("ascii", "replace").decode()
+    if isinstance(own.get(_CORRELATION), bytes):
+        fields["correlation_id"] = own.pop(_CORRELATION)
+    if 0 < (created_ms := 1_000 * properties.get("timestamp", 0)) < 1 << 63:
+        fields["creation_time"] = created_ms
+    if envelope.exchange == TOPIC_EXCHANGE:
+        fields["to"], notes[DESTINATION_TYPE] = envelope.routing_key, byte(1)
+    if reply_to := properties.get("reply_to"):
+        exchange, key = reply_target(reply_to)
+        fields["reply_to"] = f"topic://{key}" if exchange else key
+        notes[_REPLY_TYPE] = byte(bool(exchange))
+    section = Described(DATA, body)
+    if envelope.original.startswith(TEXT) or fields.get("content_type", "").startswith("text/"):
+        with suppress(UnicodeDecodeError):
+            section = Described(VALUE, body.decode())
+    return _head(notes, fields, own) + encode(section)
+
+
+def _head(notes: dict[Any, Any] | None, fields: dict[str, Any], own: dict[str, Any]) -> bytes:
+    parts = (
+        Described(ANNOTATIONS, notes),
+        compose("properties", **fields),
+        Described(APPLICATION, own),
+    )
+    return b"".join([encode(each) for each in parts if each.value])
+
+
+def _property_value(value: Value) -> Any:
+    """Return a header as an application property, which cannot be a list or a map."""
+    if not isinstance(value, Scalar):
+        return as_text(value) if isinstance(value, (list, dict)) else value
+    if value.kind == "decimal":
+        return value.value[1] / 10 ** value.value[0]
+    is_time = value.kind == "timestamp"
+    return NUMBERS[value.kind](min(1_000 * value.value, (1 << 63) - 1) if is_time else value.value)

@@ -1,0 +1,138 @@
+"""Provides the link on which a client sends messages.
+
+The links of a session share one channel of the core, which keeps their messages in order.
+
+Invariant: outside a transaction, a message is accepted only after its destinations have stored it.
+"""
+
+from __future__ import annotations
+
+from itertools import groupby
+from typing import Any
+
+from streamlog.messaging.session import Channel
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.addresses import Address, parse_address
+from streamlog.model.messaging.envelope import BODY_BYTES_MAX, Envelope
+from streamlog.model.messaging.names import TOPIC_EXCHANGE
+from streamlog.protocols.amqp1.errors import REFUSALS, Amqp1Error, Condition, malformed, unsupported
+from streamlog.protocols.amqp1.frames import Composite, compose
+from streamlog.protocols.amqp1.links import ACCEPTED, Incoming
+from streamlog.protocols.amqp1.messages import DESTINATION_TYPE, TOPIC_TYPES, stored_form
+from streamlog.protocols.amqp1.sections import ANNOTATIONS, Sections
+from streamlog.protocols.amqp1.transactions import Transactions
+from streamlog.protocols.amqp1.window import Window
+
+
+class Confirms:
+    """The listener of the channel on which a session publishes."""
+
+    def __init__(self) -> None:
+        self.awaited: dict[int, tuple[Producer, int | None]] = {}
+        """The link of each message that is not stored yet, and its id if it needs an outcome."""
+
+    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+        accepted: list[tuple[Producer, int, int]] = []
+        for number in numbers:
+            link, delivery_id = self.awaited.pop(number)
+            if refusal:
+                link.reject(delivery_id, refusal)
+            elif delivery_id is not None:
+                accepted.append((link, delivery_id - len(accepted), delivery_id))
+        # Consecutive ids have the same distance from their positions, and share a frame.
+        for (link, _), group in groupby(accepted, lambda each: each[:2]):
+            ids = [each[2] for each in group]
+            link.answer(ids[0], ids[-1], ACCEPTED)
+
+    def deliver(self, *_: Any, **__: Any) -> None:
+        """Do nothing, because the channel has no consumers."""
+
+    cancelled = failed = deliver
+
+
+class Producer(Incoming):
+    """A link to one destination, or without an address to the destination that each message names."""
+
+    def __init__(
+        self,
+        window: Window,
+        handle: int,
+        channel: Channel,
+        confirms: Confirms,
+        transactions: Transactions,
+    ) -> None:
+        super().__init__(window, handle)
+        self._publisher, self._confirms = channel.publisher, confirms
+        self._transactions = transactions
+        self._address: Address | None = None
+
+    async def _open(self, attach: Composite) -> dict[str, Any]:
+        if (target := attach.target) is None or target.kind != "target":
+            raise malformed("a link on which the client sends needs a target")
+        if target.address or target.dynamic:
+            self._address = await self._address_of(target)
+            if not target.dynamic:
+                await self.client.endpoints.prepare(self._address)
+                self.client.endpoints.require(self._address)
+        return {"target": target, "max_message_size": BODY_BYTES_MAX}
+
+    async def transfer(self, frame: Composite, payload: bytes) -> None:
+        try:
+            await super().transfer(frame, payload)
+        except REFUSALS as error:
+            self._transactions.spoil(self._first or frame, str(Amqp1Error.of(error)))
+            raise
+
+    async def _receive(self, transfer: Composite, data: bytes) -> None:
+        try:
+            await self._publish(transfer, data)
+        except REFUSALS as error:
+            self._transactions.spoil(transfer, str(Amqp1Error.of(error)))
+            raise
+
+    async def _publish(self, transfer: Composite, data: bytes) -> None:
+        if transfer.message_format:
+            raise unsupported(f"the message format is {transfer.message_format:#x}, but must be 0")
+        endpoints, flow = self.client.endpoints, self.client.session.flow
+        if not flow.may_publish:
+            await flow.until_may_publish()
+        address, envelope, body = self._read(data)
+        if not endpoints.is_ready(
+            address, is_delayed=(is_delayed := "delay_ms" in envelope.properties)
+        ):
+            await endpoints.prepare(address, is_delayed=is_delayed)
+        endpoints.require(address)
+        delivery_id = None if transfer.settled else transfer.delivery_id
+        if (txn_id := getattr(transfer.state, "txn_id", None)) is not None:
+            (work := self._transactions[txn_id]).messages.send(envelope, body)
+            work.addresses[address] = None
+            state = compose("transactional-state", txn_id=txn_id, outcome=ACCEPTED)
+        else:
+            is_taken = self._publisher.publish(envelope, body) or address.exchange == TOPIC_EXCHANGE
+            self._confirms.awaited[self._publisher.published] = (
+                self,
+                delivery_id if is_taken else None,
+            )
+            if is_taken:
+                return
+            state = compose("released")
+        if delivery_id is not None:
+            self.answer(delivery_id, delivery_id, state)
+
+    def _read(self, data: bytes) -> tuple[Address, Envelope, bytes]:
+        client, message = self.client, Sections(data)
+        if (claimed := message.properties.user_id) and claimed != client.user.encode():
+            why = f"user-id is {claimed!a:.60}, but the connection's user is {client.user!a}"
+            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
+        if (address := self._address) is None:
+            if not message.properties.to:
+                why = "a message on a link without an address needs the property `to`"
+                raise Amqp1Error(Condition.INVALID_FIELD, why)
+            is_topic = message.maps.get(ANNOTATIONS, {}).get(DESTINATION_TYPE) in TOPIC_TYPES
+            address = parse_address(message.properties.to, is_topic=is_topic)
+        envelope, body = stored_form(
+            data, message, address, int(client.session.core.clock.wall_ms())
+        )
+        if address.exchange:
+            envelope.properties["client_id"] = client.container_id
+        return address, envelope, body

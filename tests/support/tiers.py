@@ -18,7 +18,17 @@ from pathlib import Path
 import pytest
 
 QUICK = "not long and not exhaustive"
-LONG_FOLDERS = {"amqp", "compatibility", "console", "integration", "mqtt", "queues", "sqs", "stomp"}
+LONG_FOLDERS = {
+    "amqp",
+    "compatibility",
+    "console",
+    "integration",
+    "jms",
+    "mqtt",
+    "queues",
+    "sqs",
+    "stomp",
+}
 """Folders of tests/ whose tests are long, unless they have the mark `quick`."""
 EXHAUSTIVE_FOLDERS = {"clients", "engines", "kafka"}
 """Folders of tests/ whose tests are all exhaustive."""

@@ -1,7 +1,8 @@
 """Gives the clients of STOMP and JMS queues and topics, which they use without declaring anything.
 
 A subscription to a topic or an exchange is a queue with one binding. That queue belongs to its user,
-who needs no ACL for it. The methods raise StreamlogError.
+who needs an ACL only to create a stored one, because that takes a partition and disk space.
+The methods raise StreamlogError.
 """
 
 from __future__ import annotations
@@ -174,11 +175,11 @@ class Endpoints:
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         name = self._name_of(interest if is_named else Interest(self._random_name()))
         known = self._binding(name)
-        if known and (known.source, known.key, known.arguments) != (
-            address.exchange,
-            address.pattern,
-            text,
-        ):
+        wanted = address.exchange, address.pattern, text
+        differs = known and (known.source, known.key, known.arguments) != wanted
+        if is_named and (differs or self._queue(name) is None):
+            self._guard.check("declare", QUEUE, name)
+        if differs:
             await self._session.delete_queue(name, if_unused=True)  # JMS asks for this.
         queue = self._new(name, is_exclusive=not is_named)
         return queue._replace(

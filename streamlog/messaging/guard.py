@@ -139,7 +139,7 @@ class Guard:
         if self._edition is not self._view.policy.edition or len(self._allowed) > ALLOWED_MAX:
             self._forget()
         if (verb, kind, name) not in self._allowed:
-            if not _needs_no_acl(self.user, kind, name):
+            if verb == "declare" or not _needs_no_acl(self.user, kind, name):
                 require(self.call, *needed(self._vhost, verb, kind, name))
             self._allowed.add((verb, kind, name))
 

@@ -52,6 +52,8 @@ def test_a_subscriber_needs_only_its_topic_and_stops_without_it(world, client):
     world.user("v", "READ mqtt_topic a/#")
     user = world.connect(user="u")
     assert reason_of(listen, user, "/topic/b") == "PERMISSION_DENIED"
+    assert reason_of(listen, user, name="s", is_durable=True) == "PERMISSION_DENIED"
+    world.alter(acl("u", "CREATE topic mq.default.amq.user.*"))
     name = listen(user, name="s", is_durable=True, is_shared=True).link.queue.name
     assert reason_of(world.connect(user="v").consume, name) == "PERMISSION_DENIED"
     announce(client, b"1")

@@ -19,7 +19,7 @@ from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.names import TEMPORARY_PREFIX, check_name
 from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, exceeded, malformed, unsupported
 from streamlog.protocols.amqp1.frames import SERIAL_MASK, Composite, compose
-from streamlog.protocols.amqp1.links import Link
+from streamlog.protocols.amqp1.links import Link, NoListener
 from streamlog.protocols.amqp1.messages import message_of
 from streamlog.protocols.amqp1.values import Described
 from streamlog.protocols.amqp1.window import FRAME_WORK, Window
@@ -27,7 +27,7 @@ from streamlog.v1.record_pb2 import Record
 
 WAITING_BYTES_MAX: Final = 1 << 20
 """A link takes no more from its queue while this much waits to be written."""
-UNDELIVERABLE_MAX: Final = 10_000
+UNDELIVERABLE_MAX: Final = 1_000
 _SELECTOR: Final = (0x468C_0000_0004, "apache.org:selector-filter:string")
 _NO_LOCAL: Final = (0x468C_0000_0003, "apache.org:no-local-filter:list")
 
@@ -83,7 +83,7 @@ class Consumer(Link):
             if address.key.startswith(TEMPORARY_PREFIX):
                 await self.client.session.find(address.key, "take from")
         elif source.distribution_mode == "copy":
-            raise unsupported("browsing a queue is not supported; use `streamlog queue peek`")
+            raise unsupported("browsing a queue is not supported; receive with a consumer instead")
         self._consumer = consumer = await self.client.endpoints.consume(
             self.channel, address, attach.name[:200], interest
         )
@@ -235,6 +235,7 @@ class Consumer(Link):
     def _close_if_done(self) -> None:
         if self.is_ended and not self.transacted:
             self.channel.close()
+            self.channel.listener = NoListener()  # This breaks a reference cycle.
 
     async def finish(self, *, is_closed: bool) -> None:
         await self.channel.flush()

@@ -37,6 +37,7 @@ class Condition(Enum):
 _BY_REASON: Final = {
     Reason.INVALID_REQUEST: Condition.INVALID_FIELD,
     Reason.QUEUE_LOCKED: Condition.RESOURCE_LOCKED,
+    Reason.QUEUE_FULL: Condition.RESOURCE_LIMIT_EXCEEDED,
     Reason.QUOTA_EXCEEDED: Condition.RESOURCE_LIMIT_EXCEEDED,
     Reason.UNSUPPORTED_VERSION: Condition.NOT_IMPLEMENTED,
     Reason.INTERNAL_ERROR: Condition.INTERNAL_ERROR,

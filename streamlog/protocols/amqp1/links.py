@@ -22,6 +22,18 @@ ACCEPTED: Final = compose("accepted")
 _NO_RECOVERY: Final = "link recovery is not supported; attach without unsettled deliveries"
 
 
+class NoListener:
+    """Ignores the events of a channel."""
+
+    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+        """Ignore confirms."""
+
+    def deliver(self, *_: Any, **__: Any) -> None:
+        """Ignore the events of consumers."""
+
+    cancelled = failed = deliver
+
+
 class Link(ABC):
     """One link. Its coroutines raise Amqp1Error and StreamlogError, which end only the link."""
 

@@ -17,7 +17,7 @@ from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.arguments import TTL_MS_MAX
 from streamlog.model.messaging.envelope import TEXT_BYTES_MAX, Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
-from streamlog.model.messaging.values import INTEGER_RANGES, Scalar, Table, Value, as_text, to_text
+from streamlog.model.messaging.values import INTEGER_RANGES, Scalar, Table, Value, as_text, to_bytes
 from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, malformed, unsupported
 from streamlog.protocols.amqp1.frames import SERIAL_MASK, compose
 from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION, DATA, VALUE, Sections
@@ -30,7 +30,12 @@ from streamlog.protocols.amqp1.values import (
     Symbol,
     encode,
 )
-from streamlog.protocols.messaging.replies import reply_address, reply_target
+from streamlog.protocols.messaging.replies import (
+    correlation_data,
+    correlation_id,
+    reply_address,
+    reply_target,
+)
 
 ORIGINAL: Final = b"amqp1:"
 TEXT: Final = b"text:"
@@ -95,9 +100,8 @@ def _times_of(message: Sections, now_ms: int) -> dict[str, Any]:
 
 
 def _short_text(value: Any) -> str | None:
-    if isinstance(value, bytes) and not (value := to_text(value)).isprintable():
-        return None
-    return text if len((text := str(value)).encode()) <= TEXT_BYTES_MAX else None
+    text = correlation_id(value[: TEXT_BYTES_MAX + 1]) if isinstance(value, bytes) else str(value)
+    return text if len(text.encode()) <= TEXT_BYTES_MAX else None
 
 
 def _header_name(name: Any) -> str:
@@ -109,7 +113,7 @@ def _header_name(name: Any) -> str:
     return str(name)
 
 
-def _header_value(value: Any) -> Value:
+def _header_value(value: Any) -> Any:
     kind = type(value).__name__
     if value is None or type(value) in (str, bool, int, float, bytes):
         return value
@@ -187,6 +191,10 @@ def _converted(envelope: Envelope, body: bytes) -> bytes:
         fields["user_id"] = fields["user_id"].encode(errors="replace")
     for name in fields.keys() & {"content_type", "content_encoding"}:  # Symbols are ASCII.
         fields[name] = fields[name].encode("ascii", "replace").decode()
+    if (text := fields.get("correlation_id")) and (data := correlation_data(text)) != to_bytes(
+        text
+    ):
+        fields["correlation_id"] = data
     if isinstance(own.get(_CORRELATION), bytes):
         fields["correlation_id"] = own.pop(_CORRELATION)
     if 0 < (created_ms := 1_000 * properties.get("timestamp", 0)) < 1 << 63:

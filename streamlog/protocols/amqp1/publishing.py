@@ -17,14 +17,14 @@ from streamlog.model.messaging.envelope import BODY_BYTES_MAX, Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.protocols.amqp1.errors import REFUSALS, Amqp1Error, Condition, malformed, unsupported
 from streamlog.protocols.amqp1.frames import Composite, compose
-from streamlog.protocols.amqp1.links import ACCEPTED, Incoming
+from streamlog.protocols.amqp1.links import ACCEPTED, Incoming, NoListener
 from streamlog.protocols.amqp1.messages import DESTINATION_TYPE, TOPIC_TYPES, stored_form
 from streamlog.protocols.amqp1.sections import ANNOTATIONS, Sections
 from streamlog.protocols.amqp1.transactions import Transactions
 from streamlog.protocols.amqp1.window import Window
 
 
-class Confirms:
+class Confirms(NoListener):
     """The listener of the channel on which a session publishes."""
 
     def __init__(self) -> None:
@@ -43,11 +43,6 @@ class Confirms:
         for (link, _), group in groupby(accepted, lambda each: each[:2]):
             ids = [each[2] for each in group]
             link.answer(ids[0], ids[-1], ACCEPTED)
-
-    def deliver(self, *_: Any, **__: Any) -> None:
-        """Do nothing, because the channel has no consumers."""
-
-    cancelled = failed = deliver
 
 
 class Producer(Incoming):

@@ -46,7 +46,7 @@ class Encoded(NamedTuple):
 
 
 class Array(NamedTuple):
-    """The elements of an array, with the encoding of the whole."""
+    """The elements of an array without their descriptor, and the encoding of the whole."""
 
     elements: list[Any]
     data: bytes
@@ -146,18 +146,17 @@ class Reader:
         data, first, start = self._data, self.at, self._pass(code)
         end, self.at = self.at, 2 * start - first
         self._spend(count := int.from_bytes(data[start : self.at]), depth)
-        shared, descriptor = None, None
+        shared = None
         if code in _ARRAY and (count or self.at < end):
             if not data[self.at]:
                 self.at += 1
-                descriptor = self._value(depth + 1)
+                self._value(depth + 1)
             shared = data[self.at]
             self.at += 1
         items = [self._value(depth + 1, shared) for _ in range(count)]
         if self.at != end:
             raise malformed("the size of a list, a map or an array does not match its elements")
         if code in _ARRAY:
-            items = items if descriptor is None else [Described(descriptor, e) for e in items]
             return Array(items, bytes([code]) + data[first:end])
         return _map_of(items) if code in _MAP else items
 

@@ -6,13 +6,16 @@ requester that listens on a topic has no queue, so its address is TOPIC_REPLY an
 
 from __future__ import annotations
 
+from base64 import b64decode, b64encode
 from contextlib import suppress
 from typing import Final
 
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.addresses import parse_address
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
+from streamlog.model.messaging.values import to_bytes, to_text
 
+_BASE64: Final = "base64:"
 TOPIC_REPLY: Final = f"{TOPIC_EXCHANGE}."
 """No queue can have this prefix, because names that begin with `amq.` are reserved."""
 
@@ -31,3 +34,18 @@ def reply_target(address: str) -> tuple[str, str]:
     """Return the exchange and the routing key of a message that is sent to a reply address."""
     key = address.removeprefix(TOPIC_REPLY)
     return "" if key == address else TOPIC_EXCHANGE, key
+
+
+def correlation_id(data: bytes) -> str:
+    """Return correlation data as text, in Base64 if it is binary or would be mistaken for that."""
+    is_plain = (text := to_text(data)).isprintable() and correlation_data(text) == data
+    return text if is_plain else _BASE64 + b64encode(data).decode()
+
+
+def correlation_data(text: str) -> bytes:
+    """Undo `correlation_id`."""
+    if text.startswith(_BASE64):
+        with suppress(ValueError):
+            if correlation_id(data := b64decode(text.removeprefix(_BASE64))) == text:
+                return data
+    return to_bytes(text)

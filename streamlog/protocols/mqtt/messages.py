@@ -6,7 +6,6 @@ also kept in the envelope's `original`, in MQTT's own encoding, and MQTT subscri
 
 from __future__ import annotations
 
-from base64 import b64decode, b64encode
 from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import quote, unquote
@@ -15,9 +14,14 @@ from streamlog.model.messaging.arguments import DELAY_HEADER, TTL_MS_MAX
 from streamlog.model.messaging.envelope import OWN_HEADERS_MAX, TEXT_BYTES_MAX, Envelope
 from streamlog.model.messaging.mqtt_topics import key_of_topic, topic_of_key
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
-from streamlog.model.messaging.values import Table, as_text, to_bytes, to_text
+from streamlog.model.messaging.values import Table, as_text, to_bytes
 from streamlog.model.settings.queue import PRIORITY_HEADER
-from streamlog.protocols.messaging.replies import TOPIC_REPLY, reply_target
+from streamlog.protocols.messaging.replies import (
+    TOPIC_REPLY,
+    correlation_data,
+    correlation_id,
+    reply_target,
+)
 from streamlog.protocols.mqtt.errors import Code, MqttError, violation
 from streamlog.protocols.mqtt.packets import PUBLISH, Properties, Reader, encode_properties, sized
 
@@ -26,7 +30,6 @@ QUEUE_REPLY: Final = "$reply/"
 ORIGINAL: Final = b"mqtt:"
 CORRELATION_HEADER: Final = "x-correlation-id"
 """Holds correlation data that is too long for a correlation id, as in RabbitMQ."""
-_BASE64: Final = "base64:"
 _RESERVED: Final = ("", "CC", "BCC", DELAY_HEADER, PRIORITY_HEADER)
 _FORWARDED: Final = ("payload_format", "content_type", "response_topic", "correlation_data", "user")
 
@@ -62,7 +65,7 @@ def _map_properties(envelope: Envelope, given: Properties) -> None:
         if _is_short(TOPIC_REPLY + topic):
             properties["reply_to"] = TOPIC_REPLY + key_of_topic(topic)
     if (data := given.get("correlation_data")) is not None:
-        if _is_short(text := _correlation_id(data)):
+        if _is_short(text := correlation_id(data)):
             properties["correlation_id"] = text
         else:
             headers[CORRELATION_HEADER] = data
@@ -85,7 +88,7 @@ def properties_of(envelope: Envelope) -> Properties:
     if isinstance(data := headers.get(CORRELATION_HEADER), bytes) and len(data) <= 0xFFFF:
         found["correlation_data"] = headers.pop(CORRELATION_HEADER)
     elif "correlation_id" in properties:
-        found["correlation_data"] = _correlation_data(properties["correlation_id"])
+        found["correlation_data"] = correlation_data(properties["correlation_id"])
     if headers:
         found["user"] = [(name, as_text(value)) for name, value in headers.items()]
     if envelope.original.startswith(ORIGINAL):
@@ -95,21 +98,6 @@ def properties_of(envelope: Envelope) -> Properties:
                 _check_topic(kept["response_topic"])
             found |= {name: kept[name] for name in _FORWARDED if name in kept}
     return found
-
-
-def _correlation_id(data: bytes) -> str:
-    """Return correlation data as text, in Base64 if it is binary or would be mistaken for that."""
-    is_plain = (text := to_text(data)).isprintable() and _correlation_data(text) == data
-    return text if is_plain else _BASE64 + b64encode(data).decode()
-
-
-def _correlation_data(text: str) -> bytes:
-    """Undo `_correlation_id`."""
-    if text.startswith(_BASE64):
-        with suppress(ValueError):
-            if _correlation_id(data := b64decode(text.removeprefix(_BASE64))) == text:
-                return data
-    return to_bytes(text)
 
 
 def _check_topic(topic: str) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from streamlog.protocols.amqp1.frames import compose, encode_frame
+from streamlog.protocols.amqp1.frames import encode_frame
 from streamlog.protocols.amqp1.sections import APPLICATION
 from streamlog.protocols.amqp1.values import Described
 from tests.support.simulated.amqp1_world import message, summary
@@ -79,7 +79,7 @@ def test_a_message_that_is_not_stored_is_not_accepted(world):
     (admin := world.connect()).queue(max_length=1, overflow="reject-publish")
     link, relay = (peer := world.amqp1()).sender("/queues/q"), peer.sender(None)
     assert peer.send(relay, to="q") == "accepted"
-    assert "x-max-length" in peer.send(link)
+    assert "resource-limit-exceeded" in peer.send(link)
     admin.delete_queue("q")
     assert peer.send(link).startswith("rejected not-found")
     assert summary(peer.transfer(link, message(), settled=True).next()).startswith(

@@ -62,6 +62,13 @@ from streamlog.protocols.amqp import fields as amqp_fields
 from streamlog.protocols.amqp import handshake as amqp_handshake
 from streamlog.protocols.amqp import methods as amqp_methods
 from streamlog.protocols.amqp import shared as amqp_shared
+from streamlog.protocols.amqp1 import connection as amqp1_connection
+from streamlog.protocols.amqp1 import consuming as amqp1_consuming
+from streamlog.protocols.amqp1 import links as amqp1_links
+from streamlog.protocols.amqp1 import sections as amqp1_sections
+from streamlog.protocols.amqp1 import session as amqp1_session
+from streamlog.protocols.amqp1 import transactions as amqp1_transactions
+from streamlog.protocols.amqp1 import values as amqp1_values
 from streamlog.protocols.kafka import connection as kafka_connection
 from streamlog.protocols.kafka import service as kafka_service
 from streamlog.protocols.messaging import connection as messaging_connection
@@ -264,6 +271,18 @@ CONSTANTS = {
     "Open transactions per STOMP": stomp_sending.TRANSACTIONS_MAX,
     "Temporary queues per STOMP": stomp_subscriptions.TEMPORARY_MAX,
     "Pending receipts per STOMP": stomp_connection.RECEIPTS_MAX,
+    "Size of an AMQP 1.0 message": amqp1_links.BODY_BYTES_MAX,
+    "Properties and annotations of an AMQP 1.0 message": amqp1_sections.METADATA_BYTES_MAX,
+    "Sections of an AMQP 1.0 body": amqp1_sections.SECTIONS_MAX,
+    "Values outside an AMQP 1.0 body": amqp1_values.VALUES_MAX,
+    "Levels of nesting outside an AMQP 1.0 body": amqp1_values.DEPTH_MAX,
+    "Size of an AMQP 1.0 frame": amqp1_connection.FRAME_BYTES_MAX,
+    "Size of an AMQP 1.0 handshake": amqp1_connection.HANDSHAKE_BYTES_MAX,
+    "Silence of an AMQP 1.0 client": amqp1_connection.IDLE_MS,
+    "Sessions per AMQP 1.0 connection": amqp1_connection.SESSIONS_MAX,
+    "Links per AMQP 1.0 connection": amqp1_session.LINKS_MAX,
+    "Open transactions per AMQP 1.0 connection": amqp1_transactions.TRANSACTIONS_MAX,
+    "Undeliverable messages that a link keeps": amqp1_consuming.UNDELIVERABLE_MAX,
     "Large Kafka responses": kafka_service.ANSWER_BYTES_MAX,
     "Partitions that a node copies from": group_members.COPIES_MAX,
     "Partitions that drains move": drain.MOVING_MAX,

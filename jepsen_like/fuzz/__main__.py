@@ -11,6 +11,7 @@ from typing import Final
 
 from jepsen_like.fuzz import (
     amqp,
+    amqp1,
     batches,
     frames,
     kafka,
@@ -31,6 +32,7 @@ TARGETS: Final = (
     Target("kafka", kafka.prepare, 4_000),
     Target("amqp", amqp.prepare, 3_000),
     Target("mqtt", mqtt.prepare, 3_000),
+    Target("amqp1", amqp1.prepare, 1_000),
     Target("stomp", stomp.prepare, 1_500),
     Target("scram", scram.prepare, 3_000),
     Target("settings", settings.prepare, 1_000),

@@ -10,6 +10,7 @@ import pytest
 
 from streamlog.cli.node.dev import greeting
 from streamlog.model.settings.address import port_of
+from streamlog.protocols.amqp1.frames import AMQP_HEADER, SASL_HEADER, encode_frame
 from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS, LocalCluster, free_ports
 
 
@@ -44,6 +45,13 @@ def test_passwords_and_certificates_log_in_and_a_stopping_node_says_so(tmp_path,
                 channel.confirm_delivery()
                 channel.basic_publish("", "q", body, pika.BasicProperties(user_id=ADMIN))
                 assert next(channel.consume("q", auto_ack=True))[2] == body
+        with proof.wrap_socket(
+            socket.create_connection((HOST, mutual), 120), server_hostname=HOST
+        ) as raw:
+            login = SASL_HEADER + encode_frame(0, "sasl-init", mechanism="EXTERNAL") + AMQP_HEADER
+            close = encode_frame(0, "close")
+            raw.sendall(login + encode_frame(0, "open", container_id="AMQP 1.0") + close)
+            assert b"".join(iter(raw.recv, b"")).endswith(close)
         with pytest.raises(pika.exceptions.ProbableAuthenticationError, match="403"):
             connect(tls, pika.PlainCredentials("guest", "guest"), trust)
         for way in ((tls, password), (mutual, password, trust)):

@@ -14,7 +14,7 @@ from streamlog.protocols.amqp1.frames import (
 )
 from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION, DATA, VALUE, Sections
 from streamlog.protocols.amqp1.values import Described, Reader, encode
-from tests.support.simulated.amqp_world import AmqpWorld
+from tests.support.simulated.mqtt_world import MqttWorld
 from tests.support.simulated.stomp_world import StompWorld
 
 
@@ -186,11 +186,11 @@ class Peer:
         return "".join(e.body + "*" * e.parts.header.delivery_count for e in self.take(seconds))
 
 
-class Amqp1World(StompWorld):
-    protocol = "amqp-tls"
+class Amqp1World(StompWorld, MqttWorld):
+    protocol, mqtt_protocol = "amqp-tls", "mqtt-tls"
 
     def configured(self, number, config):
-        return AmqpWorld.configured(self, number, super().configured(number, config))
+        return MqttWorld.configured(self, number, super().configured(number, config))
 
     def peer(self, node=1):
         """Return a connection that has sent nothing yet."""
@@ -203,7 +203,8 @@ class Amqp1World(StompWorld):
 
     def amqp1(self, key=None, node=1, **fields):
         """Return a client that has logged in with an API key, by default the admin's."""
-        assert (peer := self.peer(node)).log_in(key or self.admin) == 0
+        peer = self.peer(node)
+        assert peer.log_in(key or self.admin) == 0
         return peer.open(**fields)
 
     def left(self, queue="q", node=1):

@@ -10,8 +10,8 @@ import pytest
 from streamlog.cli.backup.session import repository_at
 from streamlog.tools.local_cluster import LocalCluster
 from tests.compatibility.make_archive import SETTINGS, contents, scheduled
-from tests.compatibility.stored_history import COMPACTED
 from tests.compatibility.stored_devices import check_restored_devices
+from tests.compatibility.stored_history import COMPACTED
 from tests.compatibility.stored_messaging import check_messaging
 from tests.compatibility.stored_queue import check_queue
 from tests.compatibility.stored_transactions import check_transactions

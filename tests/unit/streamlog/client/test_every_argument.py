@@ -27,6 +27,8 @@ from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 PAIR = (TOPIC, 0)
 NEEDED: dict[str, Any] = {
+    "client_id": "d",
+    "topic_filter": "a/#",
     "keys": [b"k"],
     "receipt": "e1-",
     "schema": SchemaDefinition('"int"'),
@@ -134,6 +136,8 @@ async def test_a_wrong_one_is_named(kind: Any, called: str, argument: str) -> No
             }
             if called == "read":
                 given["topics"] = TOPIC
+            if called.endswith("bind_mqtt"):
+                given["from_topic"] = TOPIC
             result = method(**{**given, argument: Wrong()})
         if inspect.isawaitable(result):
             await result

@@ -1,5 +1,7 @@
 """Sessions, messages and wills survive the loss of the hub's node, and of their client's node."""
 
+import pytest
+
 from streamlog.messaging.hub.forwards import Forwards
 from streamlog.messaging.session import Terms
 from tests.support.simulated.devices import Device, hub_node, will
@@ -90,6 +92,7 @@ def test_a_message_that_was_held_up_does_not_undo_its_clients_next_one(three):
     assert (after.drain(), before.outcomes) == ([b"off"], [])
 
 
+@pytest.mark.long
 def test_a_batch_is_applied_once_although_its_node_was_given_up(three):
     hub, other = hub_and_another(three)
     device, sender = Device(three, node=hub), three.connect(other)

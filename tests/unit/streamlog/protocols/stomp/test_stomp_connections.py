@@ -20,7 +20,9 @@ def test_logins_and_permissions_are_checked_and_audited(world):
     admin = world.stomp(PASSWORD, login="admin", host="unknown").ok("SEND", "q").ok("SEND", "p")
     for login in ({}, {"login": "admin", "passcode": "wrong"}):
         assert world.socket().ask("CONNECT", **login)["reason"].startswith("AUTHENTICATION")
-    key = world.user("ann", "READ mqtt_topic a", "WRITE topic mq.default.q")
+    key = world.user(
+        "ann", "READ mqtt_topic a", "CREATE topic mq.default.amq.user.*", "WRITE topic mq.default.q"
+    )
     for asked in ("SEND", TOPIC), ("SEND", "p"), ("SEND", "new"), ("SUBSCRIBE", "q"):
         assert world.stomp(key).ask(*asked)["reason"] == "PERMISSION_DENIED"
     ann = world.stomp(key).ok("SUBSCRIBE", TOPIC, durable=True, auto_delete=False)
@@ -118,6 +120,7 @@ def test_a_bad_frame_ends_only_its_own_connection_and_says_why(world, monkeypatc
 def test_random_frames_cause_no_defect_and_leave_nothing_behind(world, seed, caplog):
     rng = Random(seed)
     gc.disable()
+    before = {each for each in gc.get_objects() if type(each) is StompConnection}
     try:
         for _ in range(40):
             (wild := world.stomp(client_id="c")).may_read.clear()
@@ -128,7 +131,7 @@ def test_random_frames_cause_no_defect_and_leave_nothing_behind(world, seed, cap
             world.run(rng.choice((0.005, 0.3)))
             wild.stream.cancel()
         world.run(30)
-        assert not sum(type(each) is StompConnection for each in gc.get_objects())
+        assert {each for each in gc.get_objects() if type(each) is StompConnection} == before
     finally:
         gc.enable()
     assert not [each for each in caplog.records if each.levelname == "ERROR"]

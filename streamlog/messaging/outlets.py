@@ -190,7 +190,13 @@ class TopicOutlet(Outlet):
                 refusals[index] = missing_key(topic.name, "a message without a routing key")
             elif index not in refusals:
                 record.timestamp_delta_ms = now_ms
-                choice = default_partitioner(record.key) if record.key else self._batches
+                choice = (
+                    default_partitioner(record.key)
+                    if record.key
+                    else stamp[1]
+                    if stamp
+                    else self._batches
+                )
                 by_partition.setdefault(choice % count, []).append(index)
 
         async def append(number: int) -> None:

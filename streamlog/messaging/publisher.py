@@ -67,7 +67,7 @@ class Publisher:
         if message is not self._last or grounds != self._grounds:
             self._destinations, self._stored_as = (
                 self.destinations_of(message),
-                self._prepared(message),
+                self.prepared(message),
             )
             self._last, self._grounds = message, grounds
         parcel = self._parcel
@@ -95,7 +95,7 @@ class Publisher:
     def check(self, message: Envelope) -> None:
         """Raise the StreamlogError that `publish` would raise, without sending anything."""
         self.destinations_of(message)
-        self._prepared(message)
+        self.prepared(message)
 
     def destinations_of(self, message: Envelope) -> list[Binding]:
         """Route a message. Raises StreamlogError unless the client may publish it."""
@@ -120,7 +120,7 @@ class Publisher:
             return [Binding(vhost, "", DELAY, names.delay_queue_name(guard.user))]
         return destinations
 
-    def _prepared(self, message: Envelope) -> Envelope:
+    def prepared(self, message: Envelope) -> Envelope:
         """Validate an envelope, and return the form in which consumers get it."""
         properties, headers = message.properties, message.headers or {}
         ttl = properties.get("expiration")

@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
 from replication.ports import Call
+from streamlog.messaging.bundle import Bundle
 from streamlog.messaging.channel import Channel, Got, Listener, Subscription
 from streamlog.messaging.core import Core
 from streamlog.messaging.definitions import Definitions, QueueCounts
@@ -27,15 +28,14 @@ from streamlog.messaging.hub.client import Client, ClientListener, Filter, Terms
 from streamlog.messaging.hub.inbox import Delivery
 from streamlog.messaging.hub.uplink import Message
 from streamlog.messaging.link import Outcome
-from streamlog.messaging.publisher import Publisher
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.model.cluster_version import DEVICES
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import Queue
 
 __all__ = [
-    "Channel", "Client", "ClientListener", "Delivery", "Endpoints", "Filter", "Got", "Interest",
-    "Listener", "Message", "Outcome", "Publisher", "QueueCounts", "Session", "Sessions", "Subscription",
+    "Bundle", "Channel", "Client", "ClientListener", "Delivery", "Endpoints", "Filter", "Got", "Interest",
+    "Listener", "Message", "Outcome", "QueueCounts", "Session", "Sessions", "Subscription",
     "Terms", "Will",
 ]  # fmt: skip
 

@@ -21,14 +21,15 @@ from streamlog.gateways.registry import logins as registry_logins
 from streamlog.gateways.sqs import attributes, call, resources, sending
 from streamlog.groups import membership
 from streamlog.messaging import (
+    bundle,
+    destinations,
+    flow,
+)
+from streamlog.messaging import (
     channel as messaging_channel,
 )
 from streamlog.messaging import (
     core as messaging_core,
-)
-from streamlog.messaging import (
-    destinations,
-    flow,
 )
 from streamlog.messaging.catalog import decisions as catalog_rules
 from streamlog.messaging.catalog import router
@@ -215,6 +216,7 @@ CONSTANTS = {
     "Messages that wait for a slow MQTT connection": inbox.INBOX_BYTES_MAX,
     "Retained messages in the cluster": retained.RETAINED_BYTES_MAX,
     "Unfinished QoS 2 messages of publishers": forwards.FORWARDS_BYTES_MAX,
+    "Messages of one STOMP or AMQP 1.0": bundle.BUNDLE_BYTES_MAX,
     "Messages in one transient queue": memory_store.QUEUE_BYTES_MAX,
     "Messages in all transient queues": memory_store.NODE_BYTES_MAX,
     "Published data of one connection": flow.SESSION_BYTES_MAX,

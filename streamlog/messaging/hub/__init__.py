@@ -9,7 +9,7 @@ changed, and only then tells anybody.
 - `sessions` applies the operations of clients, and `rows` defines what is stored.
 - `subscriptions` finds a message's subscribers, and `routes` has the catalog send it to the hub.
 - `mailboxes` holds QoS 1 and 2 messages for subscribers, and `retained` holds retained messages.
-- `forwards` takes QoS 2 messages and wills to topics and queues exactly once.
+- `forwards` takes QoS 2 messages, wills and transactions to topics and queues exactly once.
 - `inspection` lists and deletes sessions and retained messages for operators, and `saved` backs
   them up and restores them.
 - `audiences` collects the notices for each node.

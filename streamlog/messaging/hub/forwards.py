@@ -1,4 +1,4 @@
-"""Publishes QoS 2 messages and wills exactly once, to subscribers as well as to topics and queues.
+"""Publishes QoS 2 messages, wills and transactions exactly once, to subscribers, topics and queues.
 
 One commit stores a message's receipt, its copies, and a *forward* for each other destination. The
 forwards of a destination are sent in batches, each with a *stamp* that identifies a repetition.
@@ -16,7 +16,16 @@ from typing import Final
 
 from streamlog.messaging.catalog.router import route
 from streamlog.messaging.hub.audiences import Audiences
-from streamlog.messaging.hub.rows import ROW_BYTES, Forward, Message, Receipt, Rows, Session, Work
+from streamlog.messaging.hub.rows import (
+    ROW_BYTES,
+    Commit,
+    Forward,
+    Message,
+    Receipt,
+    Rows,
+    Session,
+    Work,
+)
 from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
 from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals, Stamp
 from streamlog.messaging.v1 import hub_pb2 as pb
@@ -24,13 +33,16 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, TOPIC, Binding
 from streamlog.model.messaging.envelope import opened
 from streamlog.model.shares import Shares
-from streamlog.serving.error_mapping import to_proto
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.serving.error_mapping import from_proto, to_proto
 from streamlog.v1.error_pb2 import Error
 
 FORWARDS_BYTES_MAX: Final = 64 << 20
 """The limit for the forwards and the receipts together."""
 REFUSED_MS: Final = 300_000
 """How long the receipt of a refused message is kept, because its client will not release it."""
+UNCOLLECTED_MS: Final = 3_600_000
+"""How long the outcome of a transaction waits for its node."""
 
 
 class Forwards:
@@ -45,8 +57,12 @@ class Forwards:
         self.unserved: list[Binding] = []
         """The destinations in `waiting` for which nobody sends batches yet."""
 
-    def index(self, row: Receipt | Forward) -> None:
-        """Make a saved receipt or forward take effect."""
+    def index(self, row: Receipt | Commit | Forward) -> None:
+        """Make a saved row take effect."""
+        if isinstance(row, Commit):
+            self.memory.take(row.user, ROW_BYTES)
+            self._rows.remind(row, self._rows.now_ms + UNCOLLECTED_MS)
+            return
         if isinstance(row, Receipt):
             row.session.receipts[row.packet_id] = row
             self.memory.take(row.session.user, ROW_BYTES)
@@ -59,7 +75,7 @@ class Forwards:
             self.unserved.append(to)
         self.waiting[to].append(row)
         self.memory.take(row.user, row.message.size_bytes)
-        if isinstance(receipt := self._rows.all.get(row.receipt), Receipt):
+        if isinstance(receipt := self._rows.all.get(row.receipt), Receipt | Commit):
             receipt.forwards += 1
 
     def accept(self, session: Session, told: pb.Accept) -> Work[None]:
@@ -74,17 +90,50 @@ class Forwards:
             only = receipt.refused if receipt and receipt.checksum == checksum else ()
             if receipt:
                 self.release(receipt)
-            self._rows.save(receipt := Receipt(session, told.packet_id, checksum))
-            self.index(receipt)
+            self._add(receipt := Receipt(session, told.packet_id, checksum))
             yield from self.publish(session, told.record, receipt, only)
         receipt.token = told.token
         self._answer_if_done(receipt)
 
-    def release(self, receipt: Receipt) -> None:
-        """Delete a receipt. Its message still goes to all its destinations."""
-        del receipt.session.receipts[receipt.packet_id]
-        self.memory.give(receipt.session.user, ROW_BYTES)
-        self._rows.delete(receipt)
+    def release(self, row: Receipt | Commit) -> None:
+        """Delete a receipt or a commit. Its messages still go to all their destinations."""
+        if isinstance(row, Receipt):
+            del row.session.receipts[row.packet_id]
+        self.memory.give(row.user if isinstance(row, Commit) else row.session.user, ROW_BYTES)
+        self._rows.delete(row)
+
+    def commit(self, vhost: str, user: str, told: pb.Commit) -> Work[int]:
+        """Take all messages of a transaction, and return the number for `collect`. Raises HUB_FULL."""
+        self._check_room(
+            user, sum([len(m.destinations) * (len(m.record) + ROW_BYTES) for m in told.messages])
+        )
+        self._add(commit := Commit(user))
+        places = [Binding(vhost, "", *each.partition(":")[::2]) for each in told.destinations]
+        for each in told.messages:
+            message = Message(each.record)
+            for to in map(places.__getitem__, each.destinations):
+                if to.kind != SUBSCRIBERS:
+                    self._add(Forward(vhost, *to[2:4], user, message, commit.number))
+                else:  # Only a retained message could be refused, and a transaction has none.
+                    yield from self._subscriptions.publish(vhost, user, message.record)
+                yield
+        return commit.number
+
+    def collect(self, number: int) -> None:
+        """Forget a commit, and raise its refusal. A temporary error means that it is not finished."""
+        if not isinstance(commit := self._rows.all.get(number), Commit):
+            raise StreamlogError(
+                Reason.INVALID_REQUEST, "the outcome of the commit is no longer known"
+            )
+        if commit.forwards:
+            raise unavailable("the messages of the transaction are being stored")
+        self.release(commit)
+        if commit.refusal:
+            raise from_proto(Error.FromString(commit.refusal))
+
+    def _add(self, row: Receipt | Commit | Forward) -> None:
+        self._rows.save(row)
+        self.index(row)
 
     def publish(
         self, session: Session, record: bytes, receipt: Receipt | None, only: tuple[str, ...] = ()
@@ -107,9 +156,7 @@ class Forwards:
             except StreamlogError as error:
                 self._refused(to, receipt, error)
             else:
-                row = Forward(vhost, *to[2:4], user, message, receipt.number if receipt else 0)
-                self._rows.save(row)
-                self.index(row)
+                self._add(Forward(vhost, *to[2:4], user, message, receipt.number if receipt else 0))
 
     def next_batch(self, to: Binding, stamp: Stamp) -> Work[list[Forward]]:
         """Return the batch that a former hub has left, or else a new one with this stamp."""
@@ -131,11 +178,12 @@ class Forwards:
             self._rows.delete(row := self.waiting[to].popleft())
             self.memory.give(row.user, row.message.size_bytes)
             found = self._rows.all.get(row.receipt)
-            receipt = found if isinstance(found, Receipt) else None
+            receipt = found if isinstance(found, Receipt | Commit) else None
             if index in refusals:
                 self._refused(to, receipt, refusals[index])
             if receipt:
                 receipt.forwards -= 1
+            if isinstance(receipt, Receipt):
                 self._answer_if_done(receipt)
             yield
         if not self.waiting[to]:
@@ -144,17 +192,18 @@ class Forwards:
 
     def _check_room(self, user: str, size_bytes: int) -> None:
         if not self.memory.fits(user, size_bytes):
-            why = (
-                f"unfinished QoS 2 messages have reached their limit of {self.memory.limit:,} bytes"
-            )
+            why = f"unfinished QoS 2 messages and commits may have {self.memory.limit:,} bytes"
             raise StreamlogError(Reason.HUB_FULL, why + self.memory.explain(user))
 
-    def _refused(self, to: Binding, receipt: Receipt | None, error: StreamlogError) -> None:
+    def _refused(
+        self, to: Binding, receipt: Receipt | Commit | None, error: StreamlogError
+    ) -> None:
         self._node.refused(to, error)
         if receipt:
-            receipt.refused += (_label(to),)
             receipt.refusal = to_proto(error).SerializeToString(deterministic=True)
             self._rows.save(receipt)
+        if isinstance(receipt, Receipt):
+            receipt.refused += (_label(to),)
             self._rows.remind(receipt, self._rows.now_ms + REFUSED_MS)
 
     def _answer_if_done(self, receipt: Receipt) -> None:

@@ -179,7 +179,27 @@ class Sender(Row):
     response: bytes = b""
 
 
-_KINDS: Final = (Message, Session, Group, Subscription, Copy, Retained, Receipt, Forward, Sender)
+@dataclass(slots=True, eq=False)
+class Commit(Row):
+    """The outcome of a transaction, until its node collects it."""
+
+    user: str
+    refusal: bytes = b""
+    forwards: int = 0
+
+
+_KINDS: Final = (
+    Message,
+    Session,
+    Group,
+    Subscription,
+    Copy,
+    Retained,
+    Receipt,
+    Forward,
+    Sender,
+    Commit,
+)
 _CLASSES: Final[dict[str, Any]] = {each.__name__.lower(): each for each in _KINDS}
 _FIELDS: Final = {
     _CLASSES[kind.name]: (kind.name, [each.name for each in kind.message_type.fields])

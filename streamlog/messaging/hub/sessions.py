@@ -1,13 +1,13 @@
 """Applies the operations of clients to their sessions, and ends connections, wills and sessions.
 
 Invariant: a session has at most one connection, and the operations of any other have no effect.
-Invariant: an operation that raises StreamlogError has changed nothing.
+Invariant: an operation that is refused has changed nothing.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from sortedcontainers import SortedDict
 
@@ -15,6 +15,7 @@ from streamlog.messaging.hub.audiences import Audience, Audiences
 from streamlog.messaging.hub.forwards import Forwards
 from streamlog.messaging.hub.rows import (
     ROW_BYTES,
+    Commit,
     Copy,
     Forward,
     Group,
@@ -68,7 +69,7 @@ class Sessions:
                 self.subscriptions.index(row)
             case Retained():
                 self.retained.index(row)
-            case Receipt() | Forward():
+            case Receipt() | Commit() | Forward():
                 self.forwards.index(row)
             case Sender():
                 self.audiences[row.member].sender = row
@@ -99,8 +100,8 @@ class Sessions:
             except StreamlogError as error:
                 response.results.add(index=index, error=to_proto(error))
             else:
-                if result is not False:
-                    response.results.add(index=index, existed=result, is_stale=result is None)
+                if result:
+                    response.results.add(index=index, **result)
             response.taken += 1
             yield
             if is_full():
@@ -113,28 +114,38 @@ class Sessions:
             self.rows.save(sender)
         return response
 
-    def _apply(self, audience: Audience, told: pb.Operation) -> Work[bool | None]:
-        """Return whether the thing that the operation names existed, or None if it is stale."""
+    def _apply(self, audience: Audience, told: pb.Operation) -> Work[dict[str, Any]]:
+        """Return the fields of the operation's Result."""
         if (action := told.WhichOneof("action")) == "publish":
             if (
                 told.connection
                 and told.connection not in audience.sessions
                 and _lasts(told.publish)
             ):
-                return None  # It could undo what the client, or its will, has published since.
+                # It could undo what the client, or its will, has published since.
+                return {"is_stale": True}
             parts = told.vhost, told.user, told.publish
             if (yield from self.subscriptions.publish(*parts, is_repeated=told.is_repeated)):
                 self.has_promised = True
-            return False
+            return {}
         self.has_promised = True
+        if action == "commit":
+            return {"number": (yield from self.forwards.commit(told.vhost, told.user, told.commit))}
+        if action == "collect":
+            self.forwards.collect(told.collect)
+            return {}
         if action == "connect":
-            return (yield from self._connect(audience, told.connection, told.connect))
+            return (
+                {"existed": True}
+                if (yield from self._connect(audience, told.connection, told.connect))
+                else {}
+            )
         if (session := audience.sessions.get(told.connection)) is not None:
-            return (yield from self._apply_to(session, action, told))
+            return {"existed": True} if (yield from self._apply_to(session, action, told)) else {}
         if action == "check":
             lost = unavailable("the connection lost its session while this node was cut off")
             audience.add(None, connection=told.connection, error=to_proto(lost))
-        return None
+        return {"is_stale": True}
 
     def _apply_to(self, session: Session, action: str | None, told: pb.Operation) -> Work[bool]:
         match action:
@@ -275,9 +286,9 @@ class Sessions:
                 self.retained.delete(row)
             case Sender() if self.audiences.former.pop(row.member, None):
                 self.rows.delete(row)
-            case Receipt() if row.forwards:
+            case Receipt() | Commit() if row.forwards:
                 self.rows.remind(row, self.rows.now_ms + 1_000)
-            case Receipt():
+            case Receipt() | Commit():
                 self.forwards.release(row)
         yield
 

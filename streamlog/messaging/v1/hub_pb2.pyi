@@ -18,7 +18,7 @@ class TellRequest(_message.Message):
     def __init__(self, member: _Optional[int] = ..., batch: _Optional[int] = ..., operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ...) -> None: ...
 
 class Operation(_message.Message):
-    __slots__ = ("connection", "vhost", "user", "is_repeated", "publish", "connect", "leave", "subscribe", "unsubscribe", "accept", "release", "received", "finish", "check")
+    __slots__ = ("connection", "vhost", "user", "is_repeated", "publish", "connect", "leave", "subscribe", "unsubscribe", "accept", "release", "received", "finish", "check", "commit", "collect")
     CONNECTION_FIELD_NUMBER: _ClassVar[int]
     VHOST_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +33,8 @@ class Operation(_message.Message):
     RECEIVED_FIELD_NUMBER: _ClassVar[int]
     FINISH_FIELD_NUMBER: _ClassVar[int]
     CHECK_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_FIELD_NUMBER: _ClassVar[int]
+    COLLECT_FIELD_NUMBER: _ClassVar[int]
     connection: int
     vhost: str
     user: str
@@ -47,7 +49,25 @@ class Operation(_message.Message):
     received: int
     finish: int
     check: bool
-    def __init__(self, connection: _Optional[int] = ..., vhost: _Optional[str] = ..., user: _Optional[str] = ..., is_repeated: bool = ..., publish: _Optional[bytes] = ..., connect: _Optional[_Union[Connect, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., subscribe: _Optional[_Union[Subscribe, _Mapping]] = ..., unsubscribe: _Optional[_Union[_rows_pb2.SubscriptionRow, _Mapping]] = ..., accept: _Optional[_Union[Accept, _Mapping]] = ..., release: _Optional[int] = ..., received: _Optional[int] = ..., finish: _Optional[int] = ..., check: bool = ...) -> None: ...
+    commit: Commit
+    collect: int
+    def __init__(self, connection: _Optional[int] = ..., vhost: _Optional[str] = ..., user: _Optional[str] = ..., is_repeated: bool = ..., publish: _Optional[bytes] = ..., connect: _Optional[_Union[Connect, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., subscribe: _Optional[_Union[Subscribe, _Mapping]] = ..., unsubscribe: _Optional[_Union[_rows_pb2.SubscriptionRow, _Mapping]] = ..., accept: _Optional[_Union[Accept, _Mapping]] = ..., release: _Optional[int] = ..., received: _Optional[int] = ..., finish: _Optional[int] = ..., check: bool = ..., commit: _Optional[_Union[Commit, _Mapping]] = ..., collect: _Optional[int] = ...) -> None: ...
+
+class Commit(_message.Message):
+    __slots__ = ("destinations", "messages")
+    DESTINATIONS_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    destinations: _containers.RepeatedScalarFieldContainer[str]
+    messages: _containers.RepeatedCompositeFieldContainer[Routed]
+    def __init__(self, destinations: _Optional[_Iterable[str]] = ..., messages: _Optional[_Iterable[_Union[Routed, _Mapping]]] = ...) -> None: ...
+
+class Routed(_message.Message):
+    __slots__ = ("record", "destinations")
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    DESTINATIONS_FIELD_NUMBER: _ClassVar[int]
+    record: bytes
+    destinations: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, record: _Optional[bytes] = ..., destinations: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Connect(_message.Message):
     __slots__ = ("session", "clean_start", "waited_ms")
@@ -94,16 +114,18 @@ class TellResponse(_message.Message):
     def __init__(self, taken: _Optional[int] = ..., results: _Optional[_Iterable[_Union[Result, _Mapping]]] = ...) -> None: ...
 
 class Result(_message.Message):
-    __slots__ = ("index", "existed", "is_stale", "error")
+    __slots__ = ("index", "existed", "is_stale", "error", "number")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     IS_STALE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
     index: int
     existed: bool
     is_stale: bool
     error: _error_pb2.Error
-    def __init__(self, index: _Optional[int] = ..., existed: bool = ..., is_stale: bool = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...
+    number: int
+    def __init__(self, index: _Optional[int] = ..., existed: bool = ..., is_stale: bool = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., number: _Optional[int] = ...) -> None: ...
 
 class ListenRequest(_message.Message):
     __slots__ = ("member", "generation")

@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Row(_message.Message):
-    __slots__ = ("message", "session", "group", "subscription", "copy", "retained", "receipt", "forward", "sender")
+    __slots__ = ("message", "session", "group", "subscription", "copy", "retained", "receipt", "forward", "sender", "commit")
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
@@ -16,6 +16,7 @@ class Row(_message.Message):
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
     FORWARD_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_FIELD_NUMBER: _ClassVar[int]
     message: MessageRow
     session: SessionRow
     group: GroupRow
@@ -25,7 +26,8 @@ class Row(_message.Message):
     receipt: ReceiptRow
     forward: ForwardRow
     sender: SenderRow
-    def __init__(self, message: _Optional[_Union[MessageRow, _Mapping]] = ..., session: _Optional[_Union[SessionRow, _Mapping]] = ..., group: _Optional[_Union[GroupRow, _Mapping]] = ..., subscription: _Optional[_Union[SubscriptionRow, _Mapping]] = ..., copy: _Optional[_Union[CopyRow, _Mapping]] = ..., retained: _Optional[_Union[RetainedRow, _Mapping]] = ..., receipt: _Optional[_Union[ReceiptRow, _Mapping]] = ..., forward: _Optional[_Union[ForwardRow, _Mapping]] = ..., sender: _Optional[_Union[SenderRow, _Mapping]] = ...) -> None: ...
+    commit: CommitRow
+    def __init__(self, message: _Optional[_Union[MessageRow, _Mapping]] = ..., session: _Optional[_Union[SessionRow, _Mapping]] = ..., group: _Optional[_Union[GroupRow, _Mapping]] = ..., subscription: _Optional[_Union[SubscriptionRow, _Mapping]] = ..., copy: _Optional[_Union[CopyRow, _Mapping]] = ..., retained: _Optional[_Union[RetainedRow, _Mapping]] = ..., receipt: _Optional[_Union[ReceiptRow, _Mapping]] = ..., forward: _Optional[_Union[ForwardRow, _Mapping]] = ..., sender: _Optional[_Union[SenderRow, _Mapping]] = ..., commit: _Optional[_Union[CommitRow, _Mapping]] = ...) -> None: ...
 
 class MessageRow(_message.Message):
     __slots__ = ("record", "expires_at_ms")
@@ -176,3 +178,11 @@ class SenderRow(_message.Message):
     batch: int
     response: bytes
     def __init__(self, member: _Optional[int] = ..., batch: _Optional[int] = ..., response: _Optional[bytes] = ...) -> None: ...
+
+class CommitRow(_message.Message):
+    __slots__ = ("user", "refusal")
+    USER_FIELD_NUMBER: _ClassVar[int]
+    REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    user: str
+    refusal: bytes
+    def __init__(self, user: _Optional[str] = ..., refusal: _Optional[bytes] = ...) -> None: ...

@@ -1,18 +1,17 @@
 """Keeps the messages and acknowledgements of a transaction in memory until it is committed.
 
-A commit checks every message, then stores them all, and only then lets the acknowledgements take
-effect. It is not atomic: if a destination refuses a message or the node dies, other messages may be
-stored. The acknowledged deliveries then come again, so work may be repeated but is never lost.
+A commit stores all messages or none, even if a node dies, unless a destination refuses one. Only then
+do the acknowledgements take effect. A failure between the two repeats work, but never loses it.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import Iterable
 from itertools import groupby
 from typing import Final
 
-from streamlog.messaging.session import Channel, Outcome, Publisher
+from streamlog.messaging.session import Bundle, Channel, Outcome
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import Envelope, opened
 from streamlog.protocols.messaging.resources import Holding
@@ -61,20 +60,7 @@ class Transaction:
         self._records, self.outcomes, self._size = [], {}, 0
 
     async def _store(self) -> None:
-        channel, refusals = self._channel, list[StreamlogError | None]()
-        publisher = Publisher(channel.session, channel.flow, lambda _, why: refusals.append(why))
-        publisher.reply_queue = channel.publisher.reply_queue
-        async for envelope, _ in self._messages():  # A permission or an exchange may be gone.
-            publisher.check(envelope)
-        async for envelope, body in self._messages():
-            publisher.publish(envelope, body)
-        await publisher.until_stored()
-        if refusal := next(filter(None, refusals), None):
-            why = f"{refusal.message}; other messages of the transaction may have been stored"
-            raise StreamlogError(refusal.reason, why)
-
-    async def _messages(self) -> AsyncIterator[tuple[Envelope, bytes]]:
-        room = 0
+        bundle, room = Bundle(self._channel), 0
         for record in self._records:
             if room <= 0:
                 await asyncio.sleep(0)
@@ -82,7 +68,8 @@ class Transaction:
                 self._check_open()
                 room = BYTES_PER_TURN
             room -= ENTRY_BYTES + len(record)
-            yield opened(record)
+            bundle.add(*opened(record))
+        await bundle.store()
 
     def _check_open(self) -> None:
         if self._channel.is_closed:

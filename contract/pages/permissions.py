@@ -36,12 +36,13 @@ For example, Kafka's CreateTopics needs the permissions of CreateTopic.
 """
 _MESSAGING = """## Exchanges and their queues
 
-These permissions apply to AMQP clients, and to MessagingService in addition to its own rows. Every change counts toward
+These permissions apply to AMQP, MQTT and STOMP clients, and to MessagingService in addition to its own rows. Every change counts toward
 `changes_per_second`, and is written to the audit log.
 
 A queue in a virtual host has the ACLs of the topic `mq.VHOST.QUEUE`, and an exchange is named `VHOST/EXCHANGE`.
 Consuming and purging *take from* a queue. Publishing *sends to* an exchange, except that the default exchange sends to the queue itself.
 A binding, a dead-letter exchange and an alternate exchange each take from their source and send to their destination.
+A temporary queue needs no ACL. The queue of a STOMP or JMS subscription needs one only to be created, and only if it is durable or shared.
 
 | to do this | a user needs |
 |---|---|"""

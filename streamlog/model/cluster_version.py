@@ -22,7 +22,7 @@ previous release.
 | 13 | backups (ADR 61), hosts (ADR 62), controller reports (ADR 63) and tiered storage (ADR 65) |
 | 13 | fingerprints of scheduled messages that leave out the trace context |
 | 14 | the messaging core with its AMQP listeners, and ACLs on exchanges (ADR 66) |
-| 15 | MQTT's listeners, sessions and retained messages, and ACLs on routing keys (ADR 67) |
+| 15 | MQTT, and ACLs on its topics (ADR 67); STOMP and AMQP 1.0 (ADR 68) |
 
 A new cluster starts with the newest version that its first node supports.
 """

@@ -9,17 +9,16 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from replication.ports import Call
 from streamlog.access.authenticator import has_credentials
 from streamlog.model.errors import UNAUTHENTICATED, StreamlogError
-from streamlog.model.messaging.values import to_text
+from streamlog.model.messaging.values import to_bytes
 from streamlog.protocols.amqp.errors import AmqpError, Code
 from streamlog.protocols.amqp.fields import Reader
-from streamlog.protocols.messaging.login import Login
+from streamlog.protocols.messaging.login import Login, plain_credentials
 
 
 def mechanisms_of(call: Call) -> tuple[str, ...]:
@@ -61,13 +60,8 @@ def _refusing(code: Code) -> Iterator[None]:
 
 def _credentials(mechanism: str, response: bytes) -> tuple[str, str]:
     if mechanism == "PLAIN":
-        parts: list[object] = [*to_text(response).split("\0")]
-    else:
-        table = Reader(response).table()
-        parts = ["", table.get("LOGIN"), table.get("PASSWORD")]
-    match parts:
-        case [acting_as, str(user), str(secret)] if acting_as in ("", user):
-            if re.search("[\ud800-\udfff]", user + secret) is None:  # Both are valid UTF-8.
-                return user, secret
-    why = f"the response is not one of {mechanism}, or asks to act as another user"
-    raise AmqpError(Code.ACCESS_REFUSED, why)
+        return plain_credentials(response)
+    match Reader(response).table():
+        case {"LOGIN": str(user), "PASSWORD": str(secret)}:
+            return plain_credentials(to_bytes(f"\0{user}\0{secret}"))
+    raise AmqpError(Code.ACCESS_REFUSED, "the response is not one of AMQPLAIN")

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Literal
 
@@ -28,7 +27,7 @@ from streamlog.protocols.amqp1.values import Symbol
 from streamlog.protocols.amqp1.window import FRAME_WORK, WORK_PER_TURN, Client
 from streamlog.protocols.messaging.connection import SWEEP_MS, Connection
 from streamlog.protocols.messaging.errors import HangUp
-from streamlog.protocols.messaging.login import GUEST
+from streamlog.protocols.messaging.login import GUEST, plain_credentials
 from streamlog.protocols.messaging.resources import Holding, Resources
 
 PROTOCOL: Final = "AMQP1"
@@ -174,7 +173,7 @@ class Amqp1Connection(Connection[Amqp1Error]):
         if not frame.response:
             self._send("sasl-challenge", challenge=b"")
             frame = await self._expect("sasl-response")
-        await self._login.start(*_credentials(frame.response))
+        await self._login.start(*plain_credentials(frame.response))
 
     async def _open(self, frame: Composite) -> Client:
         check_name("container-id", frame.container_id)
@@ -266,12 +265,3 @@ class Amqp1Connection(Connection[Amqp1Error]):
             "amqp1_connection_closed",
             extra={"listener": self.call.listener, "peer": self.call.peer, "reason": reason},
         )
-
-
-def _credentials(response: bytes) -> tuple[str, str]:
-    with suppress(ValueError):
-        acting_as, user, secret = response.decode().split("\0")
-        if acting_as in ("", user):
-            return user, secret
-    why = "the response is not one of PLAIN, or asks to act as another user"
-    raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)

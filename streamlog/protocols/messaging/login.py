@@ -7,6 +7,7 @@ connect without a login. So where authentication is optional, `guest` stands for
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -22,6 +23,16 @@ from streamlog.model.settings.node import NodeConfig
 GUEST: Final = "guest"
 _NO_RULE: Final = Rule()
 _JWT: Final = re.compile(r"e[wy][\w-]{14,}\.[\w-]{16,}\.[\w-]{16,}", re.ASCII)
+
+
+def plain_credentials(response: bytes) -> tuple[str, str]:
+    """Return the user and the secret of SASL PLAIN (RFC 4616). Raises StreamlogError."""
+    with suppress(ValueError):
+        acting_as, user, secret = response.decode().split("\0")
+        if acting_as in ("", user):
+            return user, secret
+    why = "the response is not one of PLAIN, or asks to act as another user"
+    raise StreamlogError(Reason.AUTHENTICATION_REQUIRED, why)
 
 
 class Login:

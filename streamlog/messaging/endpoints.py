@@ -73,18 +73,20 @@ class Endpoints:
             names.check_not_native(key)
             self._guard.check("send to", QUEUE, key)
             await self._create_if_missing(address, arguments)
-            self._mirror.topology.require_queue(self._vhost, key)
+            self.require(address)
         if is_delayed and not self._has_delays:
             await self._create_delays()
 
     def require(self, address: Address) -> None:
-        """Raise UNKNOWN_QUEUE if an address names a queue or a temporary topic that is gone."""
+        """Raise UNKNOWN_QUEUE if an address names a missing queue that is not one for replies."""
         exchange, key, _ = address
-        if exchange:
-            has_queue = exchange == names.TOPIC_EXCHANGE and key.startswith(names.TEMPORARY_PREFIX)
-        else:
-            has_queue = not (key.startswith(names.TOPIC_PREFIX) or names.node_of_reply_queue(key))
-        if has_queue and self._queue(key) is None:
+        if not (
+            exchange
+            or self._queue(key)
+            or address.is_for_replies
+            or key.startswith(names.TOPIC_PREFIX)
+        ):
+            names.check_not_native(key)
             self._guard.check("send to", QUEUE, key)
             self._mirror.topology.require_queue(self._vhost, key)
 

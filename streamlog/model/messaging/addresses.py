@@ -18,7 +18,14 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.names import RESERVED_PREFIXES, TOPIC_EXCHANGE, check_name
+from streamlog.model.messaging.names import (
+    GENERATED_PREFIX,
+    REPLY_TO,
+    RESERVED_PREFIXES,
+    TEMPORARY_PREFIX,
+    TOPIC_EXCHANGE,
+    check_name,
+)
 
 _FORM: Final = re.compile(
     "(?:/(queues?|amq/queue|reply-queue|remote-temp-queue|topic|exchanges?)/|(queue|topic)://|(?!/))(.+)",
@@ -32,6 +39,16 @@ class Address(NamedTuple):
     exchange: str
     key: str
     creates_queue: bool = False
+
+    @property
+    def is_for_replies(self) -> bool:
+        """Whether this is a queue with a generated name, whose requester may leave at any time.
+
+        Messages for it are then dropped. An error would make a responder repeat the request forever.
+        """
+        return not self.exchange and self.key.startswith(
+            (TEMPORARY_PREFIX, GENERATED_PREFIX, REPLY_TO)
+        )
 
     @property
     def pattern(self) -> str:

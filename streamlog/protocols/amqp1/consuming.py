@@ -15,7 +15,7 @@ from urllib.parse import quote
 from streamlog.messaging.session import Interest, Outcome, Subscription
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import CONSUMER_TIMEOUT_MS, TTL_MS_MAX
-from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.envelope import Envelope, expiration_ms
 from streamlog.model.messaging.names import TEMPORARY_PREFIX, check_name
 from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, exceeded, malformed, unsupported
 from streamlog.protocols.amqp1.frames import SERIAL_MASK, Composite, compose
@@ -78,6 +78,10 @@ class Consumer(Link):
         if source.kind != "source":
             raise malformed(f"the source of a link cannot be a {source.kind}")
         address, interest = await self._address_of(source), self._filters_of(source)
+        if "::" in address.key and address.exchange:
+            raise unsupported(
+                f"ADDRESS::QUEUE is not supported, as in {address.key!a}; use a shared subscription"
+            )
         if address.exchange:
             self._interest = interest = self._named(interest, attach.name, source)
             if address.key.startswith(TEMPORARY_PREFIX):
@@ -179,6 +183,13 @@ class Consumer(Link):
             return None
         self._waiting.popleft()
         self._count_waiting(-size)
+        if expires_at_ms and expiration_ms(record) == 0 and self._consumer:
+            # It expired before it reached the queue, which passes it to a waiting consumer anyway.
+            self._settle([number], "rejected")
+            self._consumer.allow(self._consumer.allowance + (not self._is_draining))
+            self.window.offer(self)
+            self._continue()
+            return None
         self._delivery_count += 1
         self._credit, self._last_number = self._credit - 1, number
         if not self.is_presettled:

@@ -102,7 +102,7 @@ class Link(ABC):
     async def _address_of(self, terminus: Composite) -> Address:
         """Return the meaning of a source or a target. A dynamic one gets its address here.
 
-        A temporary topic is a key of `amq.topic` that exists as long as the queue of the same name.
+        A temporary topic is a key of `amq.topic`. A queue of the same name marks its owner.
         """
         is_topic = not {"topic", "temporary-topic"}.isdisjoint(terminus.capabilities)
         if terminus.dynamic:
@@ -117,6 +117,8 @@ class Incoming(Link):
     def __init__(self, window: Window, handle: int) -> None:
         super().__init__(window, handle)
         self._first: Composite | None = None
+        self._refusal: Amqp1Error | None = None
+        """Why the pieces of the current message are being discarded."""
         self._pieces, self._settles_first = bytearray(), True
 
     async def attach(self, frame: Composite) -> None:
@@ -138,11 +140,7 @@ class Incoming(Link):
         if frame.delivery_id not in (None, first.delivery_id):
             raise malformed(f"delivery {frame.delivery_id} began before the previous one ended")
         if first is not frame or frame.more:
-            if len(self._pieces) + len(payload) > BODY_BYTES_MAX:
-                why = f"a message may have at most {BODY_BYTES_MAX:,} bytes"
-                raise Amqp1Error(Condition.MESSAGE_SIZE_EXCEEDED, why)
-            self.client.holding.take(len(payload))
-            self._pieces += payload
+            self._keep(payload)
             first.settled, first.state = first.settled or frame.settled, first.state or frame.state
             self._first = _essentials(first)
             if frame.more and not frame.aborted:
@@ -154,11 +152,31 @@ class Incoming(Link):
         if self._credit <= CREDIT // 2:
             self._credit = CREDIT
             self._send_flow()
-        if not frame.aborted:
+        refusal, self._refusal = self._refusal, None
+        if refusal and not frame.aborted:
+            self._refuse(first, refusal)
+        elif not frame.aborted:
             try:
                 await self._receive(first, payload)
             except REFUSALS as error:
-                self.reject(None if first.settled else first.delivery_id, error)
+                self._refuse(first, Amqp1Error.of(error))
+
+    def _keep(self, piece: bytes) -> None:
+        if self._refusal:
+            return
+        try:
+            self.client.holding.take(len(piece))
+            self._pieces += piece
+        except StreamlogError as error:
+            self._refusal = Amqp1Error.of(error)
+        if len(self._pieces) > BODY_BYTES_MAX:
+            why = f"a message may have at most {BODY_BYTES_MAX:,} bytes"
+            self._refusal = Amqp1Error(Condition.MESSAGE_SIZE_EXCEEDED, why)
+        if self._refusal:
+            self._drop_pieces()
+
+    def _refuse(self, transfer: Composite, error: Amqp1Error) -> None:
+        self.reject(None if transfer.settled else transfer.delivery_id, error)
 
     @abstractmethod
     async def _receive(self, transfer: Composite, data: bytes) -> None:
@@ -181,6 +199,8 @@ class Incoming(Link):
 
     def release(self, outcome: Outcome) -> None:
         super().release(outcome)
+        if self._first:
+            self._refuse(self._first, malformed("its link ended in the middle of it"))
         self._drop_pieces()
 
     def _drop_pieces(self) -> None:

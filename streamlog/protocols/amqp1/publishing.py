@@ -15,7 +15,7 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.addresses import Address, parse_address
 from streamlog.model.messaging.envelope import BODY_BYTES_MAX, Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
-from streamlog.protocols.amqp1.errors import REFUSALS, Amqp1Error, Condition, malformed, unsupported
+from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, malformed, unsupported
 from streamlog.protocols.amqp1.frames import Composite, compose
 from streamlog.protocols.amqp1.links import ACCEPTED, Incoming, NoListener
 from streamlog.protocols.amqp1.messages import DESTINATION_TYPE, TOPIC_TYPES, stored_form
@@ -68,33 +68,21 @@ class Producer(Incoming):
             self._address = await self._address_of(target)
             if not target.dynamic:
                 await self.client.endpoints.prepare(self._address)
-                self.client.endpoints.require(self._address)
         return {"target": target, "max_message_size": BODY_BYTES_MAX}
 
-    async def transfer(self, frame: Composite, payload: bytes) -> None:
-        try:
-            await super().transfer(frame, payload)
-        except REFUSALS as error:
-            self._transactions.spoil(self._first or frame, str(Amqp1Error.of(error)))
-            raise
+    def _refuse(self, transfer: Composite, error: Amqp1Error) -> None:
+        self._transactions.spoil(transfer, str(error))
+        super()._refuse(transfer, error)
 
     async def _receive(self, transfer: Composite, data: bytes) -> None:
-        try:
-            await self._publish(transfer, data)
-        except REFUSALS as error:
-            self._transactions.spoil(transfer, str(Amqp1Error.of(error)))
-            raise
-
-    async def _publish(self, transfer: Composite, data: bytes) -> None:
         if transfer.message_format:
             raise unsupported(f"the message format is {transfer.message_format:#x}, but must be 0")
         endpoints, flow = self.client.endpoints, self.client.session.flow
         if not flow.may_publish:
             await flow.until_may_publish()
         address, envelope, body = self._read(data)
-        if not endpoints.is_ready(
-            address, is_delayed=(is_delayed := "delay_ms" in envelope.properties)
-        ):
+        is_delayed = "delay_ms" in envelope.properties
+        if not endpoints.is_ready(address, is_delayed=is_delayed):
             await endpoints.prepare(address, is_delayed=is_delayed)
         endpoints.require(address)
         delivery_id = None if transfer.settled else transfer.delivery_id
@@ -103,7 +91,8 @@ class Producer(Incoming):
             work.addresses[address] = None
             state = compose("transactional-state", txn_id=txn_id, outcome=ACCEPTED)
         else:
-            is_taken = self._publisher.publish(envelope, body) or address.exchange == TOPIC_EXCHANGE
+            may_drop = address.exchange == TOPIC_EXCHANGE or address.is_for_replies
+            is_taken = self._publisher.publish(envelope, body) or may_drop
             self._confirms.awaited[self._publisher.published] = (
                 self,
                 delivery_id if is_taken else None,

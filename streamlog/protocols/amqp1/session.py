@@ -80,9 +80,8 @@ class AmqpSession:
     async def _pass_on(self, link: Link, frame: Composite, payload: bytes) -> None:
         try:
             if link.is_ended:
-                if frame.kind == "transfer":
-                    self._transactions.spoil(frame, "its link has ended")
-            elif frame.kind == "flow":
+                return
+            if frame.kind == "flow":
                 await link.flow(frame)
             elif frame.kind == "attach":
                 await link.attach(frame)
@@ -92,6 +91,9 @@ class AmqpSession:
                 link.failed(Amqp1Error(Condition.ILLEGAL_STATE, "a receiver cannot send messages"))
         except REFUSALS as error:
             link.failed(error)
+        finally:
+            if link.is_ended and frame.kind == "transfer":
+                self._transactions.spoil(frame, "its link has ended")
 
     def _link(self, frame: Composite) -> Link:
         if (link := self._links.get(frame.handle)) is None:

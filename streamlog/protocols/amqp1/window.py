@@ -53,7 +53,7 @@ class Sender(Protocol):
     is_presettled: bool
 
     def take(self, delivery_id: int) -> bytes | None:
-        """Return the next message, or None if the link has no more."""
+        """Return the next message, or None to give up the link's turns until it offers again."""
 
     def sent(self) -> None:
         """Take note that the whole message has been written."""
@@ -125,6 +125,7 @@ class Window:
             if self.sender is None:
                 del self._ready[sender := next(iter(self._ready))]
                 if (message := sender.take(self._delivery_id)) is None:
+                    work += FRAME_WORK
                     continue
                 self.sender, self._message, self._ready[sender] = sender, message, None
             work += FRAME_WORK + self._write_transfer(self.sender)

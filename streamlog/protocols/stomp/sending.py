@@ -38,12 +38,10 @@ class Sending:
         envelope = envelope_of(frame, address, int(channel.session.core.clock.wall_ms()))
         if subscriptions.sender:
             envelope.properties["client_id"] = subscriptions.sender
-        # A missing queue is an error, unless its name was generated for a requester who has left.
-        must_exist = not (address.exchange or address.creates_queue or address.key[:4] == "amq.")
         endpoints, is_delayed = subscriptions.endpoints, "delay_ms" in envelope.properties
-        is_missing = must_exist and not channel.publisher.destinations_of(envelope)
-        if is_missing or not endpoints.is_ready(address, is_delayed=is_delayed):
+        if not endpoints.is_ready(address, is_delayed=is_delayed):
             await endpoints.prepare(address, arguments_of(frame), is_delayed=is_delayed)
+        endpoints.require(address)
         if transaction is None:
             channel.publisher.publish(envelope, frame.body)
         else:

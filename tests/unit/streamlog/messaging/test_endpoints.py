@@ -96,7 +96,8 @@ def test_anybody_may_answer_to_a_temporary_queue_but_only_its_session_reads_it(w
     assert other.publish(b"m", key=name) == ["OK"]
     assert (reason_of(other.get, name), owner.drain(name)) == ("QUEUE_LOCKED", [b"m"])
     owner.close_and_wait()
-    assert reason_of(call, other, "prepare", parse_address(name)) == "UNKNOWN_QUEUE"
+    call(other, "prepare", parse_address(name))  # A late reply is dropped without an error.
+    assert not other.send(b"late", key=name)
 
 
 def test_a_delayed_message_needs_its_permission_when_it_is_due(world, client):

@@ -24,7 +24,14 @@ def test_logins_and_permissions_are_checked_and_audited(world):
     assert {world.peer().log_in("", "", each) for each in ("ANONYMOUS", "EXTERNAL", "X")} == {1}
     assert world.peer().open().startswith("close unauthorized-access")
     admin = world.amqp1().fill("a").fill("b", "p")
-    ann = world.amqp1(world.user("ann", "READ mqtt_topic a", "WRITE topic mq.default.q"))
+    ann = world.amqp1(
+        world.user(
+            "ann",
+            "READ mqtt_topic a",
+            "CREATE topic mq.default.amq.user.*",
+            "WRITE topic mq.default.q",
+        )
+    )
     relay = ann.sender(None)
     for to in TOPIC, "p", "new", "/queues/missing":
         assert ann.sender(to).startswith("detach unauthorized-access")
@@ -92,7 +99,7 @@ def test_partial_messages_and_those_behind_a_window_are_bounded(world, monkeypat
 def test_a_refusal_ends_only_its_link_or_message(world, monkeypatch):
     monkeypatch.setattr("streamlog.protocols.amqp1.links.BODY_BYTES_MAX", 150_000)
     link = (peer := world.amqp1().fill("a")).sender()
-    peer.declare()
+    txn = peer.declare()
     for refusal, words in (
         (peer.receiver(distribution_mode="copy"), "not-implemented: browsing"),
         (peer.receiver(filter={"s": Described(0x468C00000004, "a = 1")}), "only on topics"),
@@ -102,7 +109,9 @@ def test_a_refusal_ends_only_its_link_or_message(world, monkeypatch):
         (peer.sender("/typo/q"), "/queue/NAME"),
         (peer.send(peer.coordinator, compose("declare", global_id=b"x")), "XA"),
         (peer.send(peer.sender(None)), "`to`"),
-        (peer.send(peer.sender(), "m" * 200_000), "message-size-exceeded"),
+        (peer.send(link, "m" * 400_000, txn=txn), "rejected message-size-exceeded"),
+        (peer.discharge(txn), "at most 150,000 bytes"),
+        (peer.receiver("topic://a::q"), "ADDRESS::QUEUE"),
         (peer.send(link, own={"a": "m" * 70_000}), "65,536"),
         (peer.send(link, notes={"x-opt-delivery-delay": "5s"}), "'5s'"),
         (summary(peer.transfer(link, message() * 2).next().state), "out of order"),
@@ -153,6 +162,7 @@ def test_random_frames_cause_no_defect_and_leave_nothing_behind(world, seed, cap
 
     monkeypatch.setattr("streamlog.protocols.amqp1.connection.Holding", watched)
     gc.disable()
+    before = {each for each in gc.get_objects() if type(each) is Amqp1Connection}
     try:
         for _ in range(20):
             (wild := world.amqp1(max_frame_size=512).fill("ab")).receiver(credit=3)
@@ -163,7 +173,7 @@ def test_random_frames_cause_no_defect_and_leave_nothing_behind(world, seed, cap
                 world.run(rng.choice((0, 0.01)))
             wild.stream.cancel()
         world.run(10)
-        assert not sum(type(each) is Amqp1Connection for each in gc.get_objects())
+        assert {each for each in gc.get_objects() if type(each) is Amqp1Connection} <= before
     finally:
         gc.enable()
     assert not any(each._size for each in holdings)

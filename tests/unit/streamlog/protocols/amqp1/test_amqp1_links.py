@@ -118,14 +118,16 @@ def test_temporary_destinations_belong_to_their_connection_and_end_with_their_li
         consumer, producer = peer.receiver(address), other.sender(address)
         assert (other.send(producer), peer.texts()) == ("accepted", "m")
         assert {peer.ask("detach", handle=e, closed=True) for e in (consumer, link)} == {"detach"}
-        assert "not-found" in other.send(producer)
-        assert "not-found" in other.sender(address)
+        assert "not-found" in peer.receiver(address)
+        other.fill("a", address).send(producer, txn=(txn := other.declare()))
+        assert other.discharge(txn) == "accepted"  # A late reply must not fail its responder.
 
 
 def test_delay_and_expiry(world):
     peer = world.amqp1().fill("a", notes={"x-opt-delivery-delay": 3_000})
     peer.fill("b", header={"ttl": 500}).fill("c", absolute_expiry_time=1).fill("d").take(1)
-    peer.receiver()
+    peer.receiver(credit=2)
+    peer.fill("e", absolute_expiry_time=1, notes={"x-opt-delivery-delay": 600})
     assert (peer.texts(), peer.texts(3)) == ("d", "a")
 
 

@@ -262,6 +262,6 @@ class Amqp1Connection(Connection[Amqp1Error]):
 
     def log_closed(self, reason: str) -> None:
         _LOG.warning(
-            "amqp1_connection_closed",
+            "amqp_connection_closed",
             extra={"listener": self.call.listener, "peer": self.call.peer, "reason": reason},
         )

@@ -83,7 +83,7 @@ def test_each_bad_frame_gets_its_code(world, client):
 
 
 def test_a_bad_handshake_is_refused(world):
-    for data in (b"AMQP\0\1\0\0", b"GET / HTTP/1.1\r\n"):
+    for data in (b"AMQP\1\1\0\n", b"GET / HTTP/1.1\r\n"):
         (other := world.socket()).send(data)
         assert (other.next(), other.rest) == (None, PROTOCOL_HEADER)
     login = method("connection.start-ok", 0, mechanism="PLAIN", response=b"\0a\0b")

@@ -6,6 +6,7 @@ from streamlog.protocols.amqp1.frames import encode_frame
 from streamlog.protocols.amqp1.sections import APPLICATION
 from streamlog.protocols.amqp1.values import Described
 from tests.support.simulated.amqp1_world import message, summary
+from tests.support.tiers import tiered
 
 TOPIC = "/topic/a"
 
@@ -156,7 +157,9 @@ def test_a_transaction_with_a_refused_message_or_a_deleted_queue_rolls_back(worl
 
 
 @pytest.mark.parametrize("world", [3], indirect=True)
-@pytest.mark.parametrize("last", ["detach", "close", "disposition", "commit", "send"])
+@pytest.mark.parametrize(
+    "last", tiered(["detach", "close", "disposition", "commit", "send"], quick=1)
+)
 def test_an_answer_waits_for_the_queue_and_survives_its_failover(world, last):
     world.amqp1().fill("a")
     node = (host := world.host_of("q")) % 3 + 1

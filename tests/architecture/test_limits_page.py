@@ -65,7 +65,7 @@ from streamlog.protocols.amqp import methods as amqp_methods
 from streamlog.protocols.amqp import shared as amqp_shared
 from streamlog.protocols.amqp1 import connection as amqp1_connection
 from streamlog.protocols.amqp1 import consuming as amqp1_consuming
-from streamlog.protocols.amqp1 import links as amqp1_links
+from streamlog.protocols.amqp1 import frames as amqp1_frames
 from streamlog.protocols.amqp1 import sections as amqp1_sections
 from streamlog.protocols.amqp1 import session as amqp1_session
 from streamlog.protocols.amqp1 import transactions as amqp1_transactions
@@ -266,19 +266,19 @@ CONSTANTS = {
     "Messages in flight from an MQTT 5": mqtt_publishing.RECEIVE_MAX,
     "Unanswered packets of an MQTT": mqtt_connection.UNANSWERED_MAX,
     "Messages in flight to an MQTT 3": mqtt_connection.OLD_IN_FLIGHT_MAX,
-    "Size of a STOMP message's body": stomp_frames.BODY_BYTES_MAX,
+    "Size of a STOMP message's body": envelope.BODY_BYTES_MAX,
     "Size of a STOMP frame's headers": stomp_frames.HEAD_BYTES_MAX,
     "Headers per STOMP frame": stomp_frames.HEADERS_MAX,
     "Characters in the id of a subscription": stomp_frames.ID_LENGTH_MAX,
     "Open transactions per STOMP": stomp_sending.TRANSACTIONS_MAX,
     "Temporary queues per STOMP": stomp_subscriptions.TEMPORARY_MAX,
     "Pending receipts per STOMP": stomp_connection.RECEIPTS_MAX,
-    "Size of an AMQP 1.0 message": amqp1_links.BODY_BYTES_MAX,
+    "Size of an AMQP 1.0 message": envelope.BODY_BYTES_MAX,
     "Properties and annotations of an AMQP 1.0 message": amqp1_sections.METADATA_BYTES_MAX,
     "Sections of an AMQP 1.0 body": amqp1_sections.SECTIONS_MAX,
     "Values outside an AMQP 1.0 body": amqp1_values.VALUES_MAX,
     "Levels of nesting outside an AMQP 1.0 body": amqp1_values.DEPTH_MAX,
-    "Size of an AMQP 1.0 frame": amqp1_connection.FRAME_BYTES_MAX,
+    "Size of an AMQP 1.0 frame": amqp1_frames.FRAME_BYTES_MAX,
     "Size of an AMQP 1.0 handshake": amqp1_connection.HANDSHAKE_BYTES_MAX,
     "Silence of an AMQP 1.0 client": amqp1_connection.IDLE_MS,
     "Sessions per AMQP 1.0 connection": amqp1_connection.SESSIONS_MAX,

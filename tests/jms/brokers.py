@@ -70,6 +70,9 @@ def _create_user(cluster, directory):
     for operations, prefix in ("read,write", "allowed"), ("read", "read-only"):
         shell.ok(*allow, f"create,{operations}", "--prefix", "--topic", f"mq.default.{prefix}")
         shell.ok(*allow, operations, "--mqtt-topic", f"{prefix}/#")
+    # These two allow durable and shared subscriptions, and temporary topics.
+    shell.ok(*allow, "create", "--prefix", "--topic", "mq.default.amq.user.")
+    shell.ok(*allow, "read,write", "--mqtt-topic", "amq/temp/#")
 
 
 def _secured_url(address, ca_file, directory):

@@ -22,6 +22,12 @@ def test_qpid_over_tls(jvm, secured, scenario):
     jvm.run(scenario, secured)
 
 
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("scenario", scenarios_of("Endurance"))
+def test_qpid_for_longer(jvm, broker, scenario):
+    jvm.run(scenario, broker, print)
+
+
 @pytest.mark.parametrize("scenario", GO_TESTS)
 def test_go_amqp(broker, scenario):
     options = f"-test.run=^Test{scenario}$", f"-wait={WAIT_S}s", f"-broker={broker.name}"

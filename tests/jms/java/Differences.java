@@ -56,6 +56,19 @@ public class Differences extends Scenario {
     expect(consumer(queue), isArtemis ? "9 1" : "1 9");
   }
 
+  public void namesThatBeginWithASlash() throws Exception {
+    onlyArtemis("/queue/NAME", () -> send(sender().createQueue("/jms/" + name), "a"));
+  }
+
+  public void endingAGroup() throws Exception {
+    var owner = consumer(queue, NO_PREFETCH);
+    send(queue, "a", "JMSXGroupID", "g", "JMSXGroupSeq", -1);
+    expect(owner, "a");
+    send(queue, "b", "JMSXGroupID", "g");
+    send(queue, "c");
+    expect(consumer(queue, NO_PREFETCH), isArtemis ? "b" : "c");
+  }
+
   public void duplicateDetection() throws Exception {
     send(queue, "a b", "_AMQ_DUPL_ID", "7");
     expectRemaining(isArtemis ? "a" : "a b");

@@ -129,10 +129,7 @@ public class Queues extends Scenario {
     var producer = sender().createProducer(queue);
     var words = numbers(2500);
     for (var word : words.split(" ")) {
-      producer.send(sender().createTextMessage(word), new CompletionListener() {
-        @Override public void onCompletion(Message message) { done.add(word); }
-        @Override public void onException(Message message, Exception failure) { done.add("" + failure); }
-      });
+      producer.send(sender().createTextMessage(word), reportTo(done, word));
     }
     for (var word : words.split(" ")) equal(word, next(done));
     expect(session(CLIENT).createConsumer(queue), words).acknowledge();
@@ -202,5 +199,33 @@ public class Queues extends Scenario {
     }
     Thread.sleep(200);
     expect(consumer(queue, "jms.localMessageExpiry=false"), "3600000 10000000000 0");
+  }
+
+  public void anUndeliverableMessageGoesToAnotherConsumer() throws Exception {
+    send(queue, "a");
+    try (var session = session(TRANSACTED, "jms.redeliveryPolicy.maxRedeliveries=0")) {
+      var consumer = session.createConsumer(queue);
+      expect(consumer, "a");
+      session.rollback();
+      send(queue, "b");
+      expect(consumer, "b");
+      session.commit();
+    }
+    equal("a", receive(consumer(queue)).getBody(String.class));
+  }
+
+  public void waitingConsumersShareTheWork() throws Exception {
+    var consumers = List.of(consumer(queue), consumer(queue), consumer(queue));
+    for (var each : consumers) equal(null, each.receiveNoWait());
+    send(queue, numbers(30));
+    for (var each : consumers) receive(each);
+  }
+
+  public void nonPersistentSendsSurviveAnImmediateClose() throws Exception {
+    try (var context = factory().createContext()) {
+      var producer = context.createProducer().setDeliveryMode(DeliveryMode.NON_PERSISTENT);
+      for (var word : numbers(200).split(" ")) producer.send(queue, word);
+    }
+    expect(consumer(queue), numbers(200));
   }
 }

@@ -107,6 +107,13 @@ public abstract class Scenario {
     }
   }
 
+  static CompletionListener reportTo(BlockingQueue<String> done, String word) {
+    return new CompletionListener() {
+      @Override public void onCompletion(Message message) { done.add(word); }
+      @Override public void onException(Message message, Exception failure) { done.add("" + failure); }
+    };
+  }
+
   static Message receive(MessageConsumer consumer) throws JMSException {
     return Objects.requireNonNull(consumer.receive(WAIT_MS), "No message has arrived.");
   }

@@ -7,7 +7,7 @@ public class Security extends Scenario {
     return List.of(sender().createQueue(prefix + name + "-queue"), sender().createTopic(prefix + name));
   }
 
-  public void permissionsOnADestinationAreEnough() throws Exception {
+  public void aRestrictedUserCanSendAndSubscribe() throws Exception {
     var session = identified().createSession(TRANSACTED);
     var consumers = List.of(session.createConsumer(queue), session.createConsumer(topic),
         session.createDurableConsumer(topic, "s"), session.createSharedConsumer(topic, "t"));
@@ -44,7 +44,7 @@ public class Security extends Scenario {
     anonymous.send(topic, sender().createMessage());
   }
 
-  /** The brokers differ here: with streamlog, every user may have temporary destinations. */
+  /** The brokers differ here: streamlog needs an ACL only for temporary topics. */
   public void permissionsForTemporaryDestinations() throws Exception {
     if (isArtemis) {
       refused(JMSSecurityException.class, () -> sender().createTemporaryQueue());
@@ -56,5 +56,20 @@ public class Security extends Scenario {
       send(to, "a");
       expect(consumer, "a");
     }
+  }
+
+  public void aTransactionWithAForbiddenMessageFails() throws Exception {
+    var session = session(TRANSACTED);
+    var producer = session.createProducer(null);
+    var forbidden = destinations("read-only.").get(0);
+    producer.send(queue, session.createTextMessage("dropped"));
+    refused(JMSException.class, () -> {
+      producer.send(forbidden, session.createMessage());
+      session.commit();
+    });
+    session.rollback();
+    send(session, queue, "a");
+    session.commit();
+    expectRemaining("a");
   }
 }

@@ -75,13 +75,13 @@ public class Topics extends Scenario {
   public void aSharedSubscriptionEndsWithItsLastConsumer() throws Exception {
     expectSharing(session(AUTO, NO_PREFETCH).createSharedConsumer(topic, name),
         session(AUTO, NO_PREFETCH).createSharedConsumer(topic, name));
-    var session = session(AUTO);
-    // A broker may remove the subscription in the background.
+    // Artemis removes the subscription in the background, even under a new consumer.
     waitUntil(() -> {
       send(topic, "old");
-      try (var consumer = session.createSharedConsumer(topic, name)) {
+      try (var consumer = sender().createSharedConsumer(topic, name)) {
         send(topic, "new");
-        return show(receive(consumer)).equals("new") && consumer.receiveNoWait() == null;
+        var got = consumer.receive(1000);
+        return got != null && show(got).equals("new") && consumer.receiveNoWait() == null;
       }
     });
   }
@@ -187,5 +187,14 @@ public class Topics extends Scenario {
     var session = session(AUTO, "jms.validateSelector=false");
     refused(JMSException.class, () -> session.createConsumer(topic, "color = = 3"));
     send(session, topic, "a");
+  }
+
+  public void aDurableSubscriptionDropsExpiredMessages() throws Exception {
+    var session = session(AUTO, "jms.localMessageExpiry=false");
+    session.createSharedDurableConsumer(topic, name).close();
+    sender().createProducer(topic).send(sender().createTextMessage("old"), DeliveryMode.PERSISTENT, 4, 50);
+    send(topic, "new");
+    Thread.sleep(200);
+    expect(session.createSharedDurableConsumer(topic, name), "new");
   }
 }

@@ -4,8 +4,10 @@ All protocols meet at the exchange `amq.topic`. To add one, write a generator fo
 subscribes to KEY with a real client, and yields one function that sends and one that receives.
 """
 
+import json
 from contextlib import ExitStack, closing, contextmanager
 from itertools import count
+from subprocess import PIPE
 from typing import Any, NamedTuple
 
 import pika
@@ -13,8 +15,9 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from streamlog.client.sync import Client
 from tests.mqtt.device import Device
+from tests.mqtt.install import RHEA
 from tests.stomp.client import StompClient
-from tests.support.brokers import WAIT_S
+from tests.support.brokers import WAIT_S, background
 from tests.support.patience import PATIENT, deadline
 from tests.support.processes.sqs_gateway import gateway
 
@@ -38,13 +41,15 @@ class Message(NamedTuple):
 
     @classmethod
     def of_record(cls, key, body, pairs):
-        headers = {name: value.decode() for name, value in pairs}
+        headers = {name: value.decode() for name, value in pairs if name != "streamlog.original"}
         standard = headers["streamlog.content_type"], headers["streamlog.correlation_id"]
         return cls(key.decode(), body, *standard, headers)
 
     def without_metadata(self):
         """Leave out the headers in which a protocol records its own details."""
         own = {k: v for k, v in self.headers.items() if not k.startswith(("streamlog.", "aws."))}
+        if own.get("priority") == "4":  # This is the default in AMQP 1.0.
+            del own["priority"]
         return self._replace(headers=own)
 
 
@@ -117,7 +122,10 @@ def sqs(broker, client):
         wanted = {"MessageAttributeNames": ["All"], "AttributeNames": ["All"], "WaitTimeSeconds": 5}
         got = first(lambda: aws.receive_message(QueueUrl=destination, **wanted).get("Messages"))
         aws.delete_message(QueueUrl=destination, ReceiptHandle=got["ReceiptHandle"])
-        pairs = [(k, v["StringValue"].encode()) for k, v in got["MessageAttributes"].items()]
+        pairs = [
+            (k, v.get("BinaryValue") or v["StringValue"].encode())
+            for k, v in got["MessageAttributes"].items()
+        ]
         return Message.of_record(
             got["Attributes"]["MessageGroupId"].encode(), got["Body"].encode(), pairs
         )
@@ -148,6 +156,21 @@ def amqp(broker, client):
         channel: Any = connection.channel()
         channel.queue_declare("pairs", durable=True)
         channel.queue_bind("pairs", "amq.topic", KEY)
+        yield send, receive
+
+
+def amqp1(broker, client):
+    def send(message):
+        line = json.dumps(message._replace(body=message.body.decode()))
+        print(line, file=bridge.stdin, flush=True)
+
+    def receive():
+        key, body, *properties = json.loads(bridge.stdout.readline())
+        return Message(key, body.encode(), *properties)
+
+    command = ["node", RHEA / "bridge.js", *broker.cluster.listeners["amqp"][3].split(":"), KEY]
+    with background(command, stdin=PIPE, stdout=PIPE, encoding="utf-8") as bridge:
+        assert bridge.stdout.readline() == "ready\n"
         yield send, receive
 
 
@@ -198,6 +221,7 @@ PROTOCOLS = {
     "Kafka": kafka,
     "SQS": sqs,
     "AMQP 0-9-1": amqp,
+    "AMQP 1.0": amqp1,
     "MQTT": mqtt,
     "STOMP": stomp,
 }

@@ -25,7 +25,9 @@ public class Differences extends Scenario {
   }
 
   public void veryLargeMessages() throws Exception {
-    onlyArtemis("bytes", () -> send(queue, "x".repeat(20_000_000)));
+    var producer = sender().createProducer(queue);
+    onlyArtemis("bytes", () -> producer.send(sender().createTextMessage("x".repeat(17_000_000))));
+    producer.send(sender().createMessage());
   }
 
   public void veryLargeProperties() throws Exception {
@@ -94,25 +96,7 @@ public class Differences extends Scenario {
     if (isInTime) expect(consumer, isArtemis ? "after" : "before after");
   }
 
-  /** Artemis accepts messages for a temporary queue that has ended. */
-  public void sendingToATemporaryQueueThatHasEnded() throws Exception {
-    var connection = connect();
-    var deleted = connection.createSession().createTemporaryQueue();
-    var abandoned = connection.createSession().createTemporaryQueue();
-    deleted.delete();
-    waitUntil(() -> isGone(deleted) != isArtemis);
-    equal(false, isGone(abandoned));
-    connection.close();
-    waitUntil(() -> isGone(abandoned) != isArtemis);
-  }
-
-  boolean isGone(TemporaryQueue temporary) throws JMSException {
-    try {
-      // With the original object, the library would not ask the broker.
-      send(new org.apache.qpid.jms.JmsTemporaryQueue(temporary.getQueueName()), "a");
-      return false;
-    } catch (InvalidDestinationException expected) {
-      return true;
-    }
+  public void fullyQualifiedQueueNames() throws Exception {
+    onlyArtemis("::", () -> sender().createConsumer(sender().createTopic(name + "::q")));
   }
 }

@@ -6,14 +6,18 @@ import java.util.concurrent.atomic.AtomicInteger;
 /** Clients on every node send and receive while test_jms_failover.py kills one. */
 public class Failover extends Scenario {
   private final Set<String> confirmed = ConcurrentHashMap.newKeySet();
-  private final List<Set<String>> received = new ArrayList<>();
+  private final List<Set<String>> received = new ArrayList<>(), copies = new ArrayList<>();
+  private final List<Destination> copyQueues = new ArrayList<>();
   private final List<AtomicInteger> rounds = new ArrayList<>();
   private final List<Future<?>> senders = new ArrayList<>(), relays = new ArrayList<>();
   private final Set<String> errors = ConcurrentHashMap.newKeySet();
   private final ExecutorService threads = Executors.newCachedThreadPool();
   private volatile boolean isSending = true, isRelaying = true;
 
-  /** Senders fill a queue, and transactions move its messages to a topic with durable subscribers. */
+  /**
+   * Senders fill a queue, and transactions move its messages to a topic with durable subscribers.
+   * Transacted senders also copy each message to three more queues. It must reach all or none.
+   */
   public void nothingConfirmedIsLost() throws Exception {
     var nodes = new ArrayList<>(urls);
     urls = new ArrayList<>();
@@ -23,20 +27,28 @@ public class Failover extends Scenario {
     }
     try {
       for (var node : nodes) subscribe();
+      for (var node : nodes) addCopyQueue();
       for (var node : nodes) relay();
-      for (int mode : List.of(AUTO, TRANSACTED)) for (var node : nodes) produce(mode);
+      for (int mode : List.of(AUTO, TRANSACTED, TRANSACTED, TRANSACTED)) {
+        for (var node : nodes) produce(mode);
+      }
       waitForProgress();
       handOver(queue.getQueueName());
       waitForProgress();
       isSending = false;
       for (var each : senders) each.get();
       waitUntil(() -> received.stream().allMatch(each -> each.containsAll(confirmed)));
+      waitUntil(() -> {
+        var committed = new HashSet<>(received.get(0));
+        committed.removeIf(text -> !text.startsWith(TRANSACTED + ":"));
+        return copies.stream().allMatch(committed::equals);
+      });
       isRelaying = false;
       for (var each : relays) each.get();
       for (var each : received) equal(false, each.contains("dropped"));
       equal(Set.of(), errors);
     } catch (AssertionError failure) {
-      var sizes = received.stream().map(Set::size).toList();
+      var sizes = received.stream().map(Set::size).toList() + ", copies " + copies.stream().map(Set::size).toList();
       throw new AssertionError("Confirmed " + confirmed.size() + " in " + rounds + " rounds, received " + sizes + ", errors " + errors, failure);
     } finally {
       isSending = isRelaying = false;
@@ -50,11 +62,20 @@ public class Failover extends Scenario {
     return super.start(connection);
   }
 
-  void subscribe() throws JMSException {
+  static Set<String> collect(MessageConsumer consumer) throws JMSException {
     Set<String> texts = ConcurrentHashMap.newKeySet();
-    received.add(texts);
-    session(AUTO, "jms.clientID=reader-" + received.size()).createDurableConsumer(topic, "s")
-        .setMessageListener(message -> texts.add(show(message).split("#")[0]));
+    consumer.setMessageListener(message -> texts.add(show(message).split("#")[0]));
+    return texts;
+  }
+
+  void subscribe() throws JMSException {
+    received.add(collect(session(AUTO, "jms.clientID=reader-" + received.size()).createDurableConsumer(topic, "s")));
+  }
+
+  void addCopyQueue() throws JMSException {
+    var added = new org.apache.qpid.jms.JmsQueue(name + "-copy-" + copies.size());
+    copyQueues.add(added);
+    copies.add(collect(consumer(added)));
   }
 
   void relay() throws JMSException {
@@ -71,6 +92,7 @@ public class Failover extends Scenario {
   void produce(int mode) throws JMSException {
     var session = session(mode);
     var producer = session.createProducer(queue);
+    var copier = session.createProducer(null);
     var count = new AtomicInteger();
     rounds.add(count);
     senders.add(repeat(() -> isSending, () -> {
@@ -78,9 +100,12 @@ public class Failover extends Scenario {
         producer.send(session.createTextMessage("dropped"));
         session.rollback();
       }
-      var text = UUID.randomUUID().toString();
+      var text = mode + ":" + UUID.randomUUID();
       producer.send(session.createTextMessage(text));
-      if (mode == TRANSACTED) session.commit();
+      if (mode == TRANSACTED) {
+        for (var to : copyQueues) copier.send(to, session.createTextMessage(text));
+        session.commit();
+      }
       confirmed.add(text);
       count.incrementAndGet();
     }));
@@ -104,6 +129,6 @@ public class Failover extends Scenario {
 
   void waitForProgress() throws Exception {
     var before = rounds.stream().map(AtomicInteger::get).toList();
-    for (var each : rounds) waitUntil(() -> each.get() >= before.get(rounds.indexOf(each)) + 30);
+    for (var each : rounds) waitUntil(() -> each.get() >= before.get(rounds.indexOf(each)) + 15);
   }
 }

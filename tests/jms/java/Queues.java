@@ -228,4 +228,14 @@ public class Queues extends Scenario {
     }
     expect(consumer(queue), numbers(200));
   }
+
+  public void aMessageMayExpireDuringItsDelay() throws Exception {
+    var consumer = consumer(queue, "jms.localMessageExpiry=false");
+    try (var context = factory().createContext()) {
+      var producer = context.createProducer();
+      producer.setDeliveryDelay(300).setTimeToLive(150).send(queue, "expired");
+      producer.setDeliveryDelay(400).setTimeToLive(0).send(queue, "a");
+    }
+    expect(consumer, "a");
+  }
 }

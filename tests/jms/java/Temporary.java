@@ -40,4 +40,20 @@ public class Temporary extends Scenario {
     expect(all, "1 2");
     expect(some, "2");
   }
+
+  public void aLateReplyDoesNotFailTheResponder() throws Exception {
+    try (var context = factory().createContext()) {
+      var deleted = context.createTemporaryQueue();
+      for (var to : List.of(deleted, context.createTemporaryQueue(), context.createTemporaryTopic())) {
+        context.createProducer().setJMSReplyTo(to).send(queue, "ping");
+      }
+      deleted.delete();
+    }
+    try (var server = session(TRANSACTED)) {
+      var requests = server.createConsumer(queue);
+      for (int i = 0; i < 3; i++) send(server, expect(requests, "ping").getJMSReplyTo(), "pong");
+      server.commit();
+    }
+    expectRemaining("");
+  }
 }

@@ -17,7 +17,7 @@ from streamlog.cli.access.rows import names_cell, only, row_of
 from streamlog.cli.command import Command, Group
 from streamlog.cli.names import hint
 from streamlog.cli.options import DryRun, Yes
-from streamlog.cli.output import Output, OutputOption, say, show, table
+from streamlog.cli.output import Output, OutputOption, counted, say, show, table
 from streamlog.cli.security import ask_password
 from streamlog.cli.target import Target
 from streamlog.model.access.entries import (
@@ -187,13 +187,15 @@ def delete(
     """Delete a user with its API keys, roles, ACLs and quota.
 
     The user's sessions and streams end, and its certificates are refused. Its queues and scheduled
-    messages are no longer delivered.
+    messages are no longer delivered. Its MQTT sessions, and its subscriptions and delayed messages
+    in STOMP and JMS, are deleted.
     """
     remove = altering(remove=[User(name)], force=force)
 
     async def warn_and_remove(admin: Admin, validate_only: bool) -> AccessChange:
         if validate_only or yes:  # Otherwise the warning came before the question.
             await _warn_of_owned_queues(admin, name)
+            await _warn_of_lost_messages(admin, name)
         return await remove(admin, validate_only)
 
     change(target, warn_and_remove, output, dry_run=dry_run, yes=yes)
@@ -212,6 +214,22 @@ async def _warn_of_owned_queues(admin: Admin, user: str) -> None:
                 f" to keep it running, run 'streamlog queue alter {queue} --take-ownership'",
                 err=True,
             )
+
+
+async def _warn_of_lost_messages(admin: Admin, user: str) -> None:
+    """Count the subscriptions that end with their user. Deleting a user must not wait for this."""
+    from streamlog.client import ClientError
+    from streamlog.model.messaging.names import own_queue_name
+
+    prefix = own_queue_name(user, "durable", "")
+    with suppress(ClientError, TimeoutError):
+        async with asyncio.timeout(LIST_QUEUES_S):
+            queues = sum(e.name.startswith(prefix) for e in await admin.list_messaging_queues())
+            sessions = sum(e.state != "shared" for e in await admin.list_mqtt_sessions(user=user))
+        for count, what in ((queues, "durable subscription"), (sessions, "MQTT session")):
+            if count:
+                lost = f"{counted(count, what)}, with any waiting messages"
+                typer.echo(f"warning: deleting {user} also deletes {lost}", err=True)
 
 
 COMMANDS = Group(

@@ -42,7 +42,7 @@ async def list_exchanges(
     which sends a message to the queue that its routing key names.
     """
     found = await admin.list_exchanges(vhost=vhost)
-    delayed = ["delayed"] * any(each.type == DELAYED_TYPE for each in found)
+    delayed = ["delayed"] * any(each.type == DELAYED_TYPE or each.delayed for each in found)
     columns = ("vhost", "name", "type", "bindings", *delayed, "flags", "arguments")
     show_all(found, output, "exchanges", columns)
 

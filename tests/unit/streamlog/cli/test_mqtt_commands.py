@@ -68,13 +68,14 @@ def test_records_that_miss_subscribers_for_their_slashes_are_reported(world, mon
 
 @pytest.mark.long
 def test_subscriptions_and_delayed_messages_end_with_their_user(world):
-    world.user("u", "ALL mqtt_topic #")
+    world.user("u", "ALL mqtt_topic #", "CREATE topic mq.default.amq.user.*")
     for user in ("u", "admin"):
         subscribe_durably(client := world.connect(user=user))
         client.publish(b"m", exchange="amq.topic", key="a", delay_ms=600_000)
     assert sum(world.column("exchange", "delayed")) == len(world.column("queue")) == 2
     world.finds()
-    world.type("streamlog user delete u --yes")
+    assert "DELAYED" in world.type("streamlog messaging exchange list").upper()
+    assert "also deletes 1 durable subscription" in world.type("streamlog user delete u --yes")
     world.run(2)
     assert (world.column("queue", "owner"), sum(world.column("exchange", "delayed"))) == (
         ["admin"],
@@ -155,7 +156,7 @@ def test_a_new_user_does_not_inherit_the_sessions_of_a_deleted_one(world):
     watcher = Device(world)
     watcher.subscribe("status")
     Device(world, user="d1", will=will(delay_s=100)).drop()
-    world.type("streamlog user delete d1 --yes")
+    assert "also deletes 1 MQTT session" in world.type("streamlog user delete d1 --yes")
     assert watcher.drain(1) == []
     assert listed(world, "session list", "user") == ["admin"]
 

@@ -12,6 +12,7 @@ its queues, and over another link to the node of a consumer.
 - `outlets` stores routed messages in batches. `destinations` has the outlets of one node.
 - `link` is the outlet of a queue, and also carries deliveries. `wires` carries links between nodes.
 - `hosts` runs the queues, and `forwarding` publishes the messages that leave them.
+  `delays` does that for the delayed messages of STOMP and JMS.
 - `hub` keeps the sessions of MQTT clients, and delivers to them (ADR 67).
 - `flow` holds back a connection that is too fast, and `waiting` has the ways to wait and to retry.
 - `core` connects the parts on a node, and `messaging` runs them.

@@ -14,17 +14,16 @@ from typing import Final
 from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
 from streamlog.messaging.catalog.mirror import Mirror
-from streamlog.messaging.catalog.router import delay_ms, keys_of, route
+from streamlog.messaging.catalog.router import DELAY, delay_ms, route
+from streamlog.messaging.delays import send_due
 from streamlog.messaging.destinations import Destinations
 from streamlog.messaging.guard import (
-    KEY,
-    check_destination,
     check_owner,
     check_owner_route,
     check_topic,
 )
-from streamlog.messaging.outlets import Refusals
-from streamlog.model.errors import Reason, StreamlogError
+from streamlog.messaging.outlets import Refusals, may_pass
+from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.arguments import DELAY_HEADER, queue_options
 from streamlog.model.messaging.deaths import TOO_LONG, dead_letter
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Queue
@@ -40,7 +39,6 @@ TOPICS_HEADER: Final = "streamlog.topics"
 RETRY_S: Final = 1.0
 MISTAKE_S: Final = 900.0
 """How long a record whose key was written as an MQTT topic is reported to operators."""
-_PASSING: Final = (Reason.UNKNOWN_TOPIC, Reason.RESTORE_IN_PROGRESS, Reason.SCHEDULE_FULL)
 
 
 class Forwarder:
@@ -69,20 +67,27 @@ class Forwarder:
         await self._destinations.changes.until(
             lambda: self._destinations.unstored.fits(queue.owner)
         )
-        await self._mirror.current()
+        topology, has_delays = await self._mirror.current(), queue.name.startswith(DELAY_PREFIX)
 
         async def insist(to: Binding, records: list[bytes]) -> None:
             answers: asyncio.Queue[Refusals] = asyncio.Queue()
             while records:
                 self._destinations.put(to, records, queue.owner, answers.put_nowait)
                 refusals = await answers.get()
-                again = [i for i, e in refusals.items() if e.retry_after_ms or e.reason in _PASSING]
+                again = [i for i, e in refusals.items() if may_pass(e)]
                 if records := [records[index] for index in sorted(again)]:
                     report(refusals[again[0]])
                     await asyncio.sleep(RETRY_S)
                     with suppress(StreamlogError):
-                        records = records if to in self._routed(queue, letters) else []
+                        records = (
+                            records if has_delays or to in self._routed(queue, letters) else []
+                        )
 
+        if has_delays:
+            current, due = topology.queues.get(queue[:2], queue), [each for each, _ in letters]
+            again = await send_due(self._view, topology, self._destinations, current, due)
+            await insist(Binding(queue.vhost, "", DELAY, queue.name), again)
+            return
         await asyncio.gather(*(insist(*each) for each in self._routed(queue, letters).items()))
 
     def pass_on(self, queue: Queue, records: Sequence[Record]) -> None:
@@ -98,8 +103,6 @@ class Forwarder:
     ) -> dict[Binding, list[bytes]]:
         topology, options = self._mirror.topology, queue_options(queue.arguments)
         queue = topology.queues.get(queue[:2], queue)  # It may have another owner by now.
-        if queue.name.startswith(DELAY_PREFIX):
-            return self._routed_after_delay(queue, letters)
         start = queue.forward_to or options.dead_letter_exchange or ""
         if queue.source_topic:
             check_owner(self._view, queue, "take from", TOPIC, queue.source_topic)
@@ -151,32 +154,6 @@ class Forwarder:
             if {*matcher.match(key_of_topic(key), {})} - {*matcher.match(key, {})}:
                 self.mistaken_keys.add(name)
                 asyncio.get_running_loop().call_later(MISTAKE_S, self.mistaken_keys.discard, name)
-
-    def _routed_after_delay(
-        self, queue: Queue, letters: Sequence[tuple[Record, str]]
-    ) -> dict[Binding, list[bytes]]:
-        """Route each message from its own exchange. One that its sender may no longer send is dropped."""
-        topology, view, parcels = self._mirror.topology, self._view, dict[Binding, list[bytes]]()
-        for record, _ in letters:
-            message = Envelope.of(record)
-            message.properties.pop("delay_ms", None)
-            start, data = message.exchange, message.record(record.value)
-            uses = (
-                [(KEY, key) for key in keys_of(message)]
-                if start == TOPIC_EXCHANGE
-                else [(EXCHANGE, start)]
-            )
-            for to in route(topology, queue.vhost, message, start):
-                try:
-                    for each in uses if start else [to[2:4]]:
-                        check_owner(view, queue, "send to", *each)
-                    check_owner_route(view, topology, queue, message, start)
-                    check_destination(view, to)
-                except StreamlogError as error:
-                    self._destinations.refused(to, 1, error)
-                else:
-                    parcels.setdefault(Binding(to.vhost, "", *to[2:4]), []).append(data)
-        return parcels
 
 
 def _forwarded(message: Envelope, queue: Queue) -> Envelope:

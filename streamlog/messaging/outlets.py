@@ -44,6 +44,12 @@ Refusals = Mapping[int, StreamlogError]
 """The reason for each record that was not stored, by its index."""
 Stamp = tuple[int, ...]
 """A producer id, an epoch and a topic's partition count, which together fix where a batch goes."""
+_PASSING: Final = (Reason.UNKNOWN_TOPIC, Reason.RESTORE_IN_PROGRESS, Reason.SCHEDULE_FULL)
+
+
+def may_pass(refusal: StreamlogError) -> bool:
+    """Return whether a destination may take a message later that it has refused now."""
+    return bool(refusal.retry_after_ms) or refusal.reason in _PASSING
 
 
 class Epochs:

@@ -1,0 +1,92 @@
+"""Routes a user's delayed messages when they are due, each from its own exchange.
+
+They share one queue, so a message must never wait in it. One that a destination cannot take now, or
+that its user may not send now, is delayed again for that destination alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from streamlog.cluster.view import ClusterView
+from streamlog.messaging.catalog.router import keys_of, route
+from streamlog.messaging.catalog.topology import Topology
+from streamlog.messaging.destinations import Destinations
+from streamlog.messaging.guard import KEY, check_destination, check_owner, check_owner_route
+from streamlog.messaging.outlets import Refusals, may_pass
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.entries import EXCHANGE, Binding, Queue
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.names import TOPIC_EXCHANGE
+from streamlog.v1.record_pb2 import Record
+
+ONLY_HEADER: Final = "streamlog.retry_for"
+"""It names the one destination that still lacks a message, as KIND:NAME."""
+PAUSES_MS: Final = (1_000, 300_000)
+"""The first and the longest pause. Each pause is twice the one before."""
+
+
+class _Due(NamedTuple):
+    message: Envelope
+    body: bytes
+    pause_ms: int
+
+    @classmethod
+    def of(cls, record: Record) -> tuple[_Due, object]:
+        """Return a record's message without the marks of its delay, and its only destination."""
+        message = Envelope.of(record)
+        waited_ms = message.properties.pop("delay_ms", 0)
+        message.properties.pop("retain", None)
+        only = (message.headers or {}).pop(ONLY_HEADER, None)
+        pause_ms = min(max(2 * waited_ms if only else 0, PAUSES_MS[0]), PAUSES_MS[1])
+        return cls(message, record.value, pause_ms), only
+
+    def delayed_for(self, to: Binding) -> bytes:
+        headers = {**(self.message.headers or {}), ONLY_HEADER: ":".join(to[2:4])}
+        properties = {**self.message.properties, "delay_ms": self.pause_ms}
+        return replace(self.message, properties=properties, headers=headers).record(self.body)
+
+
+async def send_due(
+    view: ClusterView,
+    topology: Topology,
+    destinations: Destinations,
+    queue: Queue,
+    records: Sequence[Record],
+) -> list[bytes]:
+    """Try once to store the messages, and return the records that must be delayed again."""
+    parcels, again = dict[Binding, list[_Due]](), list[bytes]()
+    for due, only in map(_Due.of, records):
+        for to in route(topology, queue.vhost, due.message, due.message.exchange):
+            if only in (None, ":".join(to[2:4])):
+                try:
+                    _check(view, topology, queue, due.message, to)
+                    parcels.setdefault(Binding(to.vhost, "", *to[2:4]), []).append(due)
+                except StreamlogError as error:
+                    destinations.refused(to, 1, error)
+                    again.append(due.delayed_for(to))
+
+    async def store(to: Binding, parcel: list[_Due]) -> None:
+        answers: asyncio.Queue[Refusals] = asyncio.Queue()
+        encoded = [each.message.record(each.body) for each in parcel]
+        destinations.put(to, encoded, queue.owner, answers.put_nowait)
+        refusals = await answers.get()
+        again.extend(parcel[i].delayed_for(to) for i in sorted(refusals) if may_pass(refusals[i]))
+
+    await asyncio.gather(*(store(*each) for each in parcels.items()))
+    return again
+
+
+def _check(
+    view: ClusterView, topology: Topology, queue: Queue, message: Envelope, to: Binding
+) -> None:
+    if (start := message.exchange) == TOPIC_EXCHANGE:
+        for key in keys_of(message):
+            check_owner(view, queue, "send to", KEY, key)
+    else:
+        check_owner(view, queue, "send to", *((EXCHANGE, start) if start else to[2:4]))
+    check_owner_route(view, topology, queue, message, start)
+    check_destination(view, to)

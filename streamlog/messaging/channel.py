@@ -99,6 +99,13 @@ class Subscription:
         self.prefetch, self.is_running = prefetch, True
         self.link.renew_credit(self)
 
+    @property
+    def why_cancelled(self) -> str:
+        """The explanation for a client whose consumer the core has cancelled."""
+        if self.link.queue.node and self.link.queue.name.startswith(names.OWN_PREFIX):
+            return "the subscriber fell too far behind its topic, or an operator removed it"
+        return f"the queue {self.link.queue.name!r} was deleted"
+
     def allow(self, count: int) -> None:
         """Start the consumer if necessary, and let only this many further messages flow."""
         self.allowance = count

@@ -8,7 +8,8 @@ The methods raise StreamlogError.
 from __future__ import annotations
 
 import json
-from typing import NamedTuple
+import re
+from typing import Final, NamedTuple
 
 from streamlog.messaging.channel import Channel, Subscription
 from streamlog.messaging.definitions import Definitions
@@ -26,6 +27,10 @@ from streamlog.model.messaging.entries import QUEUE, Binding, Queue
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.selectors import NO_LOCAL, SELECTOR, binding_condition
 from streamlog.model.messaging.values import Table
+
+_SPECIAL: Final = re.compile(
+    r",(/queue/|/topic/|\w+://)|\?consumer\.|\.[>*]$|^Consumer\..+\.VirtualTopic\."
+)
 
 
 class Interest(NamedTuple):
@@ -92,6 +97,13 @@ class Endpoints:
 
     async def _create_if_missing(self, address: Address, arguments: Table | None) -> None:
         if not self.is_ready(address):
+            if _SPECIAL.search(address.key):
+                raise StreamlogError(
+                    Reason.INVALID_REQUEST,
+                    f"{address.key!r} looks like a composite destination, a wildcard, an option or a"
+                    " virtual topic of ActiveMQ, which are not supported; if you want a queue of"
+                    " this name, create it with `streamlog messaging queue create`",
+                )
             await self._session.declare_queue(address.key, arguments=arguments)
 
     async def _create_delays(self) -> None:
@@ -156,9 +168,12 @@ class Endpoints:
                 arguments=arguments,
                 keeps_groups=interest.is_shared,
             )
-        except BaseException:
+        except BaseException as error:
             if queue.session and (left := self._queue(queue.name)):
                 self._session.core.hosts.delete_soon(left)
+            if isinstance(error, StreamlogError) and error.reason is Reason.RESOURCE_RESERVED:
+                what = f"the subscription {interest.name!r} of the client id {interest.client_id!r}"
+                raise StreamlogError(error.reason, f"{what} already has a consumer") from None
             raise
 
     async def _plan(

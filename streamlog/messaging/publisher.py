@@ -21,7 +21,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import TTL_MS_MAX
 from streamlog.model.messaging.entries import Binding
-from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.envelope import EXPIRED, Envelope
 
 
 @dataclass(slots=True)
@@ -123,8 +123,8 @@ class Publisher:
     def prepared(self, message: Envelope) -> Envelope:
         """Validate an envelope, and return the form in which consumers get it."""
         properties, headers = message.properties, message.headers or {}
-        ttl = properties.get("expiration")
-        if ttl is not None and not (ttl.isascii() and ttl.isdigit() and int(ttl) <= TTL_MS_MAX):
+        ttl = properties.get("expiration", EXPIRED)
+        if ttl != EXPIRED and not (ttl.isascii() and ttl.isdigit() and int(ttl) <= TTL_MS_MAX):
             why = f"invalid expiration {ttl!a}: it must be 0 to {TTL_MS_MAX:,} milliseconds"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         for name in ("CC", "BCC") if headers else ():

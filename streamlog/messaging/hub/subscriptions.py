@@ -162,6 +162,8 @@ class Subscriptions:
             "expiration" in properties
             and (ttl_ms := expiration_ms(Record.FromString(data))) is not None
         ):
+            if ttl_ms < 0:
+                return qos
             message.expires_at_ms = min(self._rows.now_ms + ttl_ms, _TIME_MS_MAX)
         if retain and body:
             self.retained.put(Retained(vhost, key, user, message, qos))

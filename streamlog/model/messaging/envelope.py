@@ -29,6 +29,8 @@ from streamlog.v1.record_pb2 import Record
 BODY_BYTES_MAX: Final = 16 << 20
 TEXT_BYTES_MAX: Final = 255
 """The longest name, routing key or property. A longer one in a topic's record is cut off."""
+EXPIRED: Final = "expired"
+"""The expiration of a message whose time has passed. With "0", a waiting consumer would get it."""
 OWN_HEADERS_MAX: Final = 200
 """The most application headers that become headers of their own. A record can have 255 in all."""
 TEXT_PROPERTIES: Final = (
@@ -160,6 +162,8 @@ def _headers_of(raw: dict[str, bytes | None]) -> Table:
 def expiration_ms(record: Record) -> int | None:
     """Return how long the record's message may wait in a queue, or None if it does not say."""
     if (headers := record.headers) and (first := headers[0]).name == _EXPIRATION:
+        if first.value == EXPIRED.encode():
+            return -60_000  # This is more than any allowance for the time that storing takes.
         return int(digits) if (digits := first.value[:20]).isdigit() else None
     return None
 

@@ -279,8 +279,7 @@ class Consumer(Link):
         self.window.offer(self)
 
     def cancelled(self, consumer: Subscription) -> None:
-        why = "the queue was deleted, or the subscriber fell too far behind"
-        self.failed(Amqp1Error(Condition.RESOURCE_DELETED, why))
+        self.failed(Amqp1Error(Condition.RESOURCE_DELETED, consumer.why_cancelled))
 
     def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         """Do nothing, because this channel does not publish."""

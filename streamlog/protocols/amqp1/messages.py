@@ -15,7 +15,7 @@ from uuid import UUID
 
 from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.arguments import TTL_MS_MAX
-from streamlog.model.messaging.envelope import TEXT_BYTES_MAX, Envelope
+from streamlog.model.messaging.envelope import EXPIRED, TEXT_BYTES_MAX, Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
 from streamlog.model.messaging.values import INTEGER_RANGES, Scalar, Table, Value, as_text, to_bytes
 from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, malformed, unsupported
@@ -93,7 +93,7 @@ def _times_of(message: Sections, now_ms: int) -> dict[str, Any]:
         found["delay_ms"] = int(delay_ms)
     if message.header.ttl or given.absolute_expiry_time:  # The queue counts only after the delay.
         ttl_ms = (message.header.ttl or given.absolute_expiry_time - now_ms) - max(0, delay_ms)
-        found["expiration"] = str(min(max(0, ttl_ms), TTL_MS_MAX))
+        found["expiration"] = str(min(ttl_ms, TTL_MS_MAX)) if ttl_ms > 0 else EXPIRED
     if (created_ms := int(given.creation_time or 0)) > 0:
         found["created_at_ms"], found["timestamp"] = created_ms, created_ms // 1_000
     return found
@@ -197,7 +197,8 @@ def _converted(envelope: Envelope, body: bytes) -> bytes:
         fields["correlation_id"] = data
     if isinstance(own.get(_CORRELATION), bytes):
         fields["correlation_id"] = own.pop(_CORRELATION)
-    if 0 < (created_ms := 1_000 * properties.get("timestamp", 0)) < 1 << 63:
+    created_ms = properties.get("created_at_ms") or 1_000 * properties.get("timestamp", 0)
+    if 0 < created_ms < 1 << 63:
         fields["creation_time"] = created_ms
     if envelope.exchange == TOPIC_EXCHANGE:
         fields["to"], notes[DESTINATION_TYPE] = envelope.routing_key, byte(1)

@@ -207,9 +207,13 @@ class StompConnection(Connection[StompError]):
         return StompError(error)
 
     def _send_refusal(self, refusal: StompError) -> None:
-        body = str(refusal).encode(errors="replace")
-        headers = {"message": str(refusal), "reason": refusal.code.name}
-        headers |= {"content-type": "text/plain", "content-length": str(len(body))}
+        # The frame has no content-length, with which the library stompit would crash.
+        body = str(refusal).encode(errors="replace").replace(b"\0", b"?")
+        headers = {
+            "message": str(refusal),
+            "reason": refusal.code.name,
+            "content-type": "text/plain",
+        }
         if refusal.receipt is not None:
             headers["receipt-id"] = refusal.receipt
         self._send("ERROR", headers | {"version": ",".join(VERSIONS)}, body)
@@ -247,7 +251,7 @@ class StompConnection(Connection[StompError]):
         self._write(*frames)
 
     def cancelled(self, consumer: Subscription) -> None:
-        why = f"the subscription {consumer.tag!a} fell too far behind, or its queue was deleted"
+        why = f"the subscription {consumer.tag!a} has ended: {consumer.why_cancelled}"
         self.close(StreamlogError(Reason.UNKNOWN_QUEUE, why))
 
     def failed(self, error: StreamlogError) -> None:

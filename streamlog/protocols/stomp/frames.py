@@ -53,11 +53,13 @@ class Frame:
             raise invalid(f"{self.command} needs the header {names[0]}")
         return default
 
-    def number(self, *names: str, end: int = 1 << 62) -> int:
+    def number(self, *names: str, end: int = 1 << 62, unit: str = "") -> int:
         """Return a header that is a whole number below `end`, or 0 if it is absent."""
         value = self.text(*names, default="0").strip()
         if not (value.isdecimal() and int(value) < end):
-            raise invalid(f"{' or '.join(names)} is {value[:40]!a}, but must be 0 to {end - 1:,}")
+            raise invalid(
+                f"{' or '.join(names)} is {value[:40]!a}, but must be 0 to {end - 1:,}{unit}"
+            )
         return int(value)
 
     def flag(self, *names: str, default: bool = False) -> bool:

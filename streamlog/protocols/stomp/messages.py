@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.arguments import TTL_MS_MAX
-from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.envelope import EXPIRED, Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
 from streamlog.model.messaging.values import Table, as_text
 from streamlog.protocols.messaging.replies import reply_address, reply_target
@@ -54,10 +54,13 @@ def envelope_of(frame: Frame, address: Address, now_ms: int) -> Envelope:
             headers[name] = value
     if "persistent" in given:
         properties["delivery_mode"] = 2 if frame.flag("persistent") else 1
-    if expires_ms := frame.number("expires"):
-        properties.setdefault("expiration", str(min(max(0, expires_ms - now_ms), TTL_MS_MAX)))
-    if delay_ms := frame.number(_DELAY, end=TTL_MS_MAX + 1):
+    if delay_ms := frame.number(_DELAY, end=TTL_MS_MAX + 1, unit=" milliseconds"):
         properties["delay_ms"] = delay_ms
+    if expires_ms := frame.number("expires", unit=" milliseconds since 1970"):
+        ttl_ms = min(expires_ms - now_ms - delay_ms, TTL_MS_MAX)
+        properties.setdefault("expiration", str(ttl_ms) if ttl_ms > 0 else EXPIRED)
+    if properties.get("timestamp", 0) > 10**11:  # ActiveMQ counts milliseconds, RabbitMQ seconds.
+        properties["created_at_ms"] = properties["timestamp"]
     if reply_to := given.get("reply-to"):
         properties["reply_to"] = reply_address(reply_to)
     original = b"" if "content-length" in given else TEXT

@@ -110,6 +110,25 @@ def test_a_delayed_message_needs_its_permission_when_it_is_due(world, client):
     user.publish(b"queue", delay_ms=2_000)
     world.alter(remove=[acl("u", "WRITE mqtt_topic a/c")])
     assert (client.take(1), bodies(client.take(3))) == ([], [b"queue", b"topic"])
+    world.alter(acl("u", "WRITE mqtt_topic a/c"))
+    assert bodies(client.take(5)) == [b"revoked"]
+
+
+def test_a_full_queue_holds_up_only_its_own_copy_of_a_delayed_message(client):
+    client.queue(max_length=1, overflow="reject-publish")
+    client.bind("amq.topic", "queue", "q", "a.b")
+    client.publish(b"first")
+    listen(client)
+    call(client, "prepare", parse_address("q"), is_delayed=True)
+    announce(client, b"both", delay_ms=100)
+    announce(client, b"free", key="a.c", delay_ms=2_000)
+    assert (bodies(client.take(4)), client.drain()) == ([b"both", b"free"], [b"first"])
+    assert (client.take(10), client.drain()) == ([], [b"both"])
+
+
+@pytest.mark.parametrize("name", ["/queue/a,/queue/b", "orders.>", "Consumer.A.VirtualTopic.B"])
+def test_a_special_name_of_activemq_creates_no_queue(client, name):
+    assert reason_of(listen, client, name) == "INVALID_REQUEST"
 
 
 def test_an_allowance_is_kept_exactly_and_can_be_drained(client):

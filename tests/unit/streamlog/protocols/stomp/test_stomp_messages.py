@@ -106,3 +106,13 @@ def test_a_connection_survives_a_failover_and_gets_no_receipt_without_a_majority
     )
     world.run(90)
     assert "RECEIPT" not in [got["command"] for each in (a, b, c, sender) for got in each.answers]
+
+
+def test_a_message_is_not_delivered_after_its_time_even_to_a_waiting_subscriber(world):
+    client = world.stomp().ok("SUBSCRIBE", "q")
+    now_ms = world.parts(1).clock.wall_ms()
+    client.ok("SEND", "q", expires=now_ms - 1)
+    client.ok("SEND", "q", expires=now_ms + 1_000, AMQ_SCHEDULED_DELAY=2_000)
+    world.run(3)
+    client.ok("SEND", "q", expires=now_ms + 9_000)
+    assert [each["expires"] for each in client.take()] == [str(now_ms + 9_000)]

@@ -41,7 +41,7 @@ class Jvm:
     def __init__(self, process):
         self._process = process
 
-    def run(self, scenario, broker, on_hand_over=None):
+    def run(self, scenario, broker, on_hand_over=print):
         """Run a scenario, and call the function with each text that it passes to `handOver`."""
         answer = self._ask(*scenario.split("."), broker.name, *broker.urls)
         failure = None

@@ -25,7 +25,7 @@ def test_qpid_over_tls(jvm, secured, scenario):
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("scenario", scenarios_of("Endurance"))
 def test_qpid_for_longer(jvm, broker, scenario):
-    jvm.run(scenario, broker, print)
+    jvm.run(scenario, broker)
 
 
 @pytest.mark.parametrize("scenario", GO_TESTS)

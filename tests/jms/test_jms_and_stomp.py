@@ -20,7 +20,11 @@ def test_a_frame_without_a_length_is_a_text_message(jvm, broker, script):
     def answer(names):
         queue, topic = names.split()
         got = script.subscribe(f"/queue/{queue}").receive()
-        expected = {"n": "7", "correlation-id": "request-7", "type": "reading"}
+        expected: dict[str, str | None] = {
+            "n": "7",
+            "correlation-id": "request-7",
+            "type": "reading",
+        }
         # Like ActiveMQ Classic, streamlog marks a text message by leaving out its length.
         length = None if broker.name == STREAMLOG else "6"
         expected |= {"persistent": "true", "content-length": length}

@@ -208,8 +208,8 @@ def stomp(broker, client):
         headers = (got := script.receive()).headers
         for name in ("subscription", "message-id", "redelivered", "content-length"):
             headers.pop(name, None)
-        key, *properties = map(headers.pop, ("destination", "content-type", "correlation-id"))
-        return Message(key.removeprefix("/topic/"), got.body, *properties, headers)
+        key, kind, request = map(headers.pop, ("destination", "content-type", "correlation-id"))
+        return Message(key.removeprefix("/topic/"), got.body, kind, request, headers)
 
     with closing(StompClient(broker.cluster.listeners["stomp"][1])) as script:
         script.subscribe(f"/topic/{KEY}")

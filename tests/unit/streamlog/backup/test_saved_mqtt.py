@@ -72,7 +72,7 @@ def test_invalid_pieces_are_refused(world):
 
 @pytest.mark.long
 def test_durable_subscriptions_and_delayed_messages_return_with_their_user(world, make_world):
-    world.user("u", "ALL mqtt_topic #")
+    world.user("u", "ALL mqtt_topic #", "CREATE topic mq.default.amq.user.*")
     subscribe_durably(client := Client(world, 1, "u", "/"))
     client.publish(b"m", exchange="amq.topic", key="a", delay_ms=20_000)
     world.save()

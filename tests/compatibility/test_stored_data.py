@@ -133,7 +133,7 @@ def test_each_data_format_has_its_archive() -> None:
         "version-11.tar.xz": "3cabfcb8",
         "version-13.tar.xz": "3fee46b9",
         "version-14.tar.xz": "71b9d781",
-        "version-15.tar.xz": "cb615ff6",
+        "version-15.tar.xz": "44f58fa0",
         "version-7.tar.xz": "6ca5eca3",
     }
     page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()

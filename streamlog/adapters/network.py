@@ -74,7 +74,7 @@ class NodeNetwork:
         """
         self._message_bytes_max = message_bytes_max
         self._config = config = config or NodeConfig()
-        self._pool = ConnectionPool(config, connections_max)
+        self.pool = ConnectionPool(config, connections_max)
         self.certificates = Certificates(config)
         self.trust = PeerTrust(self.certificates, required=config.peer_tls == "required")
         self._endpoints = Endpoints(self.certificates, tls_first=config.bind_protocol != GRPC)
@@ -102,7 +102,7 @@ class NodeNetwork:
         for each in self._config.listeners:
             if each.name == name and each.api != GRPC:
                 tls = self.certificates.for_listeners
-                listener = TcpListener(each, services, self._config, self._pool, tls)
+                listener = TcpListener(each, services, self._config, self.pool, tls)
                 await listener.listen(address)
                 if each.api == KAFKA:
                     self._kafka_addresses[name] = each.advertised or listener.address
@@ -118,7 +118,7 @@ class NodeNetwork:
             address,
             [service for service in services if not service.nodes_only],
             self._message_bytes_max,
-            self._pool.grpc_share,
+            self.pool.grpc_share,
             name,
             protocol=protocols.get(name, config.bind_protocol),
             tls=self.certificates.for_listeners,

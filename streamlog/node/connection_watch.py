@@ -37,7 +37,11 @@ class ConnectionWatch:
         counters.connections_max = limit
 
     def look(
-        self, connections: int, descriptor_waits: int, unreachable_port: int | None = None
+        self,
+        connections: int,
+        descriptor_waits: int,
+        unreachable_port: int | None = None,
+        busiest: tuple[int, int] = (0, 1),
     ) -> None:
         """Update the metrics and the problems.
 
@@ -45,9 +49,12 @@ class ConnectionWatch:
             connections: The number of open connections.
             descriptor_waits: How often a file has waited for a free descriptor since the start.
             unreachable_port: A port of this node that another node reports as unreachable.
+            busiest: The connections and the limit of a listener, which may fill up before the node.
         """
         limit = self._counters.connections_max
         self._counters.connections = connections
+        if busiest[0] * limit > connections * busiest[1]:
+            connections, limit = busiest
         if connections < CALM * limit:
             self._is_high = False
         elif connections >= HIGH * limit and not self._is_high:

@@ -69,6 +69,8 @@ class TcpListener(Acceptor):
         )
         self._protocol = PROTOCOLS[listener.protocol]
         self._websocket = _websockets(listener, config) if self._protocol.websocket else None
+        self._is_lean = listener.api == MQTT
+        """Whether small buffers matter more than throughput, as for a fleet of devices."""
         self.address = ""
 
     async def listen(self, address: str) -> None:
@@ -127,7 +129,7 @@ class TcpListener(Acceptor):
         self, accepted: socket.socket, host: str, context: ssl.SSLContext | None
     ) -> None:
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if self._listener.api == MQTT:  # Otherwise the kernel holds megabytes for each slow client.
+        if self._is_lean:  # Otherwise the kernel holds megabytes for each slow client.
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MQTT_UNSENT_BYTES_MAX)
         peer = f"{_grpc_peer_name(host)}:{accepted.getpeername()[1]}"
         # The stream is made first, because with TLS uvloop returns a protocol of its own.
@@ -137,7 +139,7 @@ class TcpListener(Acceptor):
             if self._websocket
             else None
         )
-        if context is not None and self._listener.api == MQTT:
+        if context is not None and self._is_lean:
             transport = await accept_tls(accepted, context, layer or stream)
         else:
             transport, _ = await self._loop.connect_accepted_socket(
@@ -146,7 +148,7 @@ class TcpListener(Acceptor):
         with ExitStack() as undo:
             undo.callback(transport.abort)
             principal = _certified(transport)
-            if self._listener.api == MQTT and not transport.is_closing():
+            if self._is_lean and not transport.is_closing():
                 transport.set_write_buffer_limits(MQTT_UNSENT_BYTES_MAX)
             # Other connections may have arrived meanwhile.
             if (layer and not await layer.opened) or not self._has_room(host):

@@ -53,10 +53,19 @@ class ConnectionPool:
 
     def has_room(self, listener: str) -> bool:
         """Return whether the listener may have one more connection."""
+        return self.open[listener] < self._limit_of(listener)
+
+    def fullest(self) -> tuple[int, int]:
+        """Return the connections of the busiest listener, and how many it may have now."""
+        if (name := max(self.open, key=self.open.__getitem__, default=None)) is None:
+            return 0, 1
+        return self.open[name], max(1, self._limit_of(name))
+
+    def _limit_of(self, listener: str) -> int:
         others = (
             max(count, self._reserve) for name, count in self.open.items() if name != listener
         )
-        return self.open[listener] + sum(others) < self.size
+        return self.size - sum(others)
 
     @property
     def opening_max(self) -> int:

@@ -249,7 +249,9 @@ async def _watch_connections(
         if ports := [port_of(address) for address in node.addresses.values()]:
             with suppress(OSError):  # no descriptor is left to look with
                 connections = await asyncio.to_thread(open_connections, ports)
-        watch.look(connections, disk.descriptor_waits, network.unreachable_port)
+        watch.look(
+            connections, disk.descriptor_waits, network.unreachable_port, network.pool.fullest()
+        )
         least_s, longest_s = CONNECTIONS_LOOK_S
         await asyncio.sleep(min(longest_s, max(least_s, 100 * (loop.time() - began_s))))
 

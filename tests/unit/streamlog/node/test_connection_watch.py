@@ -52,3 +52,10 @@ def test_a_port_that_other_nodes_can_not_reach_is_named():
     assert "port 9093" in problems.open[Problem.PEER_PORT_UNREACHABLE]
     watch.look(1, 0, None)
     assert not problems.open
+
+
+def test_a_full_listener_is_reported_although_the_node_has_room(caplog):
+    watch = ConnectionWatch(100, counters := NodeCounters(), NodeProblems())
+    watch.look(73, 0, busiest=(70, 70))
+    assert any("at its limit of 70" in str(vars(each)) for each in caplog.records)
+    assert counters.connections == 73

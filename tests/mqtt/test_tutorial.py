@@ -1,5 +1,7 @@
 """Runs the tutorial from MQTT to Kafka and SQL, with Mosquitto's real clients."""
 
+from functools import partial
+
 from benchmarks.peers.mosquitto import PREFIX
 from tests.integration.test_readme_tour import ROOT, Tour, looks_like, steps
 from tests.support.processes.node_processes import until
@@ -17,7 +19,7 @@ def test_every_step_prints_what_the_page_shows(tmp_path):
             if kind == "python":
                 (tmp_path / "readings.py").write_text(command)
             elif "session list" in command:  # The record takes a moment to reach the session.
-                until(lambda c=command, s=shown: looks_like(tour.run(c)[1], s), command)
+                until(partial(lambda c, s: looks_like(tour.run(c)[1], s), command, shown), command)
             else:
                 code, output = (0, tour.start(command)) if kind == "dev" else tour.run(command)
                 assert (code, looks_like(output, shown)) == (0, True), f"{command}\n{output}"

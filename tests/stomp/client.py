@@ -19,7 +19,7 @@ class Refused(Exception):
     """The broker has answered with ERROR."""
 
 
-class StompClient(stomp.ConnectionListener):
+class StompClient(stomp.ConnectionListener):  # type: ignore[misc]  # stomp.py has no types.
     def __init__(self, address, kind="1.2", login=("guest", "guest"), ca_file=None, host="/"):
         name, port = address.split(":")
         hosts, self._kind = [(name, int(port))], kind

@@ -84,16 +84,18 @@ def test_a_reply_reaches_a_temporary_queue(connect, topic):
     assert client.receive().headers["subscription"] == "/temp-queue/r"
 
 
-@pytest.mark.parametrize(("end", "left"), [("commit", "c"), ("abort", "ab")])
+@pytest.mark.parametrize(("end", "left"), [("commit", ["", "c"]), ("abort", ["ab", ""])])
 def test_a_transaction_covers_messages_and_acknowledgements(connect, queue, end, left):
     client = connect().send(queue, *"ab").subscribe(queue, ack="client").do("begin", "t")
     client.receive()
     client.connection.ack(client.receive().headers["ack"], "t")
-    client.connection.send(queue, "c", transaction="t")
+    # With a delivery under way, a receipt from RabbitMQ sometimes never arrives over WebSocket.
+    client.connection.send(results := f"{queue}-results", "c", transaction="t")
     client.do(end, "t").do("disconnect")
-    other = connect().subscribe(queue)
-    assert other.texts(len(left)) == left
-    assert other.send(queue, "z").texts(1) == "z"
+    for name, expected in zip((queue, results), left, strict=True):
+        other = connect().subscribe(name)
+        assert other.texts(len(expected)) == expected
+        assert other.send(name, "z").texts(1) == "z"
 
 
 @pytest.mark.parametrize("kind", ["1.2"])

@@ -31,7 +31,7 @@ class Api:
 
     name: str
     clients: str
-    """What messages call its clients."""
+    """The name that messages use for its clients."""
     port: int = 0
     """The customary port of a messaging protocol, or 0 for the APIs of the log."""
     websocket: WebSocketRules | None = None

@@ -36,7 +36,7 @@ _IN_SUBACK: Final = b"\x00\x01\x02\x11\x83\x87\x8f\x97"
 
 @dataclass(slots=True)
 class Answers:
-    """What a client has said that it accepts. A method returns b"" if nothing may be sent."""
+    """Encodes answers within a client's limits. A method returns b"" if nothing may be sent."""
 
     version: int = 0
     """The protocol level, or 0 while it is unknown."""

@@ -45,7 +45,7 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """What the MQTT connections of a node share. A device repeats its topics and properties."""
+    """The state that a node's MQTT connections share. A device repeats its topics and properties."""
 
     resources: Resources
     connections: Connections

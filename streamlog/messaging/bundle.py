@@ -13,7 +13,7 @@ from typing import Final
 from streamlog.messaging.channel import Channel
 from streamlog.messaging.guard import check_destination
 from streamlog.messaging.hub.rows import ROW_BYTES
-from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
+from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.waiting import retrying
 from streamlog.model.access.rules import Usage
@@ -64,11 +64,10 @@ class Bundle:
             raise StreamlogError(refusal.reason, why)
 
     async def _as_one_batch(self) -> StreamlogError | None:
-        answers: asyncio.Queue[Refusals] = asyncio.Queue()
         to = Binding(self._session.vhost, "", *next(iter(self._places)))
         records = [each.record for each in self._told.messages]
-        self._destinations.put(to, records, self._session.guard.user, answers.put_nowait)
-        return next(iter((await answers.get()).values()), None)
+        refusals = await self._destinations.store(to, records, self._session.guard.user)
+        return next(iter(refusals.values()), None)
 
     async def _through_the_hub(self) -> StreamlogError | None:
         self._told.destinations.extend(":".join(each) for each in self._places)

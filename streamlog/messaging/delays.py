@@ -16,7 +16,7 @@ from streamlog.messaging.catalog.router import keys_of, route
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.destinations import Destinations
 from streamlog.messaging.guard import KEY, check_destination, check_owner, check_owner_route
-from streamlog.messaging.outlets import Refusals, may_pass
+from streamlog.messaging.outlets import may_pass
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import EXCHANGE, Binding, Queue
 from streamlog.model.messaging.envelope import Envelope
@@ -70,10 +70,8 @@ async def send_due(
                     again.append(due.delayed_for(to))
 
     async def store(to: Binding, parcel: list[_Due]) -> None:
-        answers: asyncio.Queue[Refusals] = asyncio.Queue()
         encoded = [each.message.record(each.body) for each in parcel]
-        destinations.put(to, encoded, queue.owner, answers.put_nowait)
-        refusals = await answers.get()
+        refusals = await destinations.store(to, encoded, queue.owner)
         again.extend(parcel[i].delayed_for(to) for i in sorted(refusals) if may_pass(refusals[i]))
 
     await asyncio.gather(*(store(*each) for each in parcels.items()))

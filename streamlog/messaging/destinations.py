@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -105,6 +106,12 @@ class Destinations:
         else:
             self.outlet(to).put(records, stored)
         return size_bytes
+
+    async def store(self, to: Binding, records: Sequence[bytes], user: str) -> Refusals:
+        """Do what `put` does, and wait for the refusals. A cancellation does not stop the storing."""
+        answers: asyncio.Queue[Refusals] = asyncio.Queue()
+        self.put(to, records, user, answers.put_nowait)
+        return await answers.get()
 
     def refused(self, to: Binding, messages: int, error: StreamlogError) -> None:
         """Count and log a refusal, because a publisher without confirms never learns of it."""

@@ -22,7 +22,7 @@ from streamlog.messaging.guard import (
     check_owner_route,
     check_topic,
 )
-from streamlog.messaging.outlets import Refusals, may_pass
+from streamlog.messaging.outlets import may_pass
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.arguments import DELAY_HEADER, queue_options
 from streamlog.model.messaging.deaths import TOO_LONG, dead_letter
@@ -70,10 +70,8 @@ class Forwarder:
         topology, has_delays = await self._mirror.current(), queue.name.startswith(DELAY_PREFIX)
 
         async def insist(to: Binding, records: list[bytes]) -> None:
-            answers: asyncio.Queue[Refusals] = asyncio.Queue()
             while records:
-                self._destinations.put(to, records, queue.owner, answers.put_nowait)
-                refusals = await answers.get()
+                refusals = await self._destinations.store(to, records, queue.owner)
                 again = [i for i, e in refusals.items() if may_pass(e)]
                 if records := [records[index] for index in sorted(again)]:
                     report(refusals[again[0]])

@@ -285,6 +285,7 @@ class Admin(_Blocking, aio=aio_admin.Admin):
     alter_queue = _waits(aio_admin.Admin.alter_queue)
     delete_queue = _waits(aio_admin.Admin.delete_queue)
     purge_queue = _waits(aio_admin.Admin.purge_queue)
+    seek_queue = _waits(aio_admin.Admin.seek_queue)
     peek_queue = _waits(aio_admin.Admin.peek_queue)
     describe_queue = _waits(aio_admin.Admin.describe_queue)
     list_queues = _waits(aio_admin.Admin.list_queues)

@@ -23,6 +23,7 @@ previous release.
 | 13 | fingerprints of scheduled messages that leave out the trace context |
 | 14 | the messaging core with its AMQP listeners, and ACLs on exchanges (ADR 66) |
 | 15 | MQTT, and ACLs on its topics (ADR 67); STOMP and AMQP 1.0 (ADR 68) |
+| 16 | seeks of queues |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -48,7 +49,8 @@ TRACED_SCHEDULES: Final = 13
 TIERED_STORAGE: Final = 13
 MESSAGING: Final = 14
 DEVICES: Final = 15
-NEWEST: Final = 15
+STREAMS: Final = 16
+NEWEST: Final = 16
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

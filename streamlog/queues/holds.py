@@ -1,8 +1,9 @@
 """Keeps retention from deleting what a queue with `hold.retention` is not done with.
 
 Before a partition's leader deletes by retention, it asks every queue coordinator for its holds.
-The coordinators answer from their committed state, so a hold survives any failover. Holds only
-move forward, so the last answer of a coordinator that is unavailable is still safe to use.
+The coordinators answer from their committed state, so a hold survives any failover. Only a
+seek moves a hold back, and only to finished records. So the last answer of a coordinator that is
+unavailable is still safe to use.
 """
 
 from __future__ import annotations

@@ -125,6 +125,13 @@ class Intake:
         for sleeper in list(self._sleepers):
             self._tails.wake(sleeper)
 
+    def stop_readers(self) -> None:
+        """End the readers, which may be waiting at their old offsets. `follow_topics` restarts them."""
+        self.wake()
+        for task in filter(None, self._readers.values()):
+            task.cancel()
+        self._readers, self._read_until_ms = {}, {}
+
     def follow_recovery(self, partition: PartitionId) -> None:
         """Go back to where a forced recovery has cut the log, if there was one."""
         queue, recoveries = self._queue, self._topic_access.recoveries.get(partition, ())

@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from math import inf
 
 from replication.ports import Clock, Random
 from replication.tasks import TaskOwner
 from streamlog.model.errors import StreamlogError
+from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings import queue as limits
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.allowance import Allowance, NodeLimits
@@ -181,6 +182,22 @@ class Queue:
         queue.counted["purged"] += queue.drop(queue.open.messages)
         await self._commits.wait()
         return pb.PurgeQueueResponse()
+
+    async def seek(self, request: pb.SeekQueueRequest) -> pb.SeekQueueResponse:
+        """Restart the queue at a time, and wait for the commit."""
+        topics = self.topics
+        bounds = await bounds_of(self._topic_access, topics, request.timestamp_ms)
+        if topics != self.topics:  # The retry checks the permissions again.
+            raise unavailable(f"the topics of queue {self.name} have changed")
+        await self.restart_at({at: each.offset_at_time for at, each in bounds.items()})
+        return pb.SeekQueueResponse()
+
+    async def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
+        """Read these partitions anew from offsets within their logs, and wait for the commit."""
+        self._intake.stop_readers()
+        self._queue.restart_at(offsets)
+        self.follow_topics()
+        await self._commits.wait()
 
     async def delete(self, _: pb.DeleteQueueRequest) -> pb.DeleteQueueResponse:
         """Delete the queue and wait for the commit."""

@@ -28,7 +28,7 @@ from streamlog.coordinators.forwarding import Forwarding
 from streamlog.coordinators.routing import CoordinatorRouting
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.access.rules import Right
-from streamlog.model.cluster_version import RETENTION_HOLDS, version_needed
+from streamlog.model.cluster_version import RETENTION_HOLDS, STREAMS, version_needed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.leader_calls import LeaderCalls
@@ -81,6 +81,9 @@ _METHODS: Final = {
     "AlterQueue": _Method(pb.AlterQueueRequest, Queue.alter, reads_topics=True, defines=True),
     "DeleteQueue": _Method(pb.DeleteQueueRequest, lambda queue, asked, _: queue.delete(asked)),
     "PurgeQueue": _Method(pb.PurgeQueueRequest, lambda queue, asked, _: queue.purge(asked)),
+    "SeekQueue": _Method(
+        pb.SeekQueueRequest, lambda queue, asked, _: queue.seek(asked), reads_topics=True
+    ),
     "ResolveDeadLetters": _Method(
         pb.ResolveDeadLettersRequest, lambda queue, asked, _: queue.resolve(asked)
     ),
@@ -138,9 +141,11 @@ class QueueService(Forwarding[QueueCoordinator]):
         """
         request: Any = parse(_METHODS[name].request, data)
         check_queue_name(queue := request.queue)
-        if name in ("AlterQueue", "DeleteQueue"):
+        if name in ("AlterQueue", "DeleteQueue", "SeekQueue"):
             self.check_unowned(queue)
         to = await self._partition_of(queue)
+        if name == "SeekQueue":
+            self._require_version("seeks of queues", STREAMS)
         known = self._topics.get(queue, ()) if _METHODS[name].reads_topics else ()
         topics = list(filter(call.permit.allows, known))
         owner = owner_of(call)
@@ -244,12 +249,14 @@ class QueueService(Forwarding[QueueCoordinator]):
 
     def _unchecked(self, definition: pb.QueueDefinition, asked: Forwarded) -> list[Permission]:
         """Return the permissions that the definition needs, unless the caller is known to have them."""
-        version = self._view.state.cluster_version if self._view.state else 0
-        if HOLD_RETENTION in definition.settings and version < RETENTION_HOLDS:
-            why = version_needed(f"queues with {HOLD_RETENTION}", RETENTION_HOLDS, version)
-            raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
+        if HOLD_RETENTION in definition.settings:
+            self._require_version(f"queues with {HOLD_RETENTION}", RETENTION_HOLDS)
         needed = permissions_of(definition)
         return needed if asked.owner.user and needed != list(asked.permissions) else []
+
+    def _require_version(self, what: str, needed: int) -> None:
+        if (version := self._view.state.cluster_version if self._view.state else 0) < needed:
+            raise StreamlogError(Reason.UNSUPPORTED_VERSION, version_needed(what, needed, version))
 
     async def _answer_holds(self, at: Partition, _: HoldsRequest) -> Message:
         return await self._coordinator(at).read(partial(holds_in, view=self._view))

@@ -171,9 +171,12 @@ class TopicAccess:
         """Return an end offset that covers every record acknowledged before the call."""
         return (await self.bounds(partition)).end
 
-    async def bounds(self, partition: PartitionId) -> ReadResponse:
-        """Return the start, the end and the size of the log, as a majority confirms them."""
-        return await self._read(partition, None)
+    async def bounds(self, partition: PartitionId, timestamp_ms: int | None = None) -> ReadResponse:
+        """Return the start, the end and the size of the log, as a majority confirms them.
+
+        If a time is given, the response also has `offset_at_time`.
+        """
+        return await self._read(partition, ReadRequest(timestamp_ms=timestamp_ms))
 
     def evict(self, partition: PartitionId) -> None:
         """Remove the partition's batches from the cache."""
@@ -211,9 +214,10 @@ class TopicAccess:
         returned bounds, `cached` returns its batch until the caller next awaits.
         """
         heard, evictions = self._recoveries_heard, self._evictions.get(partition[0])
-        read = await self._read(partition, offset, known_start)
+        request = ReadRequest(offset=offset, known_start=known_start)
+        read = await self._read(partition, request)
         if evictions != self._evictions.get(partition[0]):  # It may be older than an erasure.
-            read = await self._read(partition, offset, known_start)
+            read = await self._read(partition, request)
         if self._expiry is None:
             self._expiry = asyncio.get_running_loop().call_later(CACHE_S, self._expire)
         if heard != self._recoveries_heard:  # The caller's offsets may now be invalid.
@@ -299,11 +303,8 @@ class TopicAccess:
         await self.trim_holds.wait()
         await self._calls.call(partition, "Trim", TrimRequest(before=before), ReadResponse)
 
-    async def _read(
-        self, partition: PartitionId, offset: int | None, known_start: int | None = None
-    ) -> ReadResponse:
-        epoch = len(self.recoveries.get(partition, ()))
-        request = ReadRequest(offset=offset, recovery_epoch=epoch, known_start=known_start)
+    async def _read(self, partition: PartitionId, request: ReadRequest) -> ReadResponse:
+        request.recovery_epoch = len(self.recoveries.get(partition, ()))
         read = await self._calls.call(partition, "Read", request, ReadResponse)
         if (news := len(read.recoveries) - len(self.recoveries.get(partition, ()))) < 0:
             raise unavailable("a forced recovery has left the partition's leader behind")
@@ -337,6 +338,11 @@ class TopicAccess:
 
     async def _serve_read(self, partition: Partition, request: ReadRequest) -> ReadResponse:
         epoch = recovery_epoch_of(partition.group.term)
+        if request.HasField("timestamp_ms"):
+            found, _ = await partition.offset_for_timestamp(request.timestamp_ms)
+            response = _response(partition, max(found, partition.readable_end))
+            response.offset_at_time = found
+            return response
         if not request.HasField("offset") or request.recovery_epoch != epoch:
             return _response(partition, await partition.last_offset())
         try:

@@ -35,7 +35,7 @@ async def ends_of(topic_access: TopicAccess, names: Iterable[str]) -> dict[Parti
 
 
 async def bounds_of(
-    topic_access: TopicAccess, names: Iterable[str]
+    topic_access: TopicAccess, names: Iterable[str], timestamp_ms: int | None = None
 ) -> dict[PartitionId, ReadResponse]:
     """Return the bounds of each partition of the topics that exist. Raises StreamlogError."""
     topics = filter(None, map(topic_access.view.topic, names))
@@ -43,6 +43,6 @@ async def bounds_of(
     bounds: list[ReadResponse] = []
     for first in range(0, len(partitions), WIDTH_MAX):
         bounds += await asyncio.gather(
-            *map(topic_access.bounds, partitions[first : first + WIDTH_MAX])
+            *(topic_access.bounds(at, timestamp_ms) for at in partitions[first : first + WIDTH_MAX])
         )
     return dict(zip(partitions, bounds, strict=True))

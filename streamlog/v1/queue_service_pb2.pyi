@@ -229,6 +229,18 @@ class PurgeQueueResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
+class SeekQueueRequest(_message.Message):
+    __slots__ = ("queue", "timestamp_ms")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    TIMESTAMP_MS_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    timestamp_ms: int
+    def __init__(self, queue: _Optional[str] = ..., timestamp_ms: _Optional[int] = ...) -> None: ...
+
+class SeekQueueResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
 class DescribeQueueRequest(_message.Message):
     __slots__ = ("queue", "with_resolved", "from_memory")
     QUEUE_FIELD_NUMBER: _ClassVar[int]

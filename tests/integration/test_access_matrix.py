@@ -95,6 +95,7 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "AlterQueue": (DEFINE, DEFINED),
     "DeleteQueue": ("DELETE group billing", QUEUE),
     "PurgeQueue": ("DELETE group billing", QUEUE),
+    "SeekQueue": ("DELETE group billing, READ topic orders", QUEUE),
     "ResolveDeadLetters": ("DELETE group billing, READ topic spare", {**QUEUE, "topic": "spare"}),
     "DescribeQueue": (SEE_GROUP, QUEUE),
     "ListQueues": (SEE_GROUP, {}),

@@ -1,4 +1,4 @@
-"""The `streamlog queue create`, `alter`, `purge` and `delete` commands."""
+"""The `streamlog queue create`, `alter`, `seek`, `purge` and `delete` commands."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ import typer
 from streamlog.cli.completion import QueueName, complete_topics
 from streamlog.cli.confirm import confirm
 from streamlog.cli.options import PARTITIONS_MAX, DryRun, Yes, number_option
-from streamlog.cli.output import Output, OutputOption, counted, say
+from streamlog.cli.output import Output, OutputOption, counted, say, time_text
 from streamlog.cli.queues.describe import definition_of, definition_text
 from streamlog.cli.queues.filters import AllOf, AnyOf, Key, NoneOf, filter_of
+from streamlog.cli.records.positions import parse_time
 from streamlog.cli.target import Target
 from streamlog.cli.topics.change import parse_pairs
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -189,6 +190,29 @@ async def alter(
     after = definition_of(await admin.describe_queue(queue))
     after["settings"] = [row for row in after["settings"] if row["from"] == "queue"]
     say(f"altered {queue}\n\n{definition_text(after)}", {"queue": queue, **after}, output)
+
+
+async def seek(
+    admin: Admin,
+    target: Target,
+    queue: QueueName,
+    to: Annotated[
+        str,
+        typer.Option("--to", metavar="TIME", help="The time, such as -2h or 2026-03-01T08:00Z."),
+    ],
+    yes: Yes = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Restart a queue at a time.
+
+    The queue skips all earlier messages, and delivers all later ones, even if they were acknowledged.
+    """
+    time_ms = parse_time("--to", to)
+    await admin.describe_queue(queue)  # A misspelt name is reported before the question.
+    what = f"{queue} from {time_text(time_ms)}"
+    await confirm(f"restart queue {what} at {target.bootstrap}?", yes=yes)
+    await admin.seek_queue(queue, time_ms)
+    say(f"restarted {what}", {"queue": queue, "timestamp_ms": time_ms}, output)
 
 
 async def purge(

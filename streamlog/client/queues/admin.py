@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Final
 
@@ -302,6 +302,24 @@ class QueueOperations:
         """
         check_text(name=name)
         await call_queues(self._metadata, pb.PurgeQueueRequest(queue=name), pb.PurgeQueueResponse)
+
+    async def seek_queue(self, name: str, timestamp_ms: int | datetime) -> None:
+        """Restart a queue at a time, to repeat finished messages or to skip old ones.
+
+        The queue skips all earlier records, and delivers all later ones that its topics still have.
+        Current leases end, and the delivery counts begin again.
+
+        Args:
+            name: The name of the queue.
+            timestamp_ms: The time, in Unix milliseconds or as a datetime with a time zone.
+
+        Raises:
+            QueueUnknown: The queue does not exist.
+        """
+        check_text(name=name)
+        time_ms = arguments.milliseconds("timestamp_ms", timestamp_ms)
+        request = pb.SeekQueueRequest(queue=name, timestamp_ms=time_ms)
+        await call_queues(self._metadata, request, pb.SeekQueueResponse)
 
     async def describe_queue(self, name: str) -> QueueDescription:
         """Return a queue's definition and message counts.

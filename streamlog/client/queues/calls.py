@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import ResponseT
-from streamlog.v1.queue_service_pb2 import DeleteQueueRequest, PurgeQueueRequest
+from streamlog.v1.queue_service_pb2 import DeleteQueueRequest, PurgeQueueRequest, SeekQueueRequest
 
 COORDINATOR_MS: Final = 5_000
 """How long a node may wait for a coordinator to be elected."""
@@ -29,7 +29,9 @@ async def call_queues(
     return await metadata.call_any(
         request,
         response,
-        idempotent=not isinstance(request, DeleteQueueRequest | PurgeQueueRequest),
+        idempotent=not isinstance(
+            request, DeleteQueueRequest | PurgeQueueRequest | SeekQueueRequest
+        ),
         wait_ms=COORDINATOR_MS + getattr(request, "wait_ms", 0),
         on_repeat=on_repeat,
     )

@@ -150,6 +150,7 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "AlterQueue": Rule(_DEFINE_QUEUE, each=_topic(_READ), usage=Usage.CHANGE),
         "DeleteQueue": _change(_group(_DELETE, "queue")),
         "PurgeQueue": _change(_group(_DELETE, "queue")),
+        "SeekQueue": Rule((_group(_DELETE, "queue"),), each=_topic(_READ), usage=Usage.CHANGE),
         "ResolveDeadLetters": _change(_group(_DELETE, "queue"), _topic(_READ, "topic")),
         "DescribeQueue": Rule((_group(_DESCRIBE, "queue"),)),
         "ListQueues": Rule(each=_group(_DESCRIBE)),

@@ -29,7 +29,7 @@ from math import ceil, inf
 from typing import Final, NamedTuple
 
 from streamlog.model.partitioning import PartitionId
-from streamlog.model.settings.queue import DURATION_MS_MAX, QueueConfig
+from streamlog.model.settings.queue import DURATION_MS_MAX, PRIORITIES, QueueConfig
 from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.open_messages import NEW, Lessee, OpenMessages
 from streamlog.queues.core.reservation import Reservation
@@ -209,6 +209,21 @@ class Dispatcher:
         self._split_at(partition, end)
         lost = [i for i, m in self.open.messages.items() if m[:2] == partition and m.offset >= end]
         return sum(map(self.open.close, lost))
+
+    def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
+        """Close the messages of these partitions, and read them anew from these offsets.
+
+        Dead messages stay, so that each failure still leaves its dead letter.
+        """
+        for id_, row in list(self.open.messages.items()):
+            if row[:2] in offsets and self.open.delivery(id_).phase < DEAD:
+                self.counted["purged"] += min(row.length, max(0, offsets[row[:2]] - row.offset))
+                self.open.close(id_)
+        for partition, offset in offsets.items():
+            if partition in self.cursors:
+                self.counted["purged"] += self.skip_to(partition, offset)
+            self.move(partition, (offset,) * PRIORITIES)
+            self.reservation.forget(partition)  # Old receipts must not fit the new messages.
 
     def admit(self, message: Message, now: Now) -> None:
         """Give newly read messages their ids, and make them ready unless they may be leased."""

@@ -27,7 +27,7 @@ from streamlog.v1 import error_pb2 as streamlog_dot_v1_dot_error__pb2
 from streamlog.v1 import record_pb2 as streamlog_dot_v1_dot_record__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(streamlog/queues/v1/leader_service.proto\x12\x13streamlog.queues.v1\x1a\x1fstreamlog/queues/v1/owner.proto\x1a\x18streamlog/v1/error.proto\x1a\x19streamlog/v1/record.proto\"\x8a\x01\n\x0b\x43\x61llRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06method\x18\x02 \x01(\t\x12\x10\n\x08topic_id\x18\x03 \x01(\x04\x12\x11\n\tpartition\x18\x04 \x01(\r\x12\x0f\n\x07request\x18\x05 \x01(\x0c\x12)\n\x05owner\x18\x06 \x01(\x0b\x32\x1a.streamlog.queues.v1.Owner\"P\n\x0c\x43\x61llResponse\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x10\n\x08response\x18\x02 \x01(\x0c\x12\"\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x13.streamlog.v1.Error\"\x8d\x01\n\tForwarded\x12\x0f\n\x07request\x18\x01 \x01(\x0c\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12)\n\x05owner\x18\x03 \x01(\x0b\x32\x1a.streamlog.queues.v1.Owner\x12\x34\n\x0bpermissions\x18\x04 \x03(\x0b\x32\x1f.streamlog.queues.v1.Permission\".\n\nPermission\x12\x11\n\toperation\x18\x01 \x01(\r\x12\r\n\x05topic\x18\x02 \x01(\t\"i\n\x0f\x46orwardedAnswer\x12\x10\n\x08response\x18\x01 \x01(\x0c\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x34\n\x0bpermissions\x18\x03 \x03(\x0b\x32\x1f.streamlog.queues.v1.Permission\"\x0e\n\x0cHoldsRequest\"9\n\rHoldsResponse\x12(\n\x05holds\x18\x01 \x03(\x0b\x32\x19.streamlog.queues.v1.Hold\";\n\x04Hold\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x04\"o\n\x0bReadRequest\x12\x13\n\x06offset\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x16\n\x0erecovery_epoch\x18\x02 \x01(\r\x12\x18\n\x0bknown_start\x18\x03 \x01(\x12H\x01\x88\x01\x01\x42\t\n\x07_offsetB\x0e\n\x0c_known_start\"\x97\x01\n\x0cReadResponse\x12\r\n\x05start\x18\x01 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x04\x12\x0e\n\x06\x66rames\x18\x03 \x01(\x0c\x12\x12\n\nrecoveries\x18\x04 \x03(\x04\x12\x12\n\nsize_bytes\x18\x05 \x01(\x04\x12\x11\n\thas_holes\x18\x06 \x01(\x08\x12\x14\n\x07held_at\x18\x07 \x01(\x04H\x00\x88\x01\x01\x42\n\n\x08_held_at\"]\n\rAppendRequest\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\r\x12(\n\x07records\x18\x03 \x01(\x0b\x32\x17.streamlog.v1.RecordSet\"\x1d\n\x0e\x41ppendResponse\x12\x0b\n\x03\x65nd\x18\x01 \x01(\x04\"\x1d\n\x0bTrimRequest\x12\x0e\n\x06\x62\x65\x66ore\x18\x01 \x01(\x04\x32`\n\rLeaderService\x12O\n\x04\x43\x61ll\x12 .streamlog.queues.v1.CallRequest\x1a!.streamlog.queues.v1.CallResponse(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(streamlog/queues/v1/leader_service.proto\x12\x13streamlog.queues.v1\x1a\x1fstreamlog/queues/v1/owner.proto\x1a\x18streamlog/v1/error.proto\x1a\x19streamlog/v1/record.proto\"\x8a\x01\n\x0b\x43\x61llRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06method\x18\x02 \x01(\t\x12\x10\n\x08topic_id\x18\x03 \x01(\x04\x12\x11\n\tpartition\x18\x04 \x01(\r\x12\x0f\n\x07request\x18\x05 \x01(\x0c\x12)\n\x05owner\x18\x06 \x01(\x0b\x32\x1a.streamlog.queues.v1.Owner\"P\n\x0c\x43\x61llResponse\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x10\n\x08response\x18\x02 \x01(\x0c\x12\"\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x13.streamlog.v1.Error\"\x8d\x01\n\tForwarded\x12\x0f\n\x07request\x18\x01 \x01(\x0c\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12)\n\x05owner\x18\x03 \x01(\x0b\x32\x1a.streamlog.queues.v1.Owner\x12\x34\n\x0bpermissions\x18\x04 \x03(\x0b\x32\x1f.streamlog.queues.v1.Permission\".\n\nPermission\x12\x11\n\toperation\x18\x01 \x01(\r\x12\r\n\x05topic\x18\x02 \x01(\t\"i\n\x0f\x46orwardedAnswer\x12\x10\n\x08response\x18\x01 \x01(\x0c\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x34\n\x0bpermissions\x18\x03 \x03(\x0b\x32\x1f.streamlog.queues.v1.Permission\"\x0e\n\x0cHoldsRequest\"9\n\rHoldsResponse\x12(\n\x05holds\x18\x01 \x03(\x0b\x32\x19.streamlog.queues.v1.Hold\";\n\x04Hold\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x04\"\x9b\x01\n\x0bReadRequest\x12\x13\n\x06offset\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x16\n\x0erecovery_epoch\x18\x02 \x01(\r\x12\x18\n\x0bknown_start\x18\x03 \x01(\x12H\x01\x88\x01\x01\x12\x19\n\x0ctimestamp_ms\x18\x04 \x01(\x12H\x02\x88\x01\x01\x42\t\n\x07_offsetB\x0e\n\x0c_known_startB\x0f\n\r_timestamp_ms\"\xaf\x01\n\x0cReadResponse\x12\r\n\x05start\x18\x01 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x04\x12\x0e\n\x06\x66rames\x18\x03 \x01(\x0c\x12\x12\n\nrecoveries\x18\x04 \x03(\x04\x12\x12\n\nsize_bytes\x18\x05 \x01(\x04\x12\x11\n\thas_holes\x18\x06 \x01(\x08\x12\x14\n\x07held_at\x18\x07 \x01(\x04H\x00\x88\x01\x01\x12\x16\n\x0eoffset_at_time\x18\x08 \x01(\x04\x42\n\n\x08_held_at\"]\n\rAppendRequest\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\r\x12(\n\x07records\x18\x03 \x01(\x0b\x32\x17.streamlog.v1.RecordSet\"\x1d\n\x0e\x41ppendResponse\x12\x0b\n\x03\x65nd\x18\x01 \x01(\x04\"\x1d\n\x0bTrimRequest\x12\x0e\n\x06\x62\x65\x66ore\x18\x01 \x01(\x04\x32`\n\rLeaderService\x12O\n\x04\x43\x61ll\x12 .streamlog.queues.v1.CallRequest\x1a!.streamlog.queues.v1.CallResponse(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -50,16 +50,16 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_HOLDSRESPONSE']._serialized_end=746
   _globals['_HOLD']._serialized_start=748
   _globals['_HOLD']._serialized_end=807
-  _globals['_READREQUEST']._serialized_start=809
-  _globals['_READREQUEST']._serialized_end=920
-  _globals['_READRESPONSE']._serialized_start=923
-  _globals['_READRESPONSE']._serialized_end=1074
-  _globals['_APPENDREQUEST']._serialized_start=1076
-  _globals['_APPENDREQUEST']._serialized_end=1169
-  _globals['_APPENDRESPONSE']._serialized_start=1171
-  _globals['_APPENDRESPONSE']._serialized_end=1200
-  _globals['_TRIMREQUEST']._serialized_start=1202
-  _globals['_TRIMREQUEST']._serialized_end=1231
-  _globals['_LEADERSERVICE']._serialized_start=1233
-  _globals['_LEADERSERVICE']._serialized_end=1329
+  _globals['_READREQUEST']._serialized_start=810
+  _globals['_READREQUEST']._serialized_end=965
+  _globals['_READRESPONSE']._serialized_start=968
+  _globals['_READRESPONSE']._serialized_end=1143
+  _globals['_APPENDREQUEST']._serialized_start=1145
+  _globals['_APPENDREQUEST']._serialized_end=1238
+  _globals['_APPENDRESPONSE']._serialized_start=1240
+  _globals['_APPENDRESPONSE']._serialized_end=1269
+  _globals['_TRIMREQUEST']._serialized_start=1271
+  _globals['_TRIMREQUEST']._serialized_end=1300
+  _globals['_LEADERSERVICE']._serialized_start=1302
+  _globals['_LEADERSERVICE']._serialized_end=1398
 # @@protoc_insertion_point(module_scope)

@@ -85,17 +85,19 @@ class Hold(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("offset", "recovery_epoch", "known_start")
+    __slots__ = ("offset", "recovery_epoch", "known_start", "timestamp_ms")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     RECOVERY_EPOCH_FIELD_NUMBER: _ClassVar[int]
     KNOWN_START_FIELD_NUMBER: _ClassVar[int]
+    TIMESTAMP_MS_FIELD_NUMBER: _ClassVar[int]
     offset: int
     recovery_epoch: int
     known_start: int
-    def __init__(self, offset: _Optional[int] = ..., recovery_epoch: _Optional[int] = ..., known_start: _Optional[int] = ...) -> None: ...
+    timestamp_ms: int
+    def __init__(self, offset: _Optional[int] = ..., recovery_epoch: _Optional[int] = ..., known_start: _Optional[int] = ..., timestamp_ms: _Optional[int] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
-    __slots__ = ("start", "end", "frames", "recoveries", "size_bytes", "has_holes", "held_at")
+    __slots__ = ("start", "end", "frames", "recoveries", "size_bytes", "has_holes", "held_at", "offset_at_time")
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     FRAMES_FIELD_NUMBER: _ClassVar[int]
@@ -103,6 +105,7 @@ class ReadResponse(_message.Message):
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     HAS_HOLES_FIELD_NUMBER: _ClassVar[int]
     HELD_AT_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_AT_TIME_FIELD_NUMBER: _ClassVar[int]
     start: int
     end: int
     frames: bytes
@@ -110,7 +113,8 @@ class ReadResponse(_message.Message):
     size_bytes: int
     has_holes: bool
     held_at: int
-    def __init__(self, start: _Optional[int] = ..., end: _Optional[int] = ..., frames: _Optional[bytes] = ..., recoveries: _Optional[_Iterable[int]] = ..., size_bytes: _Optional[int] = ..., has_holes: bool = ..., held_at: _Optional[int] = ...) -> None: ...
+    offset_at_time: int
+    def __init__(self, start: _Optional[int] = ..., end: _Optional[int] = ..., frames: _Optional[bytes] = ..., recoveries: _Optional[_Iterable[int]] = ..., size_bytes: _Optional[int] = ..., has_holes: bool = ..., held_at: _Optional[int] = ..., offset_at_time: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
     __slots__ = ("producer_id", "epoch", "records")

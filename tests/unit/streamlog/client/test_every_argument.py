@@ -62,6 +62,7 @@ NEEDED: dict[str, Any] = {
     "replication_factor": 1,
     "resource_type": ResourceType.TOPIC,
     "times_ms": {PAIR: 0},
+    "timestamp_ms": 0,
     "message_id": "m",
     "topic": TOPIC,
     "user": "alice",

@@ -26,6 +26,7 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.model.shares import Shares
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.queues.queues import Queues
+from streamlog.storage.disk_space import DiskSpace
 
 CONSUMERS_MAX: Final = 100_000
 """The most consumers of one node. Their users divide this limit."""
@@ -45,6 +46,7 @@ class Core:
         data: DataPlane,
         queues: Queues,
         access: Access,
+        space: DiskSpace,
     ) -> None:
         node_id, calls, random = settings.now.node_id, data.leader_calls, ports.random
         self.view, self.clock, self.random, self.access = cluster.view, clock, random, access
@@ -59,7 +61,7 @@ class Core:
             cluster, raft, data, queues, mirror, storage, wires, self.uplink, clock, random, tasks
         )
         self.seat = Seat(
-            cluster, self.replicas, calls, mirror, self.destinations, clock, ports.worker
+            cluster, self.replicas, calls, mirror, self.destinations, clock, ports.worker, space
         )
         forwarder = Forwarder(cluster.view, mirror, self.destinations, clock)
         self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock)

@@ -203,7 +203,7 @@ class NodeParts:
         data = DataPlane(settings, ports, clock, cluster, raft, counters, resources.ordered, remote)
         queues = Queues(settings, ports, clock, cluster, raft, codec, data)
         messaging = Messaging(
-            Core(settings, ports, clock, cluster, raft, codec, data, queues, access)
+            Core(settings, ports, clock, cluster, raft, codec, data, queues, access, store.space)
         )
         transactions = Transactions(settings, cluster, raft, codec, clock, data, consumer_groups)
         registry = Registry(settings, cluster, raft, codec, clock, ports.worker)

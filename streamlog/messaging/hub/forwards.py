@@ -86,6 +86,7 @@ class Forwards:
         """
         receipt, checksum = session.receipts.get(told.packet_id), zlib.crc32(told.record)
         if receipt is None or (receipt.refused and not receipt.forwards):
+            self._node.check_disk()
             self._check_room(session.user, len(told.record))
             only = receipt.refused if receipt and receipt.checksum == checksum else ()
             if receipt:
@@ -104,6 +105,7 @@ class Forwards:
 
     def commit(self, vhost: str, user: str, told: pb.Commit) -> Work[int]:
         """Take all messages of a transaction, and return the number for `collect`. Raises HUB_FULL."""
+        self._node.check_disk()
         self._check_room(
             user, sum([len(m.destinations) * (len(m.record) + ROW_BYTES) for m in told.messages])
         )

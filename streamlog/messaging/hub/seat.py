@@ -26,6 +26,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
 from streamlog.model.messaging.entries import Binding, Entry, Queue, VirtualHost
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+from streamlog.storage.disk_space import DiskSpace
 
 DECISIONS_MAX: Final = 200_000
 USERS_PAUSE_S: Final = 0.1
@@ -45,9 +46,11 @@ class Seat:
         destinations: Destinations,
         clock: Clock,
         worker: Worker,
+        space: DiskSpace,
     ) -> None:
         self._cluster, self._view, self._mirror = cluster, cluster.view, mirror
         self._destinations, self._clock, self._worker = destinations, clock, worker
+        self._space = space
         self.hub: Hub | None = None
         self._decisions: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
@@ -122,6 +125,12 @@ class Seat:
             except StreamlogError:
                 self._decisions[key] = False
         return self._decisions.setdefault(key, True)
+
+    def check_disk(self) -> None:
+        """Keep messages out of the disk's reserve, which the hub's log may otherwise use."""
+        if self._space.is_full:
+            why = f"the disk of node {self._mirror.caller.node}, which keeps the sessions, is full"
+            raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
 
     def check_sender(self, session: Session, key: str) -> None:
         check_owner_key(self._view, session.vhost, session.user, session.roles, key)

@@ -50,7 +50,7 @@ class Sessions:
 
     def __init__(self, rows: Rows, node: Surroundings) -> None:
         self.rows, self.audiences, self.shares = rows, Audiences(), Shares(SESSIONS_MAX)
-        self.subscriptions = Subscriptions(rows, self.audiences, node)
+        self.subscriptions, self._node = Subscriptions(rows, self.audiences, node), node
         self.mailboxes, self.retained = self.subscriptions.mailboxes, self.subscriptions.retained
         self.forwards = Forwards(rows, self.audiences, self.subscriptions, node)
         self.by_vhost: dict[str, SortedDict[tuple[str, str], Session]] = {}
@@ -124,6 +124,11 @@ class Sessions:
             ):
                 # It could undo what the client, or its will, has published since.
                 return {"is_stale": True}
+            try:
+                self._node.check_disk()
+            except StreamlogError:
+                if _lasts(told.publish):
+                    raise
             parts = told.vhost, told.user, told.publish
             if (yield from self.subscriptions.publish(*parts, is_repeated=told.is_repeated)):
                 self.has_promised = True
@@ -318,7 +323,7 @@ class Sessions:
 def _lasts(record: bytes) -> bool:
     """Return whether a message is retained, or is one that its client repeats without an answer."""
     properties = opened(record)[0].properties
-    return bool(properties.get("qos") or properties.get("retain"))
+    return bool(properties.get("qos", 1) or properties.get("retain"))
 
 
 def _next_event_ms(session: Session) -> int:

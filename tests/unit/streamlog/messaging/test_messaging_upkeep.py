@@ -11,6 +11,7 @@ from streamlog.client import Admin, Security
 from streamlog.model.cluster_version import MESSAGING
 from streamlog.model.errors import StreamlogError
 from tests.support.cluster_versions import release_with
+from tests.support.simulated.devices import Device
 from tests.support.simulated.messaging_world import MessagingWorld, bodies, numbered
 
 
@@ -40,6 +41,26 @@ def test_publishers_wait_until_consumers_have_made_room_on_a_full_disk(world, cl
     consumer.consume(auto_ack=True)
     assert bodies(consumer.take(40)) == sent
     assert list(client.outcomes.values()) == ["OK"] * len(sent)
+
+
+@pytest.mark.long
+def test_the_messages_of_sessions_leave_the_reserve_of_a_full_disk_alone(world):
+    device, sender, disk = Device(world), Device(world, "s"), world.node(1).disk
+    device.subscribe()
+    capacity_bytes, rng = disk.faults.capacity_bytes, random.Random(1)
+    disk.faults.capacity_bytes = disk.volume.used_bytes() + (2 << 20)
+    sent = list[bytes]()
+    while not sent or sender.outcomes == ["OK"]:
+        assert len(sent) < 200
+        sent.append(rng.randbytes(50_000))
+        sender.send(sent[-1])
+        world.run(0.5)
+    assert sender.outcomes == sender.publish(b"twice", qos=2) == ["HUB_FULL"]
+    assert device.drain() == sent[:-1]
+    assert (sender.publish(b"live", qos=0), device.drain()) == (["OK"], [b"live"])
+    disk.faults.capacity_bytes = capacity_bytes
+    world.run(3)
+    assert (sender.publish(b"again"), device.drain()) == (["OK"], [b"again"])
 
 
 @pytest.mark.long

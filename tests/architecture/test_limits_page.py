@@ -16,8 +16,8 @@ from streamlog.cli.node import dev
 from streamlog.client.produce import record_encoder
 from streamlog.cluster import drain, group_members
 from streamlog.cluster.metadata import access, checks, moves, nodes
+from streamlog.gateways import logins as gateway_logins
 from streamlog.gateways.registry import application as registry_gateway
-from streamlog.gateways.registry import logins as registry_logins
 from streamlog.gateways.sqs import attributes, call, resources, sending
 from streamlog.groups import membership
 from streamlog.messaging import (
@@ -191,7 +191,7 @@ CONSTANTS = {
     "Text of the schemas that a node": validation.SOURCES_BYTES_MAX,
     "Connections to a registry gateway": registry_gateway.CONNECTIONS_MAX,
     "Size of a request to a registry": registry_gateway.BODY_BYTES_MAX,
-    "Logins whose connections a registry": registry_logins.CLIENTS_MAX,
+    "Logins whose connections a registry": gateway_logins.CLIENTS_MAX,
     "Users, API keys": access.ENTRIES_MAX,
     "Denials beyond that limit": access.EXTRA_DENIALS_MAX,
     "Length of a transactional id": transactions.ID_CHARACTERS_MAX,

@@ -81,7 +81,7 @@ class Application:
                 self._check_anonymous(request)
             with ExitStack() as held:
                 body = await self._read(request, login.user or address, held)
-                return await handler(Call(login.admin, path, request.query_params, body))
+                return await handler(Call(login.client, path, request.query_params, body))
 
     def _check_anonymous(self, request: Request) -> None:
         if self._anonymous == "nobody":

@@ -5,8 +5,9 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final
 
-from streamlog.client import AuthenticationFailed, ClientError, ConnectionLost
+from streamlog.client import ClientError, ConnectionLost
 from streamlog.client.errors import plain_message
+from streamlog.gateways.logins import is_refused_login
 from streamlog.model.errors import Reason
 
 
@@ -104,8 +105,3 @@ def as_rest_error(error: ClientError) -> RestError:
     if error.metadata.get("version"):
         code = _FOR_A_VERSION.get(code, code)
     return RestError(code, message)
-
-
-def is_refused_login(error: ClientError) -> bool:
-    """Return whether the caller's credentials are missing, wrong or expired."""
-    return isinstance(error, AuthenticationFailed) or error.reason == Reason.SESSION_EXPIRED.name

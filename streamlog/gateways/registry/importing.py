@@ -16,8 +16,9 @@ from urllib.parse import quote, urlsplit
 
 from streamlog.client import Admin, ClientError, RegisteredSchema
 from streamlog.client.operate.schemas import LEVELS
+from streamlog.gateways.logins import is_refused_login
 from streamlog.gateways.registry import messages
-from streamlog.gateways.registry.errors import Code, RestError, is_refused_login
+from streamlog.gateways.registry.errors import Code, RestError
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.subjects import ALL_SUBJECTS
 

@@ -8,7 +8,8 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import ClientError, ConnectionLost, Security
-from streamlog.gateways.registry import application, logins
+from streamlog.gateways import logins
+from streamlog.gateways.registry import application
 from streamlog.gateways.registry.application import Application
 from streamlog.gateways.registry.errors import as_rest_error
 from streamlog.gateways.registry.logins import Logins
@@ -73,7 +74,7 @@ async def test_a_displaced_client_is_closed_after_its_last_request(world, monkey
     async with gateway.logins.of(basic("alice"), "") as login:
         assert await gateway.status(basic("admin")) == 200
         assert gateway.closed == []
-    assert gateway.closed == [login.admin]
+    assert gateway.closed == [login.client]
     assert await gateway.status(basic("alice")) == 200
     assert gateway.closed == gateway.clients[1:3]
     await gateway.application.aclose()

@@ -1,0 +1,108 @@
+"""Keeps a client of the cluster for each credential that the callers of a gateway present.
+
+A gateway verifies nothing itself. It keeps each accepted login's client, so that a request does not
+pay for new connections. The nodes check the login at every call, so a revocation applies at once.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import Final, Generic, TypeVar
+
+from streamlog.client import Admin, AuthenticationFailed, Client, ClientError
+from streamlog.model.access.entries import USER
+from streamlog.model.errors import Reason
+from streamlog.model.shares import ANONYMOUS, Shares
+
+CLIENTS_MAX: Final = 200
+"""The clients that are kept. One more login closes the one that was used least recently."""
+NEW_LOGINS_MAX: Final = 50
+"""The logins that are being tried at a time, which the callers' addresses share."""
+
+ClientT = TypeVar("ClientT", bound=Admin | Client)
+
+
+class TooManyLogins(Exception):
+    """The caller's address has used up its share of NEW_LOGINS_MAX."""
+
+
+@dataclass(slots=True)
+class Login(Generic[ClientT]):
+    """A login holds the client of one credential."""
+
+    client: ClientT
+    user: str
+    """The principal, or ANONYMOUS if the cluster does not know the caller as a user."""
+    requests: int = 0
+    """The requests that are using the client. It is closed only when there are none."""
+
+    async def close(self) -> None:
+        """Close the client. Each failure of its work has been reported to the request concerned."""
+        with suppress(ClientError):
+            await self.client.close()
+
+
+class KeptLogins(Generic[ClientT]):
+    """Holds the clients of all callers. `connect` returns a new client for a credential."""
+
+    def __init__(self, connect: Callable[[str], ClientT]) -> None:
+        self._connect = connect
+        self._kept: dict[bytes, Login[ClientT]] = {}
+        """By the hash of the credential. The least recently used login comes first."""
+        self._trying = Shares(NEW_LOGINS_MAX)
+
+    @asynccontextmanager
+    async def of(self, credential: str, address: str) -> AsyncIterator[Login[ClientT]]:
+        """Yield the caller's login for one request. Raises TooManyLogins or ClientError."""
+        key = hashlib.sha256(credential.encode()).digest()
+        login = self._kept.pop(key, None) or await self._log_in(credential, address)
+        login.requests += 1
+        try:
+            self._kept.setdefault(key, login)  # Another request may have logged in meanwhile.
+            if len(self._kept) > CLIENTS_MAX:
+                oldest = self._kept.pop(next(iter(self._kept)))
+                if not oldest.requests:
+                    await oldest.close()
+            yield login
+        except ClientError as error:
+            if is_refused_login(error) and self._kept.get(key) is login:
+                del self._kept[key]
+            raise
+        finally:
+            login.requests -= 1
+            if not login.requests and self._kept.get(key) is not login:
+                await login.close()
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        while self._kept:
+            await self._kept.popitem()[1].close()
+
+    async def _log_in(self, credential: str, address: str) -> Login[ClientT]:
+        if not self._trying.fits(address):
+            raise TooManyLogins("Too many logins are in progress. Try again.")
+        client = self._connect(credential)
+        try:
+            with self._trying.holding(address):
+                principal = await _principal_of(client)
+        except BaseException as error:
+            await client.close()
+            if isinstance(error, ClientError):
+                error.indefinite = False  # The request itself has not been sent.
+            raise
+        return Login(client, principal if principal.startswith(USER) else ANONYMOUS)
+
+
+async def _principal_of(client: Admin | Client) -> str:
+    if isinstance(client, Admin):
+        return (await client.who_am_i()).principal
+    async with client.admin() as admin:
+        return await _principal_of(admin)
+
+
+def is_refused_login(error: ClientError) -> bool:
+    """Return whether the caller's credentials are missing, wrong or expired."""
+    return isinstance(error, AuthenticationFailed) or error.reason == Reason.SESSION_EXPIRED.name

@@ -1,0 +1,185 @@
+"""Translates the filter of a subscription into the bindings of its queue.
+
+    filter = term {"AND" term} | term {"OR" term}
+    term   = ("NOT" | "-") term | "(" filter ")" | "attributes" ":" key
+           | "attributes" "." key ("=" | "!=") string
+           | "hasPrefix" "(" "attributes" "." key "," string ")"
+    key    = word | string
+
+A queue takes a record that passes any of its bindings, so the parser multiplies the filter out into
+alternatives. That work is bounded because FILTER_BYTES_MAX has room for only about 16 tests, which
+give a few hundred alternatives at most. Filtering in the gateway instead would deliver, count and
+possibly dead-letter messages that the subscriber never asked for.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import chain, product
+from typing import Final, NamedTuple
+
+from streamlog.client import Binding, HeaderCondition
+
+FILTER_BYTES_MAX: Final = 256
+"""This is Google's limit."""
+ALTERNATIVES_MAX: Final = 64
+"""This is the number of bindings that a queue can have."""
+
+_WORD: Final = re.compile(r"[\w-]+")
+_STRING: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'""", re.DOTALL)
+_ESCAPE: Final = re.compile(
+    r"\\(?:([xX][0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})|([0-3][0-7]{2})|(.))", re.DOTALL
+)
+_ESCAPED: Final = dict(zip("abfnrtv\\\"'?`", "\a\b\f\n\r\t\v\\\"'?`", strict=True))
+
+
+class _Alternative(NamedTuple):
+    """An alternative matches if a condition of each choice holds, and no excluded one does."""
+
+    choices: tuple[tuple[HeaderCondition, ...], ...] = ()
+    excluded: tuple[HeaderCondition, ...] = ()
+
+
+def bindings_of(topic: str, text: str) -> list[Binding]:
+    """Return the bindings that select the records which match a filter. An empty one matches all.
+
+    Raises:
+        ValueError: The filter is invalid or too large. The message is meant for its author.
+    """
+    if (size := len(text.encode())) > FILTER_BYTES_MAX:
+        raise ValueError(f"The filter has {size:,} bytes. At most {FILTER_BYTES_MAX} are allowed.")
+    if not text.strip():
+        return [Binding(topic)]
+    found = (_bindings(topic, each) for each in _Parser(text).parse())
+    bindings = list(dict.fromkeys(chain.from_iterable(found)))
+    if len(bindings) > ALTERNATIVES_MAX:
+        raise ValueError(
+            f"The filter has {len(bindings)} alternatives when it is multiplied out. At most"
+            f" {ALTERNATIVES_MAX} are allowed. Join fewer groups of OR with AND."
+        )
+    return bindings
+
+
+def _bindings(topic: str, alternative: _Alternative) -> Iterator[Binding]:
+    """Yield an alternative's bindings. Each has room for one choice, so the widest stays whole."""
+    choices = sorted(alternative.choices, key=len)
+    widest = choices.pop() if choices and len(choices[-1]) > 1 else ()
+    for chosen in product(*choices):
+        yield Binding(topic, all_of=chosen, any_of=widest, none_of=alternative.excluded)
+
+
+def _both(left: list[_Alternative], right: list[_Alternative]) -> list[_Alternative]:
+    pairs = product(left, right)
+    return [_Alternative(a.choices + b.choices, a.excluded + b.excluded) for a, b in pairs]
+
+
+def _either(left: list[_Alternative], right: list[_Alternative]) -> list[_Alternative]:
+    """Return all alternatives, with those that are a single choice merged into one."""
+    merged: tuple[HeaderCondition, ...] = ()
+    others = []
+    for each in left + right:
+        if len(each.choices) == 1 and not each.excluded:
+            merged += each.choices[0]
+        else:
+            others.append(each)
+    return [_Alternative((merged,)), *others] if merged else others
+
+
+class _Parser:
+    """Reads one filter. It passes negations down to the tests, by De Morgan's laws."""
+
+    def __init__(self, text: str) -> None:
+        self._length, self._rest = len(text), text.lstrip()
+
+    def parse(self) -> list[_Alternative]:
+        found = self._filter(negated=False)
+        if self._rest:
+            raise self._error("Expected AND or OR in capitals, or the end of the filter.")
+        return found
+
+    def _filter(self, *, negated: bool) -> list[_Alternative]:
+        found = self._term(negated=negated)
+        operator, other = ("AND", "OR") if self._sees("AND") else ("OR", "AND")
+        join = _both if (operator == "AND") != negated else _either
+        while self._takes(operator):
+            found = join(found, self._term(negated=negated))
+        if self._sees(other):
+            raise self._error("Use parentheses to combine AND with OR.")
+        return found
+
+    def _term(self, *, negated: bool) -> list[_Alternative]:
+        while self._takes("NOT") or self._takes("-"):
+            negated = not negated
+        if self._takes("("):
+            found = self._filter(negated=negated)
+            self._expect(")", "AND or OR in capitals, or a closing parenthesis")
+            return found
+        test, must_hold = self._test()
+        return [_Alternative(((test,),)) if must_hold != negated else _Alternative((), (test,))]
+
+    def _test(self) -> tuple[HeaderCondition, bool]:
+        """Read a test of one attribute, and return its condition and whether that must hold."""
+        if self._takes("hasPrefix"):
+            form = 'the form hasPrefix(attributes.KEY, "PREFIX")'
+            for token in ("(", "attributes", "."):
+                self._expect(token, form)
+            key = self._key()
+            self._expect(",", form)
+            prefix = self._string()
+            self._expect(")", form)
+            return HeaderCondition(key, prefix=prefix), True
+        self._expect("attributes", "attributes, hasPrefix, NOT or an opening parenthesis")
+        if self._takes(":"):
+            return HeaderCondition(self._key()), True
+        self._expect(".", "attributes.KEY or attributes:KEY")
+        key = self._key()
+        if not (is_equal := self._takes("=")):
+            self._expect("!=", "= or !=. A key with punctuation other than - and _ needs quotes")
+        return HeaderCondition(key, equals=self._string()), is_equal
+
+    def _key(self) -> str:
+        if word := _WORD.match(self._rest):
+            self._skip(word[0])
+            return word[0]
+        if not self._rest.startswith(('"', "'")) or self._rest.startswith(('""', "''")):
+            raise self._error("Expected the key of an attribute.")
+        return self._string()
+
+    def _string(self) -> str:
+        if not (literal := _STRING.match(self._rest)):
+            raise self._error('Expected a string between quotes, such as "42".')
+        value = _ESCAPE.sub(self._character, literal[0][1:-1])
+        self._skip(literal[0])
+        return value
+
+    def _character(self, escape: re.Match[str]) -> str:
+        hexadecimal, octal, letter = escape.groups()
+        if letter in _ESCAPED:
+            return _ESCAPED[letter]
+        if not letter:
+            code = int(octal, 8) if octal else int(hexadecimal[1:], 16)
+            if code < 0xD800 or 0xE000 <= code <= 0x10FFFF:
+                return chr(code)
+        raise self._error(rf"{escape[0]} is not a valid escape, such as \\, \n, \x41 or \u00e9.")
+
+    def _sees(self, token: str) -> bool:
+        return bool(re.match(rf"{token}\b" if token.isalpha() else re.escape(token), self._rest))
+
+    def _takes(self, token: str) -> bool:
+        if is_next := self._sees(token):
+            self._skip(token)
+        return is_next
+
+    def _expect(self, token: str, expected: str) -> None:
+        if not self._takes(token):
+            raise self._error(f"Expected {expected}.")
+
+    def _skip(self, token: str) -> None:
+        self._rest = self._rest.removeprefix(token).lstrip()
+
+    def _error(self, advice: str) -> ValueError:
+        place = f"character {self._length - len(self._rest) + 1} ({self._rest[:20]!r})"
+        return ValueError(
+            f"The filter is invalid at {place if self._rest else 'its end'}. {advice}"
+        )

@@ -80,13 +80,17 @@ class Endpoint(NamedTuple):
         try:
             listener = socket.create_server((self.host, self.port), family=family)
         except OSError as error:
-            why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
-            how = "choose another address with --bind"
-            raise CommandFailed(f"cannot listen at {self.host}:{self.port}: {why}; {how}") from None
+            raise self.cannot_listen(error) from None
         # Connections inherit this option. Without it, each response would stall for 40 ms between
         # its headers and its body.
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return listener
+
+    def cannot_listen(self, error: OSError) -> CommandFailed:
+        """Return the failure to report if the address cannot be bound."""
+        why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
+        how = "choose another address with --bind"
+        return CommandFailed(f"cannot listen at {self.host}:{self.port}: {why}; {how}")
 
     def url(self, listener: socket.socket) -> str:
         """Return the URL with the port that the listener is actually bound to."""

@@ -45,7 +45,7 @@ from streamlog.adapters.grpc.options import (
     server_options,
 )
 from streamlog.adapters.grpc.stray_kafka_clients import StrayKafkaClients
-from streamlog.adapters.tls.certificates import ListenerTls
+from streamlog.adapters.tls.certificates import KeyPair, ListenerTls
 from streamlog.model import hosts
 from streamlog.model.settings.address import CLIENTS, GRPC, GRPC_MTLS
 
@@ -150,9 +150,9 @@ async def listen(
         OSError: The address cannot be bound. The errno is EADDRINUSE if the port is taken.
     """
     mutual = protocol == GRPC_MTLS
-    credentials = None if protocol == GRPC else _credentials(tls, mutual=mutual)
+    credentials = None if protocol == GRPC else server_credentials(tls, mutual=mutual)
     host, port = split_address(address)
-    hosts = await _probe(address, host, port)
+    hosts = await probe(address, host, port)
     logins = any(service.admit for service in services)
     server = grpc.aio.server(
         options=server_options(message_bytes_max, connections_max, handshake_timeout_ms),
@@ -185,7 +185,9 @@ async def listen(
     return GrpcListener(server, f"{address.rpartition(':')[0]}:{bound}", limiting)
 
 
-def _credentials(tls: Callable[[], ListenerTls] | None, *, mutual: bool) -> grpc.ServerCredentials:
+def server_credentials(
+    tls: Callable[[], KeyPair] | None, *, mutual: bool = False
+) -> grpc.ServerCredentials:
     """Return credentials that give new connections the current certificates. Open ones are
     unaffected.
     """
@@ -194,7 +196,7 @@ def _credentials(tls: Callable[[], ListenerTls] | None, *, mutual: bool) -> grpc
     held = tls()
 
     def configuration() -> grpc.ServerCertificateConfiguration:
-        client_ca = held.client_ca if mutual else None
+        client_ca = held.client_ca if mutual and isinstance(held, ListenerTls) else None
         return grpc.ssl_server_certificate_configuration([(held.key, held.chain)], client_ca)
 
     def renewed() -> Any:
@@ -213,7 +215,7 @@ def split_address(address: str) -> tuple[str, int]:
     return parts
 
 
-async def _probe(address: str, host: str, port: int) -> list[str]:
+async def probe(address: str, host: str, port: int) -> list[str]:
     """Try to bind the address, and return its IP addresses.
 
     This yields the cause of a failure, which gRPC itself does not report.

@@ -22,7 +22,7 @@ class HttpsCertificate:
         """Read the files, which blocks. Raises CommandFailed if they cannot be served."""
         self._files = str(cert_file), str(key_file)
         try:
-            self._pair, self._current = tls.load_https(*self._files)
+            self.pair, self._current = tls.load_https(*self._files)
         except StreamlogError as error:
             why = f"the HTTPS certificate cannot be used: {error.message}"
             raise CommandFailed(why, EXIT_USAGE) from None
@@ -52,8 +52,8 @@ class HttpsCertificate:
                 _print_note(f"{error.message}. The last good certificate stays in use.")
             return
         self._refusal = ""
-        if pair != self._pair:
-            self._pair, self._current = pair, context
+        if pair != self.pair:
+            self.pair, self._current = pair, context
             _print_note(f"reloaded the certificate {self._files[0]}")
 
     def _switch(self, connection: ssl.SSLObject | ssl.SSLSocket, *_: object) -> None:

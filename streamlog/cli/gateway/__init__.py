@@ -1,1 +1,1 @@
-"""The `streamlog gateway` commands, which serve the protocols of other brokers."""
+"""The commands that serve the protocols of other brokers."""

@@ -1,0 +1,138 @@
+"""Serves the gRPC handlers of a gateway, with the limits that a node's listeners have.
+
+With TLS, every caller must log in. That happens before any message of the call is read, so all
+methods are registered as taking streams, as in `streamlog.adapters.grpc.server`.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from functools import partial
+from inspect import isasyncgen
+from pathlib import Path
+from typing import Any, Final
+
+import grpc
+import grpc.aio
+
+from replication.background import start_background
+from replication.ports import CallFailed
+from replication.tasks import end
+from streamlog.adapters.grpc.accepted_sockets import AcceptedSockets
+from streamlog.adapters.grpc.connection_limits import CALLS_WITH_LOGINS_MAX, ConnectionLimits
+from streamlog.adapters.grpc.options import CALLS_MAX, server_options
+from streamlog.adapters.grpc.server import probe, server_credentials, split_address
+from streamlog.adapters.http.certificate import HttpsCertificate
+
+CONNECTIONS_MAX: Final = 5_000
+REQUEST_BYTES_MAX: Final = 16 << 20
+"""This exceeds what handlers allow, so that most oversized requests get their clearer error."""
+HANDSHAKE_TIMEOUT_MS: Final = 10_000
+STOP_S: Final = 2.0
+"""How long open calls may continue after a stop. It is short because streams never end."""
+
+_Context = grpc.aio.ServicerContext[Any, Any]
+Admit = Callable[[_Context], Awaitable[str]]
+"""It returns the caller's principal, or aborts the call."""
+
+
+@asynccontextmanager
+async def serving(
+    handlers: Sequence[grpc.GenericRpcHandler],
+    address: str,
+    tls: tuple[Path, Path] | None,
+    admit: Admit,
+    connections_max: int,
+) -> AsyncIterator[int]:
+    """Serve for the duration of the block, and yield the port. `tls` is a certificate and its key.
+
+    Raises:
+        OSError: The address cannot be bound.
+        CommandFailed: The certificate cannot be used.
+    """
+    hosts = await probe(address, *split_address(address))
+    certificate = HttpsCertificate(*tls) if tls else None
+    options = dict(server_options(REQUEST_BYTES_MAX, connections_max, HANDSHAKE_TIMEOUT_MS))
+    # Other brokers' clients may compress their requests, and the handlers bound their responses.
+    del options["grpc.compression_enabled_algorithms_bitset"]
+    del options["grpc.max_send_message_length"]
+    limits = ConnectionLimits(
+        "gateway",
+        logins=bool(tls),
+        connections_max=connections_max,
+        per_address=0,
+        spared_ms=HANDSHAKE_TIMEOUT_MS,
+    )
+    server = grpc.aio.server(
+        handlers=[_Admitting(each, admit, limits) if tls else each for each in handlers],
+        options=list(options.items()),
+        maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if tls else CALLS_MAX,
+    )
+    try:
+        if certificate is None:
+            port = server.add_insecure_port(address)
+        else:
+            port = server.add_secure_port(address, server_credentials(lambda: certificate.pair))
+    except RuntimeError as error:
+        raise OSError(errno.EADDRINUSE, "the address cannot be bound", address) from error
+    async with AsyncExitStack() as stack:
+        await server.start()
+        stack.push_async_callback(server.stop, STOP_S)
+        if certificate is not None:
+            for work, name in (
+                (certificate.keep_current(), "reload of the certificate"),
+                (limits.enforce(AcceptedSockets(hosts, port)), "watch of connections"),
+            ):
+                stack.push_async_callback(end, start_background(work, name))
+        yield port
+
+
+class _Admitting(grpc.GenericRpcHandler):
+    """Runs the methods of another handler after a login, and within the user's share of calls."""
+
+    def __init__(
+        self, inner: grpc.GenericRpcHandler, admit: Admit, limits: ConnectionLimits
+    ) -> None:
+        self._inner, self._admit, self._limits = inner, admit, limits
+
+    def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
+        if (method := self._inner.service(handler_call_details)) is None:
+            return None
+        call = partial(self._call, method)
+        codecs = method.request_deserializer, method.response_serializer
+        if method.response_streaming:
+            return grpc.stream_stream_rpc_method_handler(call, *codecs)
+        return grpc.stream_unary_rpc_method_handler(call, *codecs)
+
+    async def _call(self, method: Any, requests: object, context: _Context) -> object:
+        caller = self._limits.caller(context.peer())
+        if caller.authenticated:
+            user = await self._admit(context)
+        else:
+            with self._limits.anonymous_call(caller):
+                user = await self._admit(context)
+            caller.authenticated, caller.user = True, user
+        try:
+            counted = self._limits.user_call(user)
+        except CallFailed as refusal:
+            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, refusal.message)
+        with counted:
+            return await _run(method, requests, context)
+
+
+async def _run(method: Any, requests: object, context: _Context) -> object:
+    """Run a method of any of gRPC's four kinds on a call that was accepted as a stream."""
+    if method.request_streaming:
+        result = (method.stream_stream or method.stream_unary)(requests, context)
+    elif (request := await context.read()) is grpc.aio.EOF:
+        await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "The call ended without its request.")
+    else:
+        result = (method.unary_unary or method.unary_stream)(request, context)
+    if not isasyncgen(result):
+        return await result
+    async with aclosing(result):
+        async for response in result:
+            await context.write(response)
+    return None

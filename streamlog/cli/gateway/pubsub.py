@@ -1,0 +1,180 @@
+"""The `streamlog pubsub serve` command, which serves Google Pub/Sub's API until Ctrl-C."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from streamlog.cli import security
+from streamlog.cli.command import Command, Group
+from streamlog.cli.http_endpoint import (
+    Bind,
+    CaFile,
+    CertFile,
+    Endpoint,
+    KeyFile,
+    ProfileWithoutLogin,
+    Tls,
+    cluster_without_login,
+)
+from streamlog.cli.output import note
+from streamlog.cli.remote import Bootstrap, policy
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+
+if TYPE_CHECKING:
+    from streamlog.client import Security
+
+PORT: Final = 8085
+PROJECT: Final = "local"
+
+
+def serve(
+    bind: Bind = f"127.0.0.1:{PORT}",
+    project: Annotated[
+        str,
+        typer.Option(
+            metavar="ID",
+            help="The project whose topics and subscriptions keep their plain names in the cluster."
+            " Other projects get a prefix. Give all gateways of a cluster the same value.",
+        ),
+    ] = PROJECT,
+    https_cert_file: CertFile = None,
+    https_key_file: KeyFile = None,
+    shared_token_file: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            help="Run all calls with the API key or JWT in this file, so that clients without TLS"
+            " can use a secured cluster. Every program on this machine gets its permissions.",
+        ),
+    ] = None,
+    bootstrap: Bootstrap = None,
+    profile: ProfileWithoutLogin = None,
+    ca_file: CaFile = None,
+    tls: Tls = None,
+) -> None:
+    """Serve the Google Pub/Sub API until Ctrl-C.
+
+    Without a certificate, the gateway listens only on loopback, and clients find it through
+    PUBSUB_EMULATOR_HOST. With one, each client logs in with an API key or a JWT of the cluster. All
+    state is stored in the cluster, so you can run any number of gateways.
+    """
+    from streamlog.adapters import process
+
+    endpoint = Endpoint.of(bind, https_cert_file, https_key_file)
+    addresses, trust = cluster_without_login(bootstrap, profile, ca_file, tls)
+    if problem := _problem(endpoint, project, trust, shares_token=bool(shared_token_file)):
+        raise CommandFailed(problem, EXIT_USAGE)
+    require_pubsub()
+    if shared_token_file:
+        trust = replace(trust, token_file=shared_token_file)
+    elif trust.uses_tls and not endpoint.https:
+        note(
+            "clients cannot log in without TLS, so a secured cluster will refuse their calls;"
+            " give --https-cert-file or --shared-token-file"
+        )
+
+    async def main() -> None:
+        stop = process.stop_signal()
+        async with serving_pubsub(endpoint, addresses, trust, project) as address:
+            typer.echo(
+                f"{pubsub_line(address, has_tls=bool(endpoint.https))}\n"
+                f"  project {project} of the cluster at {addresses}\nCtrl-C stops it."
+            )
+            await stop.wait()
+
+    process.run(main)
+
+
+def _problem(endpoint: Endpoint, project: str, trust: Security, *, shares_token: bool) -> str:
+    """Return what is wrong with the options, or "" if they can be served."""
+    if not re.fullmatch(r"[^/\s]+", project):
+        return f"--project {project!r} is not the id of a project, such as my-project"
+    if endpoint.is_exposed and not endpoint.https:
+        return (
+            f"clients cannot log in without TLS, so the gateway does not listen on {endpoint.host};"
+            " bind to 127.0.0.1, or give --https-cert-file and --https-key-file"
+        )
+    if endpoint.https and shares_token:
+        return "with --https-cert-file each client logs in itself; leave out --shared-token-file"
+    if (endpoint.https or shares_token) and not trust.uses_tls:
+        option = "--shared-token-file" if shares_token else "--https-cert-file"
+        return f"{option} needs a secured cluster that checks the logins; give --ca-file or --tls"
+    return ""
+
+
+def require_pubsub() -> None:
+    """Raise CommandFailed with the install command if the extra is missing."""
+    from streamlog.client.extras import require_extra
+
+    try:
+        require_extra("pubsub", "google.pubsub_v1")
+    except ModuleNotFoundError as error:
+        raise CommandFailed(str(error)) from None
+
+
+def pubsub_line(address: str, *, has_tls: bool) -> str:
+    """Return the line that tells users how their clients find the gateway."""
+    if has_tls:
+        return f"Google Pub/Sub: api_endpoint={address}  (with TLS, and an API key or a JWT)"
+    return f"Google Pub/Sub: export PUBSUB_EMULATOR_HOST={address}"
+
+
+@asynccontextmanager
+async def serving_pubsub(
+    endpoint: Endpoint, bootstrap: str, trust: Security, project: str = PROJECT
+) -> AsyncIterator[str]:
+    """Serve for the duration of the block, and yield host:port. Raises CommandFailed.
+
+    A login in `trust` is used only if the endpoint has no TLS.
+    """
+    from replication.background import start_background
+    from replication.tasks import end
+    from streamlog.adapters.grpc.gateway_server import CONNECTIONS_MAX, serving
+    from streamlog.adapters.process import TooFewDescriptors, reserve_descriptors
+    from streamlog.client import Client, Security
+    from streamlog.gateways.pubsub.logins import Clients
+    from streamlog.gateways.pubsub.service import handlers
+
+    def connect(token: str | None) -> Client:
+        login = trust if token is None else Security(ca_file=trust.ca_file, tls=True, token=token)
+        return Client(bootstrap, client_id="pubsub-gateway", policy=policy(), security=login)
+
+    try:
+        connections_max = min(CONNECTIONS_MAX, reserve_descriptors(open_files=0))
+        clients = Clients(connect, logins=bool(endpoint.https))
+    except TooFewDescriptors as error:
+        raise CommandFailed(f"{error.needed} open files must be allowed; see ulimit -n") from None
+    except ValueError as error:
+        why = security.with_flags(str(error)).replace("--token-file", "--shared-token-file")
+        raise CommandFailed(why, EXIT_USAGE) from None
+    host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(clients.aclose)
+        stack.push_async_callback(end, start_background(clients.log.flush_forever(), "log"))
+        methods, address = handlers(clients, project), f"{host}:{endpoint.port}"
+        try:
+            port = await stack.enter_async_context(
+                serving(methods, address, endpoint.https, clients.user_of, connections_max)
+            )
+        except OSError as error:
+            raise endpoint.cannot_listen(error) from None
+        yield f"{host}:{port}"
+
+
+PUBSUB = Group(
+    "pubsub",
+    "Serve the clients of Google Pub/Sub.",
+    Command(
+        "serve",
+        serve,
+        "streamlog pubsub serve",
+        "streamlog pubsub serve --project my-project --bind 127.0.0.1:8681",
+    ),
+)

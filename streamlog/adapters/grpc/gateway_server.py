@@ -53,7 +53,7 @@ async def serving(
         CommandFailed: The certificate cannot be used.
     """
     hosts = await probe(address, *split_address(address))
-    certificate = HttpsCertificate(*tls) if tls else None
+    certificate = HttpsCertificate(*tls, for_grpc=True) if tls else None
     options = dict(server_options(REQUEST_BYTES_MAX, connections_max, HANDSHAKE_TIMEOUT_MS))
     # Other brokers' clients may compress their requests, and the handlers bound their responses.
     del options["grpc.compression_enabled_algorithms_bitset"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import typer
@@ -18,11 +19,12 @@ from streamlog.model.errors import StreamlogError
 class HttpsCertificate:
     """Holds the last good certificate. New connections get it, and open ones are not affected."""
 
-    def __init__(self, cert_file: Path, key_file: Path) -> None:
+    def __init__(self, cert_file: Path, key_file: Path, *, for_grpc: bool = False) -> None:
         """Read the files, which blocks. Raises CommandFailed if they cannot be served."""
         self._files = str(cert_file), str(key_file)
+        self._load = partial(tls.load_https, *self._files, for_grpc=for_grpc)
         try:
-            self.pair, self._current = tls.load_https(*self._files)
+            self.pair, self._current = self._load()
         except StreamlogError as error:
             why = f"the HTTPS certificate cannot be used: {error.message}"
             raise CommandFailed(why, EXIT_USAGE) from None
@@ -45,7 +47,7 @@ class HttpsCertificate:
 
     async def _reload(self) -> None:
         try:
-            pair, context = await asyncio.to_thread(tls.load_https, *self._files)
+            pair, context = await asyncio.to_thread(self._load)
         except StreamlogError as error:
             if error.message != self._refusal:
                 self._refusal = error.message

@@ -205,12 +205,19 @@ def load_listener_tls(config: NodeConfig) -> ListenerTls:
     return ListenerTls(*files.key_pair(), _pem(client_cas), server, mutual)
 
 
-def load_https(cert_file: str, key_file: str) -> tuple[KeyPair, ssl.SSLContext]:
-    """Read the certificate of the console or the SQS gateway, and return it with a server's context.
+def load_https(
+    cert_file: str, key_file: str, *, for_grpc: bool = False
+) -> tuple[KeyPair, ssl.SSLContext]:
+    """Read the certificate of the console or a gateway, and return it with a server's context.
 
     This blocks. Raises StreamlogError(INVALID_CONFIG).
     """
     files = _Files(_HTTPS, cert_file, key_file, "")
+    if for_grpc:
+        from streamlog.adapters.tls.grpc_certificates import chain_problem
+
+        if problem := chain_problem(files.chain, files.cas):
+            raise files.unusable(problem)
     return KeyPair(*files.key_pair()), files.tried_server_context()
 
 

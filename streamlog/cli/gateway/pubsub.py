@@ -94,7 +94,7 @@ def serve(
 
 def _problem(endpoint: Endpoint, project: str, trust: Security, *, shares_token: bool) -> str:
     """Return what is wrong with the options, or "" if they can be served."""
-    if not re.fullmatch(r"[^/\s]+", project):
+    if not re.fullmatch("[A-Za-z0-9_.:-]{1,100}", project):
         return f"--project {project!r} is not the id of a project, such as my-project"
     if endpoint.is_exposed and not endpoint.https:
         return (

@@ -76,7 +76,8 @@ class Clients:
 
     async def _refuse(self, context: _Context, why: str) -> NoReturn:
         # The cluster's audit log has only the gateway's address.
-        self.log.warn("login_refused", address := _address_of(context), address=address)
+        address = _address_of(context)
+        self.log.warn("login_refused", source=address, address=address)  # noqa: G010 - not logging
         await context.abort(StatusCode.UNAUTHENTICATED, f"The login failed: {why}. {_HOW}")
 
 

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
+from streamlog.client.connections.connection import Connection
+from streamlog.client.errors import ClientError, from_transport
 from streamlog.client.queues.calls import call_queues
+from streamlog.client.queues.consume_stream import CONSUME, SILENCE_S
 from streamlog.client.queues.schedule import ScheduleOperations
 from streamlog.client.records import ConsumerRecord, Headers
+from streamlog.client.transport import TransportError
+from streamlog.model.settings.queue import LEASE_MS_MIN
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
@@ -54,6 +60,11 @@ class Receipts:
         how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_ACK)
         return await self._settle(queue, [how] if receipts else [])
 
+    async def nack(self, queue: str, receipts: Sequence[bytes]) -> list[Outcome]:
+        """Report failed deliveries. The messages return after the queue's backoff."""
+        how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_NACK)
+        return await self._settle(queue, [how] if receipts else [])
+
     async def release(self, queue: str, receipts: Sequence[bytes]) -> list[Outcome]:
         """Return unprocessed messages to the queue without counting a delivery attempt."""
         how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
@@ -67,12 +78,47 @@ class Receipts:
         ]
         return await self._settle(queue, settlements)
 
+    async def ended(self, queue: str, receipts: Sequence[bytes]) -> list[bytes]:
+        """Return the receipts whose leases have ended, or none if the queue does not answer now.
+
+        The start of a Consume stream reports on leases without changing them, which Settle cannot.
+        """
+        start = pb.ConsumeStart(queue=queue, lease_ms=LEASE_MS_MIN, held_receipts=receipts)
+        connection = self._metadata.candidates()[0]
+        for _ in range(2):  # The first node may only name the coordinator.
+            try:
+                async with asyncio.timeout(SILENCE_S):
+                    results = await _first_results(connection, start)
+            except TimeoutError:
+                break
+            except ClientError as error:
+                if not error.retriable:
+                    raise
+                if not (address := error.metadata.get("leader_address")):
+                    break
+                connection = self._metadata.connections.to(address)
+            else:
+                pairs = zip(receipts, results, strict=False)
+                return [each for each, result in pairs if result != pb.SETTLE_RESULT_OK]
+        return []
+
     async def _settle(self, queue: str, settlements: list[pb.Settlement]) -> list[Outcome]:
         if not settlements:
             return []
         request = pb.SettleRequest(queue=queue, settlements=settlements)
         answer = await call_queues(self._metadata, request, pb.SettleResponse)
         return [_OUTCOMES[each] for each in answer.results]
+
+
+async def _first_results(connection: Connection, start: pb.ConsumeStart) -> Sequence[int]:
+    stream = await connection.stream(CONSUME)
+    try:
+        await stream.send(pb.ConsumeRequest(start=start).SerializeToString())
+        return pb.ConsumeResponse.FromString(await stream.receive() or b"").results
+    except TransportError as failure:
+        raise from_transport(failure, connection.address) from None
+    finally:
+        stream.cancel()
 
 
 def record_of(message: pb.QueueMessage) -> ConsumerRecord:

@@ -1,0 +1,78 @@
+"""Provides the messages of Google's API, and the checks that all its methods share."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Collection, Iterable
+from types import SimpleNamespace
+from typing import Any, Final, TypeAlias
+
+from google.protobuf.unknown_fields import UnknownFieldSet
+from grpc import StatusCode
+
+with warnings.catch_warnings():
+    # On import, Google's packages announce which versions their future releases will need.
+    warnings.simplefilter("ignore", FutureWarning)
+    from google.pubsub_v1.types import pubsub
+
+Proto: TypeAlias = Any
+"""A message of google.pubsub.v1. Its class is built at run time, so it has no static type."""
+pb: Final = SimpleNamespace(**{name: getattr(pubsub, name).pb() for name in pubsub.__all__})
+"""The plain protobuf classes, without the slower wrappers that Google's client uses."""
+PAGE_SIZE_MAX: Final = 100
+
+
+class Refusal(Exception):
+    """The status with which a call fails. `details` is a serialized google.rpc.Status, or empty."""
+
+    def __init__(self, code: StatusCode, message: str, details: bytes = b"") -> None:
+        super().__init__(message)
+        self.code, self.message, self.details = code, message, details
+
+
+def invalid(message: str) -> Refusal:
+    """Return the error for a request that is wrong in itself."""
+    return Refusal(StatusCode.INVALID_ARGUMENT, message)
+
+
+def unsupported(feature: str) -> Refusal:
+    """Return the error for a feature of Pub/Sub that the gateway does not have."""
+    why = f"The Pub/Sub gateway of streamlog does not support {feature}."
+    return Refusal(StatusCode.UNIMPLEMENTED, why)
+
+
+def in_range(name: str, value: int, least: int, most: int) -> int:
+    """Return the value, or raise Refusal if it is outside the inclusive bounds."""
+    if not least <= value <= most:
+        raise invalid(f"{name} is {value:,}, but it must be from {least:,} to {most:,}.")
+    return value
+
+
+def duration_ms(name: str, duration: Proto, least_s: int, most_s: int) -> int:
+    """Convert a Duration to milliseconds, or raise Refusal if it is out of range."""
+    in_range(f"{name}.seconds", duration.seconds, least_s, most_s)
+    in_range(f"{name}.nanos", duration.nanos, 0, 999_999_999)
+    return int(duration.ToMilliseconds())
+
+
+def check_supported(resource: Proto, supported: Collection[str]) -> None:
+    """Refuse any other field that is set. Some clients send an empty message for an unset field."""
+    kind = resource.DESCRIPTOR.name
+    for field, value in resource.ListFields():
+        if field.name not in supported and (not hasattr(value, "ByteSize") or value.ByteSize()):
+            raise unsupported(f"{kind}.{field.name}")
+    if unknown := UnknownFieldSet(resource):
+        raise unsupported(f"field number {unknown[0].field_number} of {kind}")
+
+
+def page_of(names: Iterable[str], request: Proto) -> tuple[list[str], str]:
+    """Return the names on the requested page, and the token of the next page.
+
+    A token is the last name of its page, so it is valid at every gateway and after any change.
+    """
+    size = in_range("page_size", request.page_size, 0, 2**31 - 1)
+    size = min(size or PAGE_SIZE_MAX, PAGE_SIZE_MAX)
+    if (token := request.page_token) and not token.startswith("projects/"):
+        raise invalid(f"The page_token {token[:100]!r} is not the next_page_token of a response.")
+    rest = sorted(name for name in names if name > token)
+    return rest[:size], rest[size - 1] if len(rest) > size else ""

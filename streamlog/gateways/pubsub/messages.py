@@ -1,0 +1,72 @@
+"""Checks published messages, and converts any producer's records to Pub/Sub messages."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamlog.client import ConsumerRecord
+from streamlog.client.produce.record_encoder import HEADER_NAME_BYTES_MAX
+from streamlog.gateways.pubsub.api import Proto, in_range, invalid, pb
+from streamlog.gateways.pubsub.names import Names
+from streamlog.model.dead_letter import PREFIX, QUEUE_HEADER, origin_of
+
+ATTRIBUTES_MAX: Final = 100
+TEXT_BYTES_MAX: Final = 1_024
+"""The longest ordering key, and the longest value of an attribute."""
+_TIME_MS_MAX: Final = 253_402_300_799_999
+"""The end of the year 9999. Clients cannot read a later time."""
+
+
+def message_id(partition: int, offset: int) -> str:
+    """Return an id that is unique in its topic. Its last five digits are the partition."""
+    return f"{offset + 1}{partition:05}"
+
+
+def checked_headers(message: Proto) -> list[tuple[str, bytes]]:
+    """Return the headers of a message that may be published. Raises Refusal for any other."""
+    if not (message.attributes or message.data):
+        raise invalid("A message is empty. Give it data or at least one attribute.")
+    in_range("The ordering key's size", len(message.ordering_key.encode()), 0, TEXT_BYTES_MAX)
+    in_range("The number of attributes", len(message.attributes), 0, ATTRIBUTES_MAX)
+    headers = sorted((name, value.encode()) for name, value in message.attributes.items())
+    for name, value in headers:
+        in_range("The size of an attribute's name", len(name.encode()), 1, HEADER_NAME_BYTES_MAX)
+        in_range(f"The size of the attribute {name!r}", len(value), 0, TEXT_BYTES_MAX)
+        if name.startswith("goog") and not name.startswith("googclient_"):
+            raise invalid(f"The attribute {name!r} starts with 'goog', which is reserved.")
+    return headers
+
+
+def message_of(record: ConsumerRecord, names: Names) -> Proto:
+    """Convert a record. A queue's dead letter gets Google's attributes in place of its own."""
+    attributes = {name: _text(value) for name, value in record.headers}
+    queue = attributes.get(QUEUE_HEADER, "")
+    origin = origin_of(record.headers, queue) if queue else None
+    if origin and (path := names.path("subscriptions", queue)):
+        _, project, _, subscription = path.split("/")
+        published = _published_at(origin.timestamp_ms).publish_time.ToDatetime()
+        source = {
+            "DeliveryCount": str(origin.attempts),
+            "Subscription": subscription,
+            "SubscriptionProject": project,
+            "TopicPublishTime": published.isoformat(timespec="milliseconds") + "+00:00",
+        }
+        attributes = {k: v for k, v in attributes.items() if not k.startswith(PREFIX)}
+        attributes |= {f"CloudPubSubDeadLetterSource{k}": v for k, v in source.items()}
+    return _published_at(
+        record.timestamp_ms,
+        data=record.value,
+        attributes=attributes,
+        message_id=message_id(record.partition, record.offset),
+        ordering_key=_text(record.key),
+    )
+
+
+def _published_at(time_ms: int, **fields: object) -> Proto:
+    message = pb.PubsubMessage(**fields)
+    message.publish_time.FromMilliseconds(min(max(0, time_ms), _TIME_MS_MAX))
+    return message
+
+
+def _text(value: bytes | None) -> str:
+    return (value or b"").decode(errors="backslashreplace")

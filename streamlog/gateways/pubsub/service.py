@@ -1,0 +1,133 @@
+"""Routes the methods of Google's API to their functions, and turns errors into gRPC statuses."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Final, TypeAlias
+from weakref import WeakKeyDictionary
+
+import grpc
+from google.protobuf.message import DecodeError
+from grpc import StatusCode
+
+from streamlog.client import Client, ClientError
+from streamlog.gateways.pubsub import leases, subscriptions, topics
+from streamlog.gateways.pubsub.api import Proto, Refusal, invalid, pb, unsupported
+from streamlog.gateways.pubsub.caller import Caller
+from streamlog.gateways.pubsub.logins import Clients
+from streamlog.gateways.pubsub.names import Names
+from streamlog.gateways.pubsub.streaming import Stream
+
+_Context: TypeAlias = "grpc.aio.ServicerContext[Proto, Proto]"
+_Method = Callable[[Caller, Proto], Awaitable[Proto]]
+_METHODS: Final[dict[str, tuple[Proto, _Method]]] = {
+    "Publisher/CreateTopic": (pb.Topic, topics.create),
+    "Publisher/GetTopic": (pb.GetTopicRequest, topics.get),
+    "Publisher/UpdateTopic": (pb.UpdateTopicRequest, topics.update),
+    "Publisher/ListTopics": (pb.ListTopicsRequest, topics.list_),
+    "Publisher/ListTopicSubscriptions": (
+        pb.ListTopicSubscriptionsRequest,
+        topics.list_subscriptions,
+    ),
+    "Publisher/DeleteTopic": (pb.DeleteTopicRequest, topics.delete),
+    "Publisher/Publish": (pb.PublishRequest, topics.publish),
+    "Subscriber/CreateSubscription": (pb.Subscription, subscriptions.create),
+    "Subscriber/GetSubscription": (pb.GetSubscriptionRequest, subscriptions.get),
+    "Subscriber/UpdateSubscription": (pb.UpdateSubscriptionRequest, subscriptions.update),
+    "Subscriber/ListSubscriptions": (pb.ListSubscriptionsRequest, subscriptions.list_),
+    "Subscriber/DeleteSubscription": (pb.DeleteSubscriptionRequest, subscriptions.delete),
+    "Subscriber/Seek": (pb.SeekRequest, subscriptions.seek),
+    "Subscriber/Acknowledge": (pb.AcknowledgeRequest, leases.acknowledge),
+    "Subscriber/ModifyAckDeadline": (pb.ModifyAckDeadlineRequest, leases.modify_deadline),
+}
+_MISSING: Final = {
+    "Snapshot": "snapshots",
+    "SchemaService": "schemas",
+    "IAMPolicy": "IAM policies",
+    "PushConfig": "push subscriptions",
+    "DetachSubscription": "detaching a subscription",
+}
+"""The features that are refused, by a word in the names of their methods."""
+_CODES: Final = {each.value[0]: each for each in StatusCode}
+
+
+def handlers(clients: Clients, project: str) -> list[grpc.GenericRpcHandler]:
+    """Return the handlers for a grpc.aio server. Names in `project` are stored without a prefix."""
+    return [_Service(clients, Names(project))]
+
+
+class _Service(grpc.GenericRpcHandler):
+    def __init__(self, clients: Clients, names: Names) -> None:
+        self._clients, self._names = clients, names
+        self._callers: WeakKeyDictionary[Client, Caller] = WeakKeyDictionary()
+
+    def service(
+        self, details: grpc.HandlerCallDetails
+    ) -> grpc.RpcMethodHandler[Proto, Proto] | None:
+        name = details.method.removeprefix("/google.pubsub.v1.")
+        unary = partial(grpc.unary_unary_rpc_method_handler, response_serializer=_serialized)
+        if name in _METHODS:
+            return unary(partial(self._call, *_METHODS[name]))
+        if name == "Subscriber/Pull":
+            return unary(self._pull)
+        if name == "Subscriber/StreamingPull":
+            return grpc.stream_stream_rpc_method_handler(self._stream, None, _serialized)
+        feature = next((feature for word, feature in _MISSING.items() if word in name), None)
+        return unary(partial(_refuse, feature)) if feature else None
+
+    async def _call(self, kind: Proto, method: _Method, request: bytes, context: _Context) -> Proto:
+        async with self._caller(context) as caller:
+            return await method(caller, _parsed(kind, request))
+
+    async def _pull(self, request: bytes, context: _Context) -> Proto:
+        method = partial(leases.pull, time_left_s=context.time_remaining())
+        return await self._call(pb.PullRequest, method, request, context)
+
+    async def _stream(self, received: AsyncIterator[bytes], context: _Context) -> None:
+        requests = (_parsed(pb.StreamingPullRequest, each) async for each in received)
+        async with self._caller(context) as caller:
+            if (first := await anext(requests, None)) is not None:
+                await Stream(caller, first, context).run(requests)
+
+    @asynccontextmanager
+    async def _caller(self, context: _Context) -> AsyncIterator[Caller]:
+        """Yield the caller's view of the cluster, and end the call with the status of any error."""
+        try:
+            async with self._clients.of(context) as client:
+                if client not in self._callers:
+                    self._callers[client] = Caller(client, self._names)
+                yield self._callers[client]
+        except Refusal as refusal:
+            await _abort(context, refusal)
+        except ClientError as error:
+            await _abort(context, Refusal(_code_of(error), error.message))
+
+
+def _code_of(error: ClientError) -> StatusCode:
+    """Return the status for an error of the cluster. All of Google's clients retry UNAVAILABLE."""
+    code = _CODES[error.code]
+    is_specific = code in (StatusCode.NOT_FOUND, StatusCode.RESOURCE_EXHAUSTED)
+    is_temporary = error.retriable or error.indefinite
+    return StatusCode.UNAVAILABLE if is_temporary and not is_specific else code
+
+
+async def _refuse(feature: str, _: bytes, context: _Context) -> None:
+    await _abort(context, unsupported(feature))
+
+
+async def _abort(context: _Context, refusal: Refusal) -> None:
+    trailers = (("grpc-status-details-bin", refusal.details),) if refusal.details else ()
+    await context.abort(refusal.code, refusal.message[:600], trailers)
+
+
+def _parsed(kind: Proto, request: bytes) -> Proto:
+    try:
+        return kind.FromString(request)
+    except DecodeError:
+        raise invalid(f"The request is not a valid {kind.DESCRIPTOR.full_name}.") from None
+
+
+def _serialized(response: Proto) -> bytes:
+    return bytes(response.SerializeToString())

@@ -1,0 +1,130 @@
+"""Creates, changes and describes subscriptions. The methods raise Refusal or ClientError."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from typing import Final
+from uuid import uuid4
+
+from google.protobuf.empty_pb2 import Empty
+from google.protobuf.field_mask_pb2 import FieldMask
+from grpc import StatusCode
+
+from streamlog.client import QueueExists, QueueUnknown
+from streamlog.gateways.pubsub import definitions, topics
+from streamlog.gateways.pubsub.api import (
+    Proto,
+    Refusal,
+    check_supported,
+    in_range,
+    invalid,
+    page_of,
+    pb,
+    unsupported,
+)
+from streamlog.gateways.pubsub.caller import Caller
+from streamlog.gateways.pubsub.definitions import FIELDS, RETENTION
+from streamlog.gateways.pubsub.filters import bindings_of
+
+_OUTPUT_ONLY: Final = ("state", "topic_message_retention_duration")
+_FIXED: Final = ("name", "topic", "filter", "enable_message_ordering", *_OUTPUT_ONLY)
+_SETTINGS: Final[dict[str, str | int]] = {"breaker.percent": -1, "backoff.jitter.percent": 0}
+
+
+async def create(caller: Caller, given: Proto) -> Proto:
+    queue = caller.names.stored("subscriptions", given.name, is_new=True)
+    topic = caller.names.stored("topics", given.topic)
+    check_supported(given, (*FIELDS, *_FIXED))
+    settings = _SETTINGS | definitions.settings_of(given, FIELDS, caller.names)
+    labels, _ = definitions.labels_of(given, FIELDS)
+    # With this label, the cluster can tell a retry of this request from a second, equal request.
+    labels[definitions.CREATION_LABEL] = uuid4().hex
+    try:
+        bindings = bindings_of(topic, given.filter)
+    except ValueError as error:
+        raise invalid(str(error)) from None
+    await _check_retention(caller, given, topic)
+    try:
+        await caller.admin.create_queue(
+            queue, bindings=bindings, settings=settings, labels=labels, from_end=True
+        )
+    except QueueExists:
+        why = f"The subscription {given.name} already exists."
+        raise Refusal(StatusCode.ALREADY_EXISTS, why) from None
+    caller.forget_subscriptions()
+    return await _described(caller, queue)
+
+
+async def get(caller: Caller, request: Proto) -> Proto:
+    return await _described(caller, caller.queue(request.subscription))
+
+
+async def update(caller: Caller, request: Proto) -> Proto:
+    """Change the fields of the mask, which may also name parts such as `retry_policy.minimum_backoff`."""
+    queue, paths = caller.queue(request.subscription.name), request.update_mask.paths
+    fields = {path.partition(".")[0] for path in paths}
+    is_valid = FieldMask(paths=paths).IsValidForDescriptor(pb.Subscription.DESCRIPTOR)
+    if not (fields and is_valid and fields.isdisjoint(_FIXED)):
+        allowed = ", ".join(each for each in FIELDS if each not in _FIXED)
+        raise invalid(f"The update_mask is {','.join(paths)[:200]!r}. Name some of {allowed}.")
+    before = await caller.admin.describe_queue(queue)
+    after = definitions.subscription_of(before, caller.names)
+    FieldMask(paths=paths).MergeMessage(request.subscription, after, True, True)
+    check_supported(after, (*FIELDS, *_FIXED))
+    settings = definitions.settings_of(after, fields, caller.names)
+    labels, removed = definitions.labels_of(after, fields)
+    if RETENTION in fields:
+        await _check_retention(caller, after, before.bindings[0].topic)
+    await caller.admin.alter_queue(queue, settings=settings, labels=labels, remove_labels=removed)
+    caller.forget_subscriptions()
+    return await _described(caller, queue)
+
+
+async def list_(caller: Caller, request: Proto) -> Proto:
+    stored = [each.name for each in await caller.admin.list_queues()]
+    paths, token = page_of(caller.names.paths_in(request.project, "subscriptions", stored), request)
+    response = pb.ListSubscriptionsResponse(next_page_token=token)
+    for path in paths:
+        with suppress(QueueUnknown):
+            response.subscriptions.append(await _described(caller, caller.queue(path)))
+    return response
+
+
+async def delete(caller: Caller, request: Proto) -> Proto:
+    await caller.admin.delete_queue(caller.queue(request.subscription))
+    caller.forget_subscriptions()
+    return Empty()
+
+
+async def seek(caller: Caller, request: Proto) -> Proto:
+    if request.snapshot:
+        raise unsupported("snapshots")
+    if not request.HasField("time"):
+        raise invalid("A seek needs a time.")
+    seconds = in_range("time.seconds", request.time.seconds, -62_135_596_800, 253_402_300_799)
+    nanos = in_range("time.nanos", request.time.nanos, 0, 999_999_999)
+    # Rounding down may repeat a message of the same millisecond, but it never skips a later one.
+    time_ms = max(0, seconds * 1_000 + nanos // 1_000_000)
+    time = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=time_ms)
+    await caller.admin.seek_queue(caller.queue(request.subscription), time)
+    return pb.SeekResponse()
+
+
+async def _described(caller: Caller, queue: str) -> Proto:
+    found = definitions.subscription_of(await caller.admin.describe_queue(queue), caller.names)
+    if not found.message_retention_duration.seconds:
+        found.message_retention_duration.FromMilliseconds(topics.RETENTION_MS_MIN)
+    return found
+
+
+async def _check_retention(caller: Caller, subscription: Proto, topic: str) -> None:
+    """Refuse a retention that the topic, which holds the messages, would cut short."""
+    if wanted_ms := definitions.retention_ms(subscription):
+        kept_ms = (await topics.config_of(caller, topic)).effective_retention_ms
+        if 0 < kept_ms < wanted_ms:
+            raise Refusal(
+                StatusCode.FAILED_PRECONDITION,
+                f"{RETENTION} is {wanted_ms // 1_000:,} s, but the topic keeps messages for only"
+                f" {kept_ms // 1_000:,} s. Raise the topic's {RETENTION} first.",
+            )

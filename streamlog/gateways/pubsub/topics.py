@@ -1,0 +1,143 @@
+"""Implements the service google.pubsub.v1.Publisher. Its methods raise Refusal or ClientError."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from google.protobuf.empty_pb2 import Empty
+
+from streamlog.client import PermissionDenied, QueueUnknown, TopicUnknown
+from streamlog.gateways.pubsub.api import (
+    Proto,
+    check_supported,
+    in_range,
+    invalid,
+    page_of,
+    pb,
+    unsupported,
+)
+from streamlog.gateways.pubsub.caller import Caller
+from streamlog.gateways.pubsub.definitions import (
+    CREATION_LABEL,
+    ORPHAN_LABEL,
+    RETENTION,
+    retention_ms,
+)
+from streamlog.gateways.pubsub.messages import checked_headers, message_id
+from streamlog.model.settings.topic import DAY_MS, TopicConfig
+
+PUBLISH_MESSAGES_MAX: Final = 1_000
+PUBLISH_BYTES_MAX: Final = 10_000_000
+RETENTION_MS_MIN: Final = 7 * DAY_MS
+"""Pub/Sub keeps a subscription's backlog this long by default, and here the topic holds it."""
+_CONFIG: Final[dict[str, str | int]] = {
+    "max.batch.bytes": 10 << 20,
+    "message.timestamp.type": "append",  # A seek must not depend on the gateways' clocks.
+}
+
+
+async def create(caller: Caller, topic: Proto) -> Proto:
+    """Create a topic. The response has no labels, because a topic cannot store them."""
+    name = caller.names.stored("topics", topic.name, is_new=True)
+    check_supported(topic, ("name", "labels", "state", "satisfies_pzs", RETENTION))
+    kept_ms = max(retention_ms(topic), RETENTION_MS_MIN)
+    await caller.admin.create_topic(name, config={**_CONFIG, "retention.ms": kept_ms})
+    return _topic(topic.name, kept_ms)
+
+
+async def get(caller: Caller, request: Proto) -> Proto:
+    return await _described(caller, request.topic)
+
+
+async def update(caller: Caller, request: Proto) -> Proto:
+    name = caller.names.stored("topics", request.topic.name)
+    paths = request.update_mask.paths
+    for path in paths or [""]:
+        if path == "name" or path not in pb.Topic.DESCRIPTOR.fields_by_name:
+            raise invalid(f"The update_mask has {path[:100]!r}, but it must name {RETENTION}.")
+        if path != RETENTION:
+            raise unsupported(f"Topic.{path}")
+    kept_ms = max(retention_ms(request.topic), RETENTION_MS_MIN)
+    await caller.admin.alter_topic(name, config={"retention.ms": kept_ms})
+    return _topic(request.topic.name, kept_ms)
+
+
+async def list_(caller: Caller, request: Proto) -> Proto:
+    stored = [each.name for each in await caller.admin.list_topics()]
+    paths, token = page_of(caller.names.paths_in(request.project, "topics", stored), request)
+    response = pb.ListTopicsResponse(next_page_token=token)
+    for path in paths:
+        with suppress(TopicUnknown):
+            response.topics.append(await _described(caller, path))
+    return response
+
+
+async def list_subscriptions(caller: Caller, request: Proto) -> Proto:
+    name = caller.names.stored("topics", request.topic)
+    await caller.admin.describe_topic(name)
+    found = (caller.names.path("subscriptions", each) for each in await _queues_on(caller, name))
+    paths, token = page_of(found, request)
+    response = pb.ListTopicSubscriptionsResponse(next_page_token=token)
+    for path in paths:
+        with suppress(QueueUnknown):
+            if ORPHAN_LABEL not in (await caller.admin.describe_queue(caller.queue(path))).labels:
+                response.subscriptions.append(path)
+    return response
+
+
+async def delete(caller: Caller, request: Proto) -> Proto:
+    """Delete a topic, and pause its subscriptions so that they ignore a new topic of that name.
+
+    Comparing topic ids would need no second step, but a restored topic has a new id too.
+    """
+    name = caller.names.stored("topics", request.topic)
+    queues = await _queues_on(caller, name)
+    await caller.admin.delete_topic(name)
+    for queue in queues:
+        with suppress(QueueUnknown, PermissionDenied):
+            if CREATION_LABEL in (await caller.admin.describe_queue(queue)).labels:
+                await caller.admin.alter_queue(
+                    queue, settings={"paused": "true"}, labels={ORPHAN_LABEL: "true"}
+                )
+    return Empty()
+
+
+async def publish(caller: Caller, request: Proto) -> Proto:
+    """Check all messages, store them in their order, and answer when all are replicated."""
+    name = caller.names.stored("topics", request.topic)
+    in_range("The number of messages", len(request.messages), 1, PUBLISH_MESSAGES_MAX)
+    size_bytes = in_range("The request's size in bytes", request.ByteSize(), 0, PUBLISH_BYTES_MAX)
+    checked = [(each, checked_headers(each)) for each in request.messages]
+    with caller.publishing.holding(size_bytes):
+        await caller.producer.writer(name)
+        sends = [
+            caller.producer.send(name, m.data, key=m.ordering_key.encode() or None, headers=headers)
+            for m, headers in checked
+        ]
+        places = await asyncio.gather(*sends)
+    return pb.PublishResponse(message_ids=[message_id(p.partition, p.offset) for p in places])
+
+
+async def config_of(caller: Caller, name: str) -> TopicConfig:
+    """Return the settings of the topic with this name in the cluster."""
+    config = (await caller.admin.describe_topic(name)).config
+    return TopicConfig.from_stored({each.key: each.value for each in config if each.overridden})
+
+
+async def _described(caller: Caller, path: str) -> Proto:
+    config = await config_of(caller, caller.names.stored("topics", path))
+    return _topic(path, config.effective_retention_ms)
+
+
+def _topic(path: str, kept_ms: int) -> Proto:
+    topic = pb.Topic(name=path)
+    if kept_ms > 0:
+        topic.message_retention_duration.FromMilliseconds(kept_ms)
+    return topic
+
+
+async def _queues_on(caller: Caller, topic: str) -> list[str]:
+    queues = await caller.admin.list_queues()
+    return [queue.name for queue in queues if any(each.topic == topic for each in queue.bindings)]

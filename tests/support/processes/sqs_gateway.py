@@ -2,14 +2,12 @@
 
 import os
 import re
-import subprocess
-import tempfile
 from contextlib import contextmanager
 
 import boto3
 from botocore.config import Config
 
-from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S
+from tests.support.processes.gateway_process import gateway_process
 
 
 def aws_variables(url, key_id="dummy", secret="dummy"):
@@ -51,20 +49,6 @@ class Gateway:
 
 @contextmanager
 def gateway(bootstrap, *options, listen="127.0.0.1:0"):
-    """It must stop when it is told to, and print no traceback."""
-    command = [*COMMAND, "gateway", "sqs", "-b", bootstrap, "--bind", listen, *map(str, options)]
-    with tempfile.TemporaryFile("w+") as log:
-        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True) as process:
-            try:
-                assert process.stdout
-                url = re.search(r"https?://\S+", process.stdout.readline())
-                if url:
-                    yield Gateway(process, url[0], log)
-                process.terminate()
-                process.wait(TIMEOUT_S)
-            finally:
-                process.kill()
-        log.seek(0)
-        told = log.read()
-    assert url, told
-    assert "Traceback" not in told, told
+    arguments = "gateway", "sqs", "-b", bootstrap, "--bind", listen, *options
+    with gateway_process(arguments, r"https?://\S+") as started:
+        yield Gateway(*started)

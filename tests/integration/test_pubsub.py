@@ -1,8 +1,9 @@
 """Plain gRPC calls at two Pub/Sub gateways of one real node. Google's clients run in tests/pubsub."""
 
 import asyncio
+import os
 import time
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from uuid import uuid4
 
 import grpc
@@ -12,7 +13,7 @@ from google.rpc.status_pb2 import Status
 
 from streamlog.cli.gateway.pubsub import Endpoint, serving_pubsub
 from streamlog.client import Client, Security
-from streamlog.gateways.pubsub import leases
+from streamlog.gateways.pubsub import caller, leases
 from streamlog.gateways.pubsub.api import pb
 from tests.support.patience import PATIENCE_S
 
@@ -235,7 +236,7 @@ async def test_a_recreated_topic_does_not_inherit_subscriptions(one, two):
     await one.subscribe()
     await one.publish(b"old")
     await two.call("DeleteTopic", topic=one.topic)
-    await refused("NOT_FOUND", one.name, one.publish(b"a"))
+    await refused("NOT_FOUND", one.name, two.publish(b"a"))
     await two.call("CreateTopic", name=one.topic)
     await one.publish(b"new")
     assert not await one.now()
@@ -253,6 +254,30 @@ async def test_native_records_arrive_unless_they_are_beyond_the_retention(one, b
         await producer.send(native.name, None, key=b"\xff", headers={"a": b"\xfe", "b": None})
     message = (await native.take())[0].message
     assert (message.ordering_key, message.attributes) == (r"\xff", {"a": r"\xfe", "b": ""})
+
+
+async def test_a_message_beyond_the_topics_limit_fails_its_whole_request(one, bootstrap):
+    await one.subscribe()
+    await one.publish(large := os.urandom(9_999_000))
+    assert data(await one.take()) == [large]
+    async with Client(bootstrap) as client:
+        await client.admin().alter_topic(one.name, config={"max.batch.bytes": 100_000})
+    await refused("INVALID_ARGUMENT", "max.batch.bytes", one.publish(b"a", large[:300_000]))
+    assert not await one.now()
+
+
+async def test_a_cancelled_stream_frees_its_place(one, two, monkeypatch):
+    monkeypatch.setattr(caller, "PULLS_MAX", 1)
+    await one.subscribe()
+    stream = await two.stream()
+    await stream.initial_metadata()
+    await refused("RESOURCE_EXHAUSTED", "1 pulls", two.now())
+    stream.cancel()
+    async with asyncio.timeout(PATIENCE_S):
+        while True:
+            with suppress(grpc.aio.AioRpcError):
+                await two.now()
+                return
 
 
 async def test_lists_have_pages_and_keep_projects_apart(one):

@@ -30,6 +30,11 @@ from streamlog.model.settings.topic import DAY_MS, TopicConfig
 
 PUBLISH_MESSAGES_MAX: Final = 1_000
 PUBLISH_BYTES_MAX: Final = 10_000_000
+LARGE_BYTES: Final = 64 << 10
+"""A larger message is compared with the topic's limit first. The cluster would refuse only that
+message, and store the rest of its request.
+"""
+_FRAMING_BYTES: Final = 256
 RETENTION_MS_MIN: Final = 7 * DAY_MS
 """Pub/Sub keeps a subscription's backlog this long by default, and here the topic holds it."""
 _CONFIG: Final[dict[str, str | int]] = {
@@ -112,6 +117,13 @@ async def publish(caller: Caller, request: Proto) -> Proto:
     checked = [(each, checked_headers(each)) for each in request.messages]
     with caller.publishing.holding(size_bytes):
         await caller.producer.writer(name)
+        if (largest := max(each.ByteSize() for each in request.messages)) > LARGE_BYTES:
+            allowed = (await config_of(caller, name)).max_batch_bytes - _FRAMING_BYTES
+            if largest > allowed:
+                raise invalid(
+                    f"A message has {largest:,} bytes, but the topic allows {allowed:,}. Raise the"
+                    f" setting max.batch.bytes of the topic {name}."
+                )
         sends = [
             caller.producer.send(name, m.data, key=m.ordering_key.encode() or None, headers=headers)
             for m, headers in checked

@@ -10,7 +10,6 @@ from benchmarks.peers.peer import require
 from tests.support.brokers import ROOT, install_node_program
 
 MQTT_JS = ROOT / "var" / "mqtt" / "mqttjs"
-RHEA = ROOT / "var" / "mqtt" / "rhea"
 DEBIAN = ROOT / "var" / "mqtt" / "debian"
 """Holds Debian's Mosquitto. It is older than conda-forge's, but only it supports WebSocket."""
 
@@ -29,6 +28,5 @@ def unpack_debians_mosquitto():
 if __name__ == "__main__":
     asyncio.run(mosquitto.install())
     install_node_program(Path(__file__).with_name("clients") / "mqttjs", MQTT_JS)
-    install_node_program(Path(__file__).with_name("clients") / "rhea", RHEA)
     if not DEBIAN.exists():
         unpack_debians_mosquitto()

@@ -25,6 +25,7 @@ LONG_FOLDERS = {
     "integration",
     "jms",
     "mqtt",
+    "pairs",
     "queues",
     "sqs",
     "stomp",

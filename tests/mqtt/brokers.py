@@ -50,7 +50,7 @@ def running(name, directory, secure=False):
 
 @contextmanager
 def _streamlog(directory, secure):
-    options = {"secure": secure, "kafka": True, "protocols": ["amqp", "mqtt", "stomp"]}
+    options = {"secure": secure, "protocols": ["mqtt"]}
     with running_streamlog(directory, 1 if secure else 3, **options) as cluster:
         if secure:
             shell = Shell(cluster.bootstrap, directory)

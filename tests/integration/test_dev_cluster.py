@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import signal
@@ -18,14 +19,16 @@ from confluent_kafka import Producer
 from websockets.sync.client import connect
 
 from streamlog.cli import profiles
-from streamlog.cli.node.dev import serve_registry
+from streamlog.cli.node.dev import serve_pubsub, serve_registry
 from streamlog.cli.node.dev_protocols import chosen_protocols
 from streamlog.client import TopicUnknown
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.settings.listener_protocols import MESSAGING_PORTS
 from streamlog.tools.local_cluster import LocalCluster, _is_free, free_ports
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import NodeProcess, free_addresses, until
+from tests.support.processes.pubsub_calls import bearer, channel_to, status
 
 TIMEOUT_S = 120
 
@@ -314,3 +317,36 @@ def test_the_names_of_protocols():
     for name, advice in (("mqt", "Did you mean mqtt"), ("mqtt-wss", "--secure"), ("", "or all")):
         with pytest.raises(CommandFailed, match=advice):
             chosen_protocols([name])
+
+
+def test_pubsub_is_served_at_the_printed_address_although_its_port_is_taken(tmp_path):
+    port, *_, wanted = free_ports(6 + len(MESSAGING_PORTS))
+    with (
+        socket.create_server(("127.0.0.1", wanted)),
+        dev(tmp_path, port, 1, "--protocols=pubsub") as process,
+    ):
+        line = rf"export PUBSUB_EMULATOR_HOST=(\S+)\n  \(port {wanted} is not available"
+        with channel_to(re.findall(line, until_greeted(process))[0]) as channel:
+            assert status(channel) == "OK"
+
+
+def test_secured_pubsub_needs_the_key_and_a_hangup_still_stops_the_cluster(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    with dev(
+        data := tmp_path / "data", free_ports(12)[0], 1, "--protocols=all", "--secure"
+    ) as process:
+        address = re.findall(r"api_endpoint=(\S+)", until_greeted(process))[0]
+        login = bearer((data / "admin.token").read_text().strip())
+        with channel_to(address, data / "certs/ca.crt") as channel:
+            assert [status(channel), status(channel, metadata=login)] == ["UNAUTHENTICATED", "OK"]
+        process.send_signal(signal.SIGHUP)
+        assert process.wait(TIMEOUT_S) == 0
+
+
+def test_the_extra_for_pubsub_is_required_only_if_pubsub_is_named(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "google.pubsub_v1", None)
+    with pytest.raises(CommandFailed, match="extra `pubsub`"):
+        chosen_protocols(["pubsub"])
+    assert "pubsub" in chosen_protocols(["all"])
+    line = asyncio.run(serve_pubsub(LocalCluster(tmp_path, 1), 0, AsyncExitStack()))
+    assert line.startswith("No Google Pub/Sub, because")

@@ -15,9 +15,16 @@ import typer
 
 from streamlog.cli.command import Command
 from streamlog.cli.console import EXTRA, serving_console
+from streamlog.cli.gateway import pubsub
 from streamlog.cli.http_endpoint import Endpoint, lacking_extra
 from streamlog.cli.node.dev_profile import add_profile, remove_profiles
-from streamlog.cli.node.dev_protocols import NAMES, chosen_protocols, first_ports, listener_lines
+from streamlog.cli.node.dev_protocols import (
+    NAMES,
+    PUBSUB,
+    chosen_protocols,
+    first_ports,
+    listener_lines,
+)
 from streamlog.cli.options import number_option
 from streamlog.cli.output import counted, note
 from streamlog.cli.schemas.serve import EXTRA as REGISTRY_EXTRA
@@ -37,6 +44,8 @@ SLOW_START_S = 5.0
 """If the start takes longer than this, the command prints where the nodes' logs are."""
 KAFKA_LOGIN = f"security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username={ADMIN}"
 PORT = 9092
+SECOND_PUBSUB_PORT = 8681
+"""Pub/Sub's usual port is also that of the third node's MQTT on WebSocket."""
 WATCH_PAUSE_SECONDS = 0.5
 AS_IN_KAFKA = {"STREAMLOG_AUTO_CREATE_TOPICS": "true"}
 """Kafka's tutorials rely on topics that are created on first use. Native clients are not affected."""
@@ -66,8 +75,8 @@ def dev(
             meaning="The port of the first node. The following ports go to the other nodes, "
             "then to the metrics endpoints, the Kafka listeners, the console, the schema "
             "registry, the AMQP listeners and those of --protocols. With the default port, AMQP "
-            "begins at 5672 instead, MQTT at 1883 (8083 on WebSocket), and STOMP at 61613 "
-            "(15674 on WebSocket).",
+            "begins at 5672 instead, MQTT at 1883 (8083 on WebSocket), STOMP at 61613 "
+            "(15674 on WebSocket), and Pub/Sub at 8085 (8681 if MQTT has that port).",
         ),
     ] = PORT,
     secure: Annotated[
@@ -109,13 +118,14 @@ def _run(nodes: int, directory: Path, port: int, protocols: list[str], *, secure
     ports = range(port, port + nodes)
     # A second cluster, which needs --port, must not take the port that the first one expects.
     wanted = first_ports(nodes, None if port == PORT else port + 3 * nodes + 2)
+    pubsub_port = pubsub.PORT if port == PORT else max(wanted.values()) + nodes
     cluster = LocalCluster(
         directory,
         nodes,
         ports,
         secure=secure,
         kafka=True,
-        protocols=protocols,
+        protocols=[name for name in protocols if name != PUBSUB],
         first_ports=wanted,
         defaults=AS_IN_KAFKA,
     )
@@ -134,7 +144,7 @@ def _run(nodes: int, directory: Path, port: int, protocols: list[str], *, secure
 
     async def main() -> None:
         stop = process.stop_signal()
-        if secure and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        if stops_at_hangup := secure and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
             process.on_reload_signal(stop.set)  # Remove the profile when the terminal closes.
         profile = None
         starting = asyncio.ensure_future(start())
@@ -152,9 +162,15 @@ def _run(nodes: int, directory: Path, port: int, protocols: list[str], *, secure
                 remove_profiles(cluster)
                 profile = add_profile(cluster) if secure else None
                 async with AsyncExitStack() as stack:
-                    console = await serve_console(cluster, port + 3 * nodes, stack)
-                    registry = await serve_registry(cluster, port + 3 * nodes + 1, stack)
-                    typer.echo(f"{console}\n{registry}\n{greeting(cluster, profile)}")
+                    lines = [
+                        await serve_console(cluster, port + 3 * nodes, stack),
+                        await serve_registry(cluster, port + 3 * nodes + 1, stack),
+                    ]
+                    if PUBSUB in protocols:
+                        lines.append(await serve_pubsub(cluster, pubsub_port, stack))
+                        if stops_at_hangup:  # The gateway's certificate has taken the signal.
+                            process.on_reload_signal(stop.set)
+                    typer.echo("\n".join([*lines, greeting(cluster, profile)]))
                     await watch(cluster, stop, warnings)
                     typer.echo("stopping")
         finally:
@@ -187,16 +203,37 @@ async def serve_registry(cluster: LocalCluster, port: int, stack: AsyncExitStack
     return f"Schema registry: schema.registry.url={url}{taken}{login}"
 
 
+async def serve_pubsub(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
+    """Serve Google Pub/Sub until `stack` closes, and return the lines that describe it."""
+    try:
+        pubsub.require_pubsub()
+    except CommandFailed as lacking:
+        return f"No Google Pub/Sub, because {lacking}"
+    if any(f"{HOST}:{port}" in each.values() for each in cluster.listeners.values()):
+        port = SECOND_PUBSUB_PORT
+    certs = cluster.certs / "node-1"
+    tls = (certs / "server.crt", certs / "server.key") if cluster.secure else None
+    address = await _serve(pubsub.serving_pubsub, cluster, port, stack, tls)
+    lines = [pubsub.pubsub_line(address, has_tls=cluster.secure)]
+    if not address.endswith(f":{port}"):
+        lines.append(f"(port {port} is not available)")
+    if cluster.secure:
+        lines.append(f"export GRPC_DEFAULT_SSL_ROOTS_FILE_PATH={shlex.quote(str(cluster.ca_file))}")
+        lines.append(f"unset PUBSUB_EMULATOR_HOST, and use the API key in {cluster.token_file}")
+    return "\n  ".join([*lines, f"the project {pubsub.PROJECT} has the cluster's own topics"])
+
+
 async def _serve(
     serving: Callable[[Endpoint, str, Security], AbstractAsyncContextManager[str]],
     cluster: LocalCluster,
     port: int,
     stack: AsyncExitStack,
+    tls: tuple[Path, Path] | None = None,
 ) -> str:
-    """Start an HTTP server, and return its URL. If `port` is taken, it uses any free port."""
+    """Start a server, and return its address. If `port` is taken, it uses any free port."""
 
     async def serve(port: int) -> str:
-        server = serving(Endpoint(HOST, port), cluster.bootstrap, cluster.security)
+        server = serving(Endpoint(HOST, port, tls), cluster.bootstrap, cluster.security)
         return await stack.enter_async_context(server)
 
     try:

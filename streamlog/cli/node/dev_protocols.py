@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 from typing import Final
 
+from streamlog.cli.gateway.pubsub import require_pubsub
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.address import AMQP, GRPC, KAFKA, port_of
 from streamlog.model.settings.listener_protocols import APIS, MESSAGING_PORTS, PROTOCOLS
@@ -14,27 +15,31 @@ from streamlog.tools.local_cluster import ADMIN, LocalCluster
 
 ALL: Final = "all"
 ALWAYS: Final = (GRPC, KAFKA, AMQP)
-NAMES: Final = ", ".join(api.name for api in APIS if api.name not in ALWAYS) + f" or {ALL}"
+PUBSUB: Final = "pubsub"
+"""This protocol is served by a gateway in the command's own process, and not by the nodes."""
+_KNOWN: Final = (*(api.name for api in APIS), PUBSUB)
+NAMES: Final = ", ".join(name for name in _KNOWN if name not in ALWAYS) + f" or {ALL}"
 
 
 def chosen_protocols(options: Iterable[str]) -> list[str]:
     """Return the APIs to serve, given the values of --protocols. Raises CommandFailed."""
-    known = [api.name for api in APIS]
     names = [name.strip().lower() for option in options for name in option.split(",")]
     for name in names:
-        if name not in (*known, ALL):
+        if name not in (*_KNOWN, ALL):
             raise CommandFailed(
-                f"--protocols does not take {name!r}. Use {NAMES}.{_advice(name, known)}",
+                f"--protocols does not take {name!r}. Use {NAMES}.{_advice(name)}",
                 EXIT_USAGE,
             )
-    return [name for name in known if name in (*ALWAYS, *names) or ALL in names]
+    if PUBSUB in names:  # With `all`, a missing extra is only mentioned.
+        require_pubsub()
+    return [name for name in _KNOWN if name in (*ALWAYS, *names) or ALL in names]
 
 
-def _advice(name: str, known: list[str]) -> str:
+def _advice(name: str) -> str:
     if protocol := PROTOCOLS.get(name):
         websocket = f" WebSocket comes with {protocol.api.name}." if protocol.websocket else ""
         return websocket + (" For TLS, add --secure." if protocol.has_tls else "")
-    return "".join(f" Did you mean {each}?" for each in get_close_matches(name, known, n=1))
+    return "".join(f" Did you mean {each}?" for each in get_close_matches(name, _KNOWN, n=1))
 
 
 def first_ports(nodes: int, start: int | None) -> dict[str, int]:

@@ -37,6 +37,7 @@ RUN_UNTIL_STOPPED = {
     ("console",),
     ("outbox",),
     ("gateway", "sqs"),
+    ("pubsub", "serve"),
     ("queue", "work"),
 }
 DESTROY = {

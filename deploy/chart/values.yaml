@@ -114,6 +114,18 @@ sqs:
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 
+# The gateway for Google Pub/Sub. Its clients use TLS, and log in with an API key or a JWT.
+pubsub:
+  enabled: false
+  # The project whose topics and subscriptions keep their plain names in the cluster.
+  project: local
+  replicas: 2
+  serviceType: ClusterIP
+  hosts: []
+  extraArgs: []
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
 monitoring:
   # These two need the Prometheus Operator.
   serviceMonitor: false

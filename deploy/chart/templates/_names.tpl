@@ -52,9 +52,9 @@ the gateways have their own certificate, so that they cannot pose as a node.
 {{- define "streamlog.certificates" -}}
 {{- $name := include "streamlog.name" . }}
 {{- $domain := include "streamlog.domain" . }}
-{{- $services := dict "node" (list $name) "web" (list (print $name "-console") (print $name "-registry") (print $name "-sqs")) }}
+{{- $services := dict "node" (list $name) "web" (list (print $name "-console") (print $name "-registry") (print $name "-sqs") (print $name "-pubsub")) }}
 {{- $node := prepend .Values.external.hosts (printf "*.%s-nodes.%s" $name $domain) }}
-{{- $web := concat (list "localhost") .Values.console.hosts .Values.registry.hosts .Values.sqs.hosts }}
+{{- $web := concat (list "localhost") .Values.console.hosts .Values.registry.hosts .Values.sqs.hosts .Values.pubsub.hosts }}
 {{- $certificates := dict }}
 {{- range $kind, $hosts := dict "node" $node "web" $web }}
   {{- $names := list }}

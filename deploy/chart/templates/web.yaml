@@ -1,7 +1,7 @@
 {{- /* The console and the gateways. They have no login of their own, and act as each caller. */}}
 {{- $name := include "streamlog.name" . }}
-{{- $commands := dict "console" "console" "registry" "schema, serve" "sqs" "gateway, sqs" }}
-{{- range $component, $port := dict "console" 8080 "registry" 8081 "sqs" 9324 }}
+{{- $commands := dict "console" "console" "registry" "schema, serve" "sqs" "gateway, sqs" "pubsub" "pubsub, serve" }}
+{{- range $component, $port := dict "console" 8080 "registry" 8081 "sqs" 9324 "pubsub" 8085 }}
 {{- $values := get $.Values $component }}
 {{- $labels := include "streamlog.labels" (list $ $component) | fromYaml | toJson }}
 {{- if $values.enabled }}
@@ -34,6 +34,8 @@ spec:
             {{- end }}
             {{- else if eq $component "sqs" }}
             - --keys-file=/etc/streamlog/sqs/keys
+            {{- else if eq $component "pubsub" }}
+            - {{ print "--project=" $values.project | quote }}
             {{- end }}
             {{- range $values.extraArgs }}
             - {{ quote . }}

@@ -118,3 +118,13 @@ def test_only_the_chosen_messaging_protocols_are_exposed(protocols):
     ports = render({"external": external})["Service/streamlog-2-external"]["spec"]["ports"]
     found = [(each["targetPort"], each["port"], each["nodePort"]) for each in ports[2:]]
     assert found == ([("amqp", 5671, 31310), ("mqtt-ws", 8084, 31312)] if protocols else [])
+
+
+def test_the_pubsub_gateway_gets_its_project_and_a_certificate_for_its_names():
+    pubsub = {"enabled": True, "project": "shop", "hosts": ["pubsub.example.org"]}
+    objects = render({"pubsub": pubsub, "tls": {"certManager": {"enabled": True}}})
+    pod = objects["Deployment/streamlog-pubsub"]["spec"]["template"]["spec"]
+    assert pod["containers"][0]["command"][1:] == ["pubsub", "serve"]
+    assert {"--bind=0.0.0.0:8085", "--project=shop"} < set(pod["containers"][0]["args"])
+    names = {n for each in specs(objects, "Certificate") for n in each.get("dnsNames", ())}
+    assert {"streamlog-pubsub", "pubsub.example.org"} < names

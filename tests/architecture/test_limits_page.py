@@ -7,8 +7,9 @@ from pathlib import Path
 
 from consumer_groups import limits as groups
 from streamlog.access import control, login
-from streamlog.adapters.grpc import connection_limits
+from streamlog.adapters.grpc import connection_limits, gateway_server
 from streamlog.adapters.grpc import options as grpc_options
+from streamlog.adapters.grpc.options import CALLS_MAX
 from streamlog.adapters.http import operations_server
 from streamlog.adapters.tcp import pool, websocket_upgrade
 from streamlog.backup import cuts, erasures
@@ -17,6 +18,12 @@ from streamlog.client.produce import record_encoder
 from streamlog.cluster import drain, group_members
 from streamlog.cluster.metadata import access, checks, moves, nodes
 from streamlog.gateways import logins as gateway_logins
+from streamlog.gateways.pubsub import caller as pubsub_caller
+from streamlog.gateways.pubsub import filters as pubsub_filters
+from streamlog.gateways.pubsub import flow_control as pubsub_flow_control
+from streamlog.gateways.pubsub import leases as pubsub_leases
+from streamlog.gateways.pubsub import messages as pubsub_messages
+from streamlog.gateways.pubsub import topics as pubsub_topics
 from streamlog.gateways.registry import application as registry_gateway
 from streamlog.gateways.sqs import attributes, call, resources, sending
 from streamlog.groups import membership
@@ -192,6 +199,18 @@ CONSTANTS = {
     "Connections to a registry gateway": registry_gateway.CONNECTIONS_MAX,
     "Size of a request to a registry": registry_gateway.BODY_BYTES_MAX,
     "Logins whose connections a registry": gateway_logins.CLIENTS_MAX,
+    "Size of a Pub/Sub filter": pubsub_filters.FILTER_BYTES_MAX,
+    "Alternatives of a Pub/Sub filter": pubsub_filters.ALTERNATIVES_MAX,
+    "Messages per Pub/Sub publish request": pubsub_topics.PUBLISH_MESSAGES_MAX,
+    "Size of a Pub/Sub publish request": pubsub_topics.PUBLISH_BYTES_MAX,
+    "Attributes per Pub/Sub message": pubsub_messages.ATTRIBUTES_MAX,
+    "Ack ids per Pub/Sub request": pubsub_leases.ACK_IDS_MAX,
+    "Outstanding messages per Pub/Sub stream": pubsub_flow_control.OUTSTANDING_MAX,
+    "Pulls and streams of one login at a gateway": pubsub_caller.PULLS_MAX,
+    "Publish requests in progress of one login at a gateway": pubsub_caller.PUBLISHING_BYTES_MAX,
+    "Connections to a Pub/Sub": gateway_server.CONNECTIONS_MAX,
+    "Calls and streams in progress at a Pub/Sub": CALLS_MAX,
+    "Logins whose connections a Pub/Sub": gateway_logins.CLIENTS_MAX,
     "Users, API keys": access.ENTRIES_MAX,
     "Denials beyond that limit": access.EXTRA_DENIALS_MAX,
     "Length of a transactional id": transactions.ID_CHARACTERS_MAX,

@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 from grpc import StatusCode
 
 from streamlog.client import Client, ClientError
+from streamlog.client.errors import plain_message
 from streamlog.gateways.pubsub import leases, subscriptions, topics
 from streamlog.gateways.pubsub.api import Proto, Refusal, invalid, pb, unsupported
 from streamlog.gateways.pubsub.caller import Caller
@@ -102,7 +103,7 @@ class _Service(grpc.GenericRpcHandler):
         except Refusal as refusal:
             await _abort(context, refusal)
         except ClientError as error:
-            await _abort(context, Refusal(_code_of(error), error.message))
+            await _abort(context, Refusal(_code_of(error), plain_message(error)))
 
 
 def _code_of(error: ClientError) -> StatusCode:

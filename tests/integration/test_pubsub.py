@@ -11,8 +11,10 @@ import pytest
 from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 
-from streamlog.cli.gateway.pubsub import Endpoint, serving_pubsub
+from streamlog.cli.gateway.pubsub import serving_pubsub
+from streamlog.cli.http_endpoint import Endpoint
 from streamlog.client import Client, Security
+from streamlog.client.operate import propagation
 from streamlog.gateways.pubsub import caller, leases
 from streamlog.gateways.pubsub.api import pb
 from tests.support.patience import PATIENCE_S
@@ -278,6 +280,23 @@ async def test_a_cancelled_stream_frees_its_place(one, two, monkeypatch):
             with suppress(grpc.aio.AioRpcError):
                 await two.now()
                 return
+
+
+async def test_a_change_of_a_topic_shows_at_once_on_three_nodes(cluster, monkeypatch):
+    monkeypatch.setattr(propagation, "WAIT_MS", PATIENCE_S * 1_000)
+    async with (
+        serving_pubsub(Endpoint("127.0.0.1", 0), cluster.bootstrap, Security()) as address,
+        grpc.aio.insecure_channel(address) as channel,
+    ):
+        one, field = Gateway(channel, "orders"), "message_retention_duration"
+        for days in range(7, 13):
+            created = await one.call("CreateTopic", name=one.topic)
+            assert await one.call("GetTopic", topic=one.topic) == created
+            topic = {"name": one.topic, field: {"seconds": days * 86_400}}
+            updated = await one.call("UpdateTopic", topic=topic, update_mask={"paths": [field]})
+            assert await one.call("GetTopic", topic=one.topic) == updated
+            await one.call("DeleteTopic", topic=one.topic)
+            await refused("NOT_FOUND", one.name, one.call("GetTopic", topic=one.topic))
 
 
 async def test_lists_have_pages_and_keep_projects_apart(one):

@@ -9,6 +9,7 @@ from typing import Final
 from google.protobuf.empty_pb2 import Empty
 
 from streamlog.client import PermissionDenied, QueueUnknown, TopicUnknown
+from streamlog.client.operate.propagation import wait_for_topic
 from streamlog.gateways.pubsub.api import (
     Proto,
     check_supported,
@@ -49,6 +50,7 @@ async def create(caller: Caller, topic: Proto) -> Proto:
     check_supported(topic, ("name", "labels", "state", "satisfies_pzs", RETENTION))
     kept_ms = max(retention_ms(topic), RETENTION_MS_MIN)
     await caller.admin.create_topic(name, config={**_CONFIG, "retention.ms": kept_ms})
+    await wait_for_topic(caller.admin, name, {})
     return _topic(topic.name, kept_ms)
 
 
@@ -66,6 +68,7 @@ async def update(caller: Caller, request: Proto) -> Proto:
             raise unsupported(f"Topic.{path}")
     kept_ms = max(retention_ms(request.topic), RETENTION_MS_MIN)
     await caller.admin.alter_topic(name, config={"retention.ms": kept_ms})
+    await wait_for_topic(caller.admin, name, {"retention.ms": str(kept_ms)})
     return _topic(request.topic.name, kept_ms)
 
 
@@ -106,6 +109,7 @@ async def delete(caller: Caller, request: Proto) -> Proto:
                 await caller.admin.alter_queue(
                     queue, settings={"paused": "true"}, labels={ORPHAN_LABEL: "true"}
                 )
+    await wait_for_topic(caller.admin, name, None)
     return Empty()
 
 

@@ -1,0 +1,40 @@
+"""Waits for a change of a topic to reach all nodes, for gateways whose clients read it back at once.
+
+A node describes topics from its own copy of the metadata, which may be a moment behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from streamlog.client.connections.connection import Connection
+from streamlog.client.errors import ClientError, TopicUnknown
+from streamlog.client.operate.admin import Admin
+from streamlog.v1.admin_service_pb2 import DescribeTopicRequest, DescribeTopicResponse
+
+WAIT_MS: Final = 2_000
+PAUSE_S: Final = 0.01
+
+
+async def wait_for_topic(admin: Admin, name: str, config: dict[str, str] | None) -> None:
+    """Wait until the nodes show the topic with these settings, or with None, no such topic.
+
+    The change is already committed, so nodes that fail or take longer than WAIT_MS are ignored.
+    """
+
+    async def is_current(node: Connection) -> bool:
+        try:
+            found = await node.unary(
+                DescribeTopicRequest(name=name), DescribeTopicResponse, WAIT_MS
+            )
+        except ClientError as error:
+            return config is None or not isinstance(error, TopicUnknown)
+        return config is not None and config.items() <= {(e.key, e.value) for e in found.config}
+
+    nodes = admin._metadata.candidates()  # noqa: SLF001 - this is a part of the client
+    with suppress(TimeoutError):
+        async with asyncio.timeout(WAIT_MS / 1_000):
+            while not all(await asyncio.gather(*map(is_current, nodes))):
+                await asyncio.sleep(PAUSE_S)

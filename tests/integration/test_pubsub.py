@@ -1,10 +1,12 @@
 """Plain gRPC calls at two Pub/Sub gateways of one real node. Google's clients run in tests/pubsub."""
 
 import asyncio
+import gc
 import os
 import time
 from contextlib import AsyncExitStack, suppress
 from uuid import uuid4
+from weakref import WeakKeyDictionary
 
 import grpc
 import pytest
@@ -17,6 +19,7 @@ from streamlog.client import Client, Security
 from streamlog.client.operate import propagation
 from streamlog.gateways.pubsub import caller, leases
 from streamlog.gateways.pubsub.api import pb
+from streamlog.gateways.pubsub.names import Names
 from tests.support.patience import PATIENCE_S
 
 
@@ -299,6 +302,32 @@ async def test_a_change_of_a_topic_shows_at_once_on_three_nodes(cluster, monkeyp
             await refused("NOT_FOUND", one.name, one.call("GetTopic", topic=one.topic))
 
 
+async def test_a_topic_keeps_messages_as_long_as_its_subscriptions_ask(one):
+    month = {"message_retention_duration": {"seconds": 30 * 86_400}}
+    expected = pb.Topic(name=one.topic, **month)
+    await one.subscribe(**month)
+    assert await one.call("GetTopic", topic=one.topic) == expected
+    reset = {"topic": {"name": one.topic}, "update_mask": {"paths": [*month]}}
+    assert await one.call("UpdateTopic", **reset) == expected
+    await one.on("DeleteSubscription")
+    assert (await one.call("UpdateTopic", **reset)).message_retention_duration.seconds == 604_800
+
+
+async def test_the_state_of_a_login_does_not_keep_its_client_alive(one, bootstrap):
+    """The service keeps each Caller under a weak reference to its client."""
+    callers = WeakKeyDictionary()
+
+    async def use():
+        async with Client(bootstrap) as client:
+            callers[client] = caller.Caller(client, Names("local"))
+            await callers[client].producer.send(one.name, b"a")
+            await callers[client].admin.list_topics()
+
+    await use()
+    gc.collect()
+    assert not callers
+
+
 async def test_lists_have_pages_and_keep_projects_apart(one):
     project = f"projects/example.com:{one.name}"
     paths = [f"{project}/topics/{each}" for each in ("a+b", "a_2Bb", one.name)]
@@ -318,13 +347,8 @@ async def test_mistakes_are_named_and_change_nothing(one):
     await refused("UNIMPLEMENTED", "push", one.subscribe(push_config={"push_endpoint": "x"}))
     await refused("UNIMPLEMENTED", "bigquery", one.subscribe(bigquery_config={"table": "x"}))
     await refused("UNIMPLEMENTED", "snapshots", one.on("CreateSnapshot"))
-    month = {"message_retention_duration": {"seconds": 30 * 86_400}}
-    await refused("FAILED_PRECONDITION", "604,800", one.subscribe(**month))
-    await one.call(
-        "UpdateTopic", topic={"name": one.topic, **month}, update_mask={"paths": [*month]}
-    )
-    await one.subscribe(**month)
-    await refused("ALREADY_EXISTS", one.name, one.subscribe(**month))
+    await one.subscribe()
+    await refused("ALREADY_EXISTS", one.name, one.subscribe())
     await refused("ALREADY_EXISTS", one.name, one.call("CreateTopic", name=one.topic))
     for words, call in [
         ("projects/PROJECT", one.call("CreateTopic", name="orders")),

@@ -11,7 +11,7 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.field_mask_pb2 import FieldMask
 from grpc import StatusCode
 
-from streamlog.client import QueueExists, QueueUnknown
+from streamlog.client import PermissionDenied, QueueExists, QueueUnknown
 from streamlog.gateways.pubsub import definitions, topics
 from streamlog.gateways.pubsub.api import (
     Proto,
@@ -44,7 +44,7 @@ async def create(caller: Caller, given: Proto) -> Proto:
         bindings = bindings_of(topic, given.filter)
     except ValueError as error:
         raise invalid(str(error)) from None
-    await _check_retention(caller, given, topic)
+    await _extend_retention(caller, given, topic)
     try:
         await caller.admin.create_queue(
             queue, bindings=bindings, settings=settings, labels=labels, from_end=True
@@ -75,7 +75,7 @@ async def update(caller: Caller, request: Proto) -> Proto:
     settings = definitions.settings_of(after, fields, caller.names)
     labels, removed = definitions.labels_of(after, fields)
     if RETENTION in fields:
-        await _check_retention(caller, after, before.bindings[0].topic)
+        await _extend_retention(caller, after, before.bindings[0].topic)
     await caller.admin.alter_queue(queue, settings=settings, labels=labels, remove_labels=removed)
     caller.forget_subscriptions()
     return await _described(caller, queue)
@@ -118,13 +118,20 @@ async def _described(caller: Caller, queue: str) -> Proto:
     return found
 
 
-async def _check_retention(caller: Caller, subscription: Proto, topic: str) -> None:
-    """Refuse a retention that the topic, which holds the messages, would cut short."""
-    if wanted_ms := definitions.retention_ms(subscription):
-        kept_ms = (await topics.config_of(caller, topic)).effective_retention_ms
-        if 0 < kept_ms < wanted_ms:
+async def _extend_retention(caller: Caller, subscription: Proto, topic: str) -> None:
+    """Make the topic keep messages as long as the subscription asks.
+
+    This comes before the subscription's change, so that an interrupted call keeps too much, not too little.
+    """
+    if not (wanted_ms := definitions.retention_ms(subscription)):
+        return
+    kept_ms = (await topics.config_of(caller, topic)).effective_retention_ms
+    if 0 < kept_ms < wanted_ms:
+        try:
+            await topics.set_retention(caller, topic, wanted_ms)
+        except PermissionDenied as error:
             raise Refusal(
-                StatusCode.FAILED_PRECONDITION,
+                StatusCode.PERMISSION_DENIED,
                 f"{RETENTION} is {wanted_ms // 1_000:,} s, but the topic keeps messages for only"
-                f" {kept_ms // 1_000:,} s. Raise the topic's {RETENTION} first.",
-            )
+                f" {kept_ms // 1_000:,} s, and you may not raise that: {error.message}",
+            ) from None

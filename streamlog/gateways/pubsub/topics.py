@@ -25,6 +25,7 @@ from streamlog.gateways.pubsub.definitions import (
     ORPHAN_LABEL,
     RETENTION,
     retention_ms,
+    subscription_of,
 )
 from streamlog.gateways.pubsub.messages import checked_headers, message_id
 from streamlog.model.settings.topic import DAY_MS, TopicConfig
@@ -59,6 +60,7 @@ async def get(caller: Caller, request: Proto) -> Proto:
 
 
 async def update(caller: Caller, request: Proto) -> Proto:
+    """Change the retention, but not to less than a subscription of the topic needs."""
     name = caller.names.stored("topics", request.topic.name)
     paths = request.update_mask.paths
     for path in paths or [""]:
@@ -67,8 +69,12 @@ async def update(caller: Caller, request: Proto) -> Proto:
         if path != RETENTION:
             raise unsupported(f"Topic.{path}")
     kept_ms = max(retention_ms(request.topic), RETENTION_MS_MIN)
-    await caller.admin.alter_topic(name, config={"retention.ms": kept_ms})
-    await wait_for_topic(caller.admin, name, {"retention.ms": str(kept_ms)})
+    for queue in await _queues_on(caller, name):
+        with suppress(QueueUnknown):
+            each = subscription_of(await caller.admin.describe_queue(queue), caller.names)
+            if each.topic == request.topic.name:
+                kept_ms = max(kept_ms, each.message_retention_duration.ToMilliseconds())
+    await set_retention(caller, name, kept_ms)
     return _topic(request.topic.name, kept_ms)
 
 
@@ -134,6 +140,12 @@ async def publish(caller: Caller, request: Proto) -> Proto:
         ]
         places = await asyncio.gather(*sends)
     return pb.PublishResponse(message_ids=[message_id(p.partition, p.offset) for p in places])
+
+
+async def set_retention(caller: Caller, name: str, kept_ms: int) -> None:
+    """Change the retention of the topic with this name in the cluster."""
+    await caller.admin.alter_topic(name, config={"retention.ms": kept_ms})
+    await wait_for_topic(caller.admin, name, {"retention.ms": str(kept_ms)})
 
 
 async def config_of(caller: Caller, name: str) -> TopicConfig:

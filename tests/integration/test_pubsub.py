@@ -241,7 +241,7 @@ async def test_a_recreated_topic_does_not_inherit_subscriptions(one, two):
     await one.subscribe()
     await one.publish(b"old")
     await two.call("DeleteTopic", topic=one.topic)
-    await refused("NOT_FOUND", one.name, two.publish(b"a"))
+    await refused("NOT_FOUND", one.topic, two.publish(b"a"))
     await two.call("CreateTopic", name=one.topic)
     await one.publish(b"new")
     assert not await one.now()
@@ -343,11 +343,13 @@ async def test_lists_have_pages_and_keep_projects_apart(one):
 
 
 async def test_mistakes_are_named_and_change_nothing(one):
-    await refused("NOT_FOUND", one.name, one.now())
+    await refused("NOT_FOUND", one.subscription, one.now())
+    await refused("NOT_FOUND", "b/topics/c .*--project", one.subscribe(topic="projects/b/topics/c"))
     await refused("UNIMPLEMENTED", "push", one.subscribe(push_config={"push_endpoint": "x"}))
     await refused("UNIMPLEMENTED", "bigquery", one.subscribe(bigquery_config={"table": "x"}))
     await refused("UNIMPLEMENTED", "snapshots", one.on("CreateSnapshot"))
     await one.subscribe()
+    await one.on("ModifyPushConfig", push_config={})
     await refused("ALREADY_EXISTS", one.name, one.subscribe())
     await refused("ALREADY_EXISTS", one.name, one.call("CreateTopic", name=one.topic))
     for words, call in [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
@@ -12,13 +13,13 @@ import grpc
 from google.protobuf.message import DecodeError
 from grpc import StatusCode
 
-from streamlog.client import Client, ClientError
+from streamlog.client import Client, ClientError, ConnectionLost, QueueUnknown, TopicUnknown
 from streamlog.client.errors import plain_message
 from streamlog.gateways.pubsub import leases, subscriptions, topics
 from streamlog.gateways.pubsub.api import Proto, Refusal, invalid, pb, unsupported
 from streamlog.gateways.pubsub.caller import Caller
 from streamlog.gateways.pubsub.logins import Clients
-from streamlog.gateways.pubsub.names import Names
+from streamlog.gateways.pubsub.names import Kind, Names
 from streamlog.gateways.pubsub.streaming import Stream
 
 _Context: TypeAlias = "grpc.aio.ServicerContext[Proto, Proto]"
@@ -39,6 +40,7 @@ _METHODS: Final[dict[str, tuple[Proto, _Method]]] = {
     "Subscriber/UpdateSubscription": (pb.UpdateSubscriptionRequest, subscriptions.update),
     "Subscriber/ListSubscriptions": (pb.ListSubscriptionsRequest, subscriptions.list_),
     "Subscriber/DeleteSubscription": (pb.DeleteSubscriptionRequest, subscriptions.delete),
+    "Subscriber/ModifyPushConfig": (pb.ModifyPushConfigRequest, subscriptions.modify_push_config),
     "Subscriber/Seek": (pb.SeekRequest, subscriptions.seek),
     "Subscriber/Acknowledge": (pb.AcknowledgeRequest, leases.acknowledge),
     "Subscriber/ModifyAckDeadline": (pb.ModifyAckDeadlineRequest, leases.modify_deadline),
@@ -47,7 +49,6 @@ _MISSING: Final = {
     "Snapshot": "snapshots",
     "SchemaService": "schemas",
     "IAMPolicy": "IAM policies",
-    "PushConfig": "push subscriptions",
     "DetachSubscription": "detaching a subscription",
 }
 """The features that are refused, by a word in the names of their methods."""
@@ -103,7 +104,22 @@ class _Service(grpc.GenericRpcHandler):
         except Refusal as refusal:
             await _abort(context, refusal)
         except ClientError as error:
-            await _abort(context, Refusal(_code_of(error), plain_message(error)))
+            await _abort(context, Refusal(_code_of(error), self._explained(error)))
+
+    def _explained(self, error: ClientError) -> str:
+        """Return the message of an error of the cluster, with the names that the caller knows."""
+        message = plain_message(error)
+        if isinstance(error, ConnectionLost):
+            return f"The gateway cannot reach the cluster: {message}"
+        if isinstance(error, TopicUnknown | QueueUnknown) and (
+            name := re.search("'(.+?)'", message)
+        ):
+            kind: Kind = "topics" if isinstance(error, TopicUnknown) else "subscriptions"
+            path = self._names.path(kind, name[1]) or name[1]
+            message = f"The {kind[:-1]} {path} does not exist."
+            if not path.startswith(f"projects/{self._names.project}/"):
+                message += f" The cluster's own names are in the project {self._names.project!r} (--project)."
+        return message
 
 
 def _code_of(error: ClientError) -> StatusCode:

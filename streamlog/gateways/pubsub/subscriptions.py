@@ -65,7 +65,9 @@ async def update(caller: Caller, request: Proto) -> Proto:
     queue, paths = caller.queue(request.subscription.name), request.update_mask.paths
     fields = {path.partition(".")[0] for path in paths}
     is_valid = FieldMask(paths=paths).IsValidForDescriptor(pb.Subscription.DESCRIPTOR)
-    if not (fields and is_valid and fields.isdisjoint(_FIXED)):
+    if fixed := fields.intersection(_FIXED):
+        raise invalid(f"The field {min(fixed)!r} cannot be changed. Create a new subscription.")
+    if not (fields and is_valid):
         allowed = ", ".join(each for each in FIELDS if each not in _FIXED)
         raise invalid(f"The update_mask is {','.join(paths)[:200]!r}. Name some of {allowed}.")
     before = await caller.admin.describe_queue(queue)
@@ -79,6 +81,14 @@ async def update(caller: Caller, request: Proto) -> Proto:
     await caller.admin.alter_queue(queue, settings=settings, labels=labels, remove_labels=removed)
     caller.forget_subscriptions()
     return await _described(caller, queue)
+
+
+async def modify_push_config(caller: Caller, request: Proto) -> Proto:
+    """Accept only a configuration without an endpoint, which asks for pull delivery."""
+    if request.push_config.push_endpoint:
+        raise unsupported("push subscriptions")
+    await get(caller, request)
+    return Empty()
 
 
 async def list_(caller: Caller, request: Proto) -> Proto:

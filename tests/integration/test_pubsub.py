@@ -20,6 +20,7 @@ from streamlog.client.operate import propagation
 from streamlog.gateways.pubsub import caller, leases
 from streamlog.gateways.pubsub.api import pb
 from streamlog.gateways.pubsub.names import Names
+from streamlog.model.shares import Shares
 from tests.support.patience import PATIENCE_S
 
 
@@ -319,7 +320,7 @@ async def test_the_state_of_a_login_does_not_keep_its_client_alive(one, bootstra
 
     async def use():
         async with Client(bootstrap) as client:
-            callers[client] = caller.Caller(client, Names("local"))
+            callers[client] = caller.Caller(client, Names("local"), "", Shares(1))
             await callers[client].producer.send(one.name, b"a")
             await callers[client].admin.list_topics()
 

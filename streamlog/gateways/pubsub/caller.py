@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from typing import Final
 
 from grpc import StatusCode
@@ -15,38 +14,35 @@ from streamlog.gateways.pubsub.api import Proto, Refusal
 from streamlog.gateways.pubsub.definitions import subscription_of
 from streamlog.gateways.pubsub.flow_control import Window
 from streamlog.gateways.pubsub.names import Names
+from streamlog.model.shares import Shares
 
 CACHE_S: Final = 1.0
 CACHED_MAX: Final = 1_024
 PULLS_MAX: Final = 800
 """The most pulls and streams of a login. A connection carries 1,000 calls, and acks need some."""
 PUBLISHING_BYTES_MAX: Final = 64 << 20
+"""The size of the publish requests in progress, which all users of a gateway share."""
 SEND_MS: Final = 20_000
 
 
 class Budget:
     """A bounded amount that calls borrow from. Clients retry a call that finds too little."""
 
-    def __init__(self, most: int, unit: str) -> None:
-        self._left, self._limit = most, f"{most:,} {unit}"
+    def __init__(self, shares: Shares, user: str, unit: str) -> None:
+        self._shares, self._user, self._unit = shares, user, unit
 
-    @contextmanager
-    def holding(self, amount: int) -> Iterator[None]:
-        """Borrow for the duration of the block. Raises Refusal."""
-        if amount > self._left:
-            why = f"A login may have {self._limit} in progress at one gateway. Try again."
+    def holding(self, amount: int) -> AbstractContextManager[None]:
+        """Borrow for the duration of a block. Raises Refusal."""
+        if not self._shares.fits(self._user, amount):
+            why = f"The gateway allows {self._shares.limit:,} {self._unit} at a time. Try again."
             raise Refusal(StatusCode.RESOURCE_EXHAUSTED, why)
-        self._left -= amount
-        try:
-            yield
-        finally:
-            self._left += amount
+        return self._shares.holding(self._user, amount)
 
 
 class Caller:
     """The cluster as one login sees it. Closing the client closes all of its parts."""
 
-    def __init__(self, client: Client, names: Names) -> None:
+    def __init__(self, client: Client, names: Names, user: str, publishing: Shares) -> None:
         self.names, self.admin, self.receipts = names, client.admin(), Receipts(client)
         self.producer = client.producer(
             linger_ms=0,
@@ -54,8 +50,8 @@ class Caller:
             max_block_ms=0,
             buffer_bytes=2 * PUBLISHING_BYTES_MAX,  # It also holds the records of cancelled calls.
         )
-        self.pulls = Budget(PULLS_MAX, "pulls and streams")
-        self.publishing = Budget(PUBLISHING_BYTES_MAX, "bytes of publish requests")
+        self.pulls = Budget(Shares(PULLS_MAX), user, "pulls and streams per login")
+        self.publishing = Budget(publishing, user, "bytes of publish requests")
         self.windows: dict[Window, str] = {}
         """The window of each open stream, with the name of its queue."""
         self._cached: dict[str, tuple[float, Proto]] = {}

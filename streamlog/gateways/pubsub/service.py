@@ -17,10 +17,11 @@ from streamlog.client import Client, ClientError, ConnectionLost, QueueUnknown, 
 from streamlog.client.errors import plain_message
 from streamlog.gateways.pubsub import leases, subscriptions, topics
 from streamlog.gateways.pubsub.api import Proto, Refusal, invalid, pb, unsupported
-from streamlog.gateways.pubsub.caller import Caller
+from streamlog.gateways.pubsub.caller import PUBLISHING_BYTES_MAX, Caller
 from streamlog.gateways.pubsub.logins import Clients
 from streamlog.gateways.pubsub.names import Kind, Names
 from streamlog.gateways.pubsub.streaming import Stream
+from streamlog.model.shares import Shares
 
 _Context: TypeAlias = "grpc.aio.ServicerContext[Proto, Proto]"
 _Method = Callable[[Caller, Proto], Awaitable[Proto]]
@@ -63,6 +64,7 @@ def handlers(clients: Clients, project: str) -> list[grpc.GenericRpcHandler]:
 class _Service(grpc.GenericRpcHandler):
     def __init__(self, clients: Clients, names: Names) -> None:
         self._clients, self._names = clients, names
+        self._publishing = Shares(PUBLISHING_BYTES_MAX)
         self._callers: WeakKeyDictionary[Client, Caller] = WeakKeyDictionary()
 
     def service(
@@ -99,7 +101,10 @@ class _Service(grpc.GenericRpcHandler):
         try:
             async with self._clients.of(context) as client:
                 if client not in self._callers:
-                    self._callers[client] = Caller(client, self._names)
+                    user = await self._clients.user_of(context)
+                    self._callers.setdefault(
+                        client, Caller(client, self._names, user, self._publishing)
+                    )
                 yield self._callers[client]
         except Refusal as refusal:
             await _abort(context, refusal)

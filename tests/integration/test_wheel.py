@@ -325,7 +325,7 @@ for module in pkgutil.walk_packages(streamlog.__path__, "streamlog."):
             assert error.name in ("fastavro", "jsonschema_rs", "re2"), error
             continue
         assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn", "pytest", "opentelemetry"), error
-        assert {"analytics", "arrow", "spark", "imports", "kafka_import", "outbox", "sqs", "registry", "console", "asgi_server", "plugin", "tracing"} & {*module.name.split(".")}, module.name
+        assert {"analytics", "arrow", "spark", "imports", "kafka_import", "outbox", "pubsub", "sqs", "registry", "console", "asgi_server", "plugin", "tracing"} & {*module.name.split(".")}, module.name
 assert replication.OWNER == consumer_groups.OWNER == "user"
 """
     done = run(server, "-c", code)

@@ -1,6 +1,5 @@
 """A node is killed while paho clients on all three nodes publish and receive."""
 
-import time
 from itertools import product
 from threading import Event
 
@@ -10,18 +9,11 @@ from streamlog.client.sync import Client
 from tests.mqtt.brokers import running
 from tests.mqtt.packets import V3, V5
 from tests.support.brokers import STREAMLOG
-from tests.support.patience import PATIENT, deadline
+from tests.support.patience import PATIENT, wait_until
 
 NODES = 1, 2, 3
 WINDOW = 10
 MESSAGES_PER_PHASE = 100
-
-
-def wait_until(condition):
-    in_time = deadline()
-    while not condition():
-        in_time()
-        time.sleep(0.02)
 
 
 class Sensor:

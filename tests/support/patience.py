@@ -29,6 +29,14 @@ def deadline() -> Callable[[], None]:
     return in_time
 
 
+def wait_until(condition: Callable[[], object]) -> None:
+    """Block until the condition holds, and fail after PATIENCE_S."""
+    in_time = deadline()
+    while not condition():
+        in_time()
+        time.sleep(0.02)
+
+
 async def until(condition: Callable[[], object]) -> None:
     """Wait for it. Raises TimeoutError after PATIENCE_S."""
     async with asyncio.timeout(PATIENCE_S):

@@ -26,6 +26,7 @@ LONG_FOLDERS = {
     "jms",
     "mqtt",
     "pairs",
+    "pubsub",
     "queues",
     "sqs",
     "stomp",

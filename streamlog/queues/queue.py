@@ -193,7 +193,7 @@ class Queue:
         return pb.SeekQueueResponse()
 
     async def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
-        """Read these partitions anew from offsets within their logs, and wait for the commit."""
+        """Read these partitions again from offsets within their logs, and wait for the commit."""
         self._intake.stop_readers()
         self._queue.restart_at(offsets)
         self.follow_topics()

@@ -198,21 +198,29 @@ async def seek(
     queue: QueueName,
     to: Annotated[
         str,
-        typer.Option("--to", metavar="TIME", help="The time, such as -2h or 2026-03-01T08:00Z."),
+        typer.Option(
+            "--to", metavar="TIME", help="The time, such as -2h, 2026-03-01T08:00Z or @now."
+        ),
     ],
     yes: Yes = False,
+    dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """Restart a queue at a time.
 
     The queue skips all earlier messages, and delivers all later ones, even if they were acknowledged.
+    A time in the future skips only the messages that exist now.
     """
     time_ms = parse_time("--to", to)
     await admin.describe_queue(queue)  # A misspelt name is reported before the question.
     what = f"{queue} from {time_text(time_ms)}"
-    await confirm(f"restart queue {what} at {target.bootstrap}?", yes=yes)
-    await admin.seek_queue(queue, time_ms)
-    say(f"restarted {what}", {"queue": queue, "timestamp_ms": time_ms}, output)
+    if not dry_run:
+        await confirm(
+            f"restart queue {what} at {target.bootstrap}, and drop its earlier messages?", yes=yes
+        )
+        await admin.seek_queue(queue, time_ms)
+    text = f"would restart {what}" if dry_run else f"restarted {what}"
+    say(text, {"queue": queue, "timestamp_ms": time_ms, "dry_run": dry_run}, output)
 
 
 async def purge(

@@ -73,7 +73,7 @@ QUEUE = Group(
             "streamlog queue dlq purge orders.work --until -30d --yes",
         ),
     ),
-    Command("seek", change.seek, "streamlog queue seek orders.work --to -2h --yes"),
+    Command("seek", change.seek, "streamlog queue seek orders.work --to -2h --dry-run"),
     Command("purge", change.purge, "streamlog queue purge orders.work --dry-run"),
     Command("delete", change.delete, "streamlog queue delete orders.work --yes"),
 )

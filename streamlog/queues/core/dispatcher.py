@@ -211,7 +211,7 @@ class Dispatcher:
         return sum(map(self.open.close, lost))
 
     def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
-        """Close the messages of these partitions, and read them anew from these offsets.
+        """Close the messages of these partitions, and read them again from these offsets.
 
         Dead messages stay, so that each failure still leaves its dead letter.
         """

@@ -55,6 +55,7 @@ DESTROY = {
     ("topic", "add-partitions"),
     ("queue", "delete"),
     ("queue", "purge"),
+    ("queue", "seek"),
     ("queue", "dlq", "purge"),
     ("queue", "dlq", "redrive"),
     ("group", "delete"),

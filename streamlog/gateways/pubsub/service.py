@@ -109,6 +109,9 @@ class _Service(grpc.GenericRpcHandler):
         except Refusal as refusal:
             await _abort(context, refusal)
         except ClientError as error:
+            if isinstance(error, ConnectionLost):
+                events = self._clients.log
+                events.warn("cluster_unreachable", "cluster", error=plain_message(error))
             await _abort(context, Refusal(_code_of(error), self._explained(error)))
 
     def _explained(self, error: ClientError) -> str:

@@ -207,7 +207,7 @@ CONSTANTS = {
     "Ack ids per Pub/Sub request": pubsub_leases.ACK_IDS_MAX,
     "Outstanding messages per Pub/Sub stream": pubsub_flow_control.OUTSTANDING_MAX,
     "Pulls and streams of one login at a gateway": pubsub_caller.PULLS_MAX,
-    "Publish requests in progress of one login at a gateway": pubsub_caller.PUBLISHING_BYTES_MAX,
+    "Publish requests in progress at a Pub/Sub gateway": pubsub_caller.PUBLISHING_BYTES_MAX,
     "Connections to a Pub/Sub": gateway_server.CONNECTIONS_MAX,
     "Calls and streams in progress at a Pub/Sub": CALLS_MAX,
     "Logins whose connections a Pub/Sub": gateway_logins.CLIENTS_MAX,

@@ -39,7 +39,6 @@ COMMANDS: Final = {
     "import": "imports.commands:IMPORT",
     "outbox": "outbox:OUTBOX",
     "gateway": "gateway.commands:GATEWAY",
-    "pubsub": "gateway.pubsub:PUBSUB",
     "export": "analytics.commands:EXPORT",
     "query": "analytics.commands:QUERY",
     "group": "groups.commands:GROUP",

@@ -51,7 +51,7 @@ class Site:
         self.node = node
         self.admin = stack.enter_context(Admin(node.bootstrap, security=node.security))
         self.token = self.admin.create_api_key("admin").token
-        command = "pubsub", "serve", "-b", node.bootstrap, "--bind=127.0.0.1:0"
+        command = "gateway", "pubsub", "-b", node.bootstrap, "--bind=127.0.0.1:0"
         options = tls_options(node, node.certs / "node-1")
         _, address, self.log = stack.enter_context(
             gateway_process((*command, *options), r"127\.0\.0\.1:\d+")
@@ -238,5 +238,6 @@ def test_unsafe_and_mistaken_options_are_refused(site, tmp_path):
             ([ca, f"--shared-token-file={tmp_path}/missing"], "--shared-token-file"),
         ):
             assert (
-                advice in shell.run("pubsub", "serve", f"--bind=127.0.0.1:{port}", *options).stderr
+                advice
+                in shell.run("gateway", "pubsub", f"--bind=127.0.0.1:{port}", *options).stderr
             )

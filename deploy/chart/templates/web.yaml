@@ -1,6 +1,6 @@
 {{- /* The console and the gateways. They have no login of their own, and act as each caller. */}}
 {{- $name := include "streamlog.name" . }}
-{{- $commands := dict "console" "console" "registry" "schema, serve" "sqs" "gateway, sqs" "pubsub" "pubsub, serve" }}
+{{- $commands := dict "console" "console" "registry" "schema, serve" "sqs" "gateway, sqs" "pubsub" "gateway, pubsub" }}
 {{- range $component, $port := dict "console" 8080 "registry" 8081 "sqs" 9324 "pubsub" 8085 }}
 {{- $values := get $.Values $component }}
 {{- $labels := include "streamlog.labels" (list $ $component) | fromYaml | toJson }}

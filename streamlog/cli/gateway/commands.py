@@ -1,4 +1,4 @@
-"""The `streamlog gateway sqs` command."""
+"""The `streamlog gateway sqs` command, and the group of all gateways."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.command import Command, Group
+from streamlog.cli.gateway import pubsub
 from streamlog.cli.http_endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
 from streamlog.cli.remote import run
 from streamlog.cli.target import Target
@@ -116,5 +117,11 @@ GATEWAY = Group(
         sqs,
         "streamlog gateway sqs --no-signatures",
         "streamlog gateway sqs --bind 0.0.0.0:9324 --keys-file sqs.keys",
+    ),
+    Command(
+        "pubsub",
+        pubsub.serve,
+        "streamlog gateway pubsub",
+        "streamlog gateway pubsub --project my-project --bind 127.0.0.1:8681",
     ),
 )

@@ -1,4 +1,4 @@
-"""The `streamlog pubsub serve` command, which serves Google Pub/Sub's API until Ctrl-C."""
+"""The `streamlog gateway pubsub` command, which serves Google Pub/Sub's API until Ctrl-C."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli import security
-from streamlog.cli.command import Command, Group
 from streamlog.cli.http_endpoint import (
     Bind,
     CaFile,
@@ -166,15 +165,3 @@ async def serving_pubsub(
         except OSError as error:
             raise endpoint.cannot_listen(error) from None
         yield f"{host}:{port}"
-
-
-PUBSUB = Group(
-    "pubsub",
-    "Serve the clients of Google Pub/Sub.",
-    Command(
-        "serve",
-        serve,
-        "streamlog pubsub serve",
-        "streamlog pubsub serve --project my-project --bind 127.0.0.1:8681",
-    ),
-)

@@ -124,7 +124,7 @@ def test_the_pubsub_gateway_gets_its_project_and_a_certificate_for_its_names():
     pubsub = {"enabled": True, "project": "shop", "hosts": ["pubsub.example.org"]}
     objects = render({"pubsub": pubsub, "tls": {"certManager": {"enabled": True}}})
     pod = objects["Deployment/streamlog-pubsub"]["spec"]["template"]["spec"]
-    assert pod["containers"][0]["command"][1:] == ["pubsub", "serve"]
+    assert pod["containers"][0]["command"][1:] == ["gateway", "pubsub"]
     assert {"--bind=0.0.0.0:8085", "--project=shop"} < set(pod["containers"][0]["args"])
     names = {n for each in specs(objects, "Certificate") for n in each.get("dnsNames", ())}
     assert {"streamlog-pubsub", "pubsub.example.org"} < names

@@ -1,4 +1,4 @@
-"""Runs `streamlog pubsub serve` as a process."""
+"""Runs `streamlog gateway pubsub` as a process."""
 
 from contextlib import contextmanager
 from subprocess import Popen
@@ -14,6 +14,6 @@ class Gateway(NamedTuple):
 
 @contextmanager
 def gateway(bootstrap, *options, listen="127.0.0.1:0"):
-    arguments = "pubsub", "serve", "-b", bootstrap, "--bind", listen, *options
+    arguments = "gateway", "pubsub", "-b", bootstrap, "--bind", listen, *options
     with gateway_process(arguments, r"127\.0\.0\.1:\d+") as (process, address, _):
         yield Gateway(process, address)

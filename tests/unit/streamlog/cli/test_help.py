@@ -37,7 +37,7 @@ RUN_UNTIL_STOPPED = {
     ("console",),
     ("outbox",),
     ("gateway", "sqs"),
-    ("pubsub", "serve"),
+    ("gateway", "pubsub"),
     ("queue", "work"),
 }
 DESTROY = {

@@ -14,6 +14,7 @@ its queues, and over another link to the node of a consumer.
 - `hosts` runs the queues, and `forwarding` publishes the messages that leave them.
   `delays` does that for the delayed messages of STOMP and JMS.
 - `hub` keeps the sessions of MQTT clients, and delivers to them (ADR 67).
+- `live` delivers to the subscribers of Redis and NATS, which have no queues (ADR 70).
 - `flow` holds back a connection that is too fast, and `waiting` has the ways to wait and to retry.
 - `core` connects the parts on a node, and `messaging` runs them.
 - `v1` is the generated code of the stored and internal messages.

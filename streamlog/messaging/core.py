@@ -19,6 +19,7 @@ from streamlog.messaging.hosts.hosts import Hosts, Switchboard
 from streamlog.messaging.hosts.storage import Storage
 from streamlog.messaging.hub.seat import Seat
 from streamlog.messaging.hub.uplink import Uplink
+from streamlog.messaging.live.relay import Relay
 from streamlog.messaging.wires import Wires
 from streamlog.model.cluster_version import MESSAGING, version_needed
 from streamlog.model.errors import Reason, StreamlogError
@@ -54,11 +55,23 @@ class Core:
         self.replicas = CatalogReplicas(settings, cluster, raft, codec, clock, ports.worker, calls)
         self.mirror = mirror = Mirror(node_id, self.replicas.topic, calls, ports.worker)
         self.storage = storage = Storage(cluster, queues, mirror)
-        wires = Wires(node_id, calls, lambda send: Switchboard(self.hosts, send), tasks)
+        wires = Wires(node_id, calls, lambda send: Switchboard(self.hosts, self.relay, send), tasks)
         self.service = wires.service
         self.uplink = Uplink(self.replicas.topic, calls, mirror, clock, tasks)
+        self.relay: Relay = Relay(mirror, wires, raft.live_nodes, clock, random, tasks)
         self.destinations = Destinations(
-            cluster, raft, data, queues, mirror, storage, wires, self.uplink, clock, random, tasks
+            cluster,
+            raft,
+            data,
+            queues,
+            mirror,
+            storage,
+            wires,
+            self.uplink,
+            self.relay,
+            clock,
+            random,
+            tasks,
         )
         self.seat = Seat(
             cluster, self.replicas, calls, mirror, self.destinations, clock, ports.worker, space

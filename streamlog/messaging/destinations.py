@@ -18,6 +18,7 @@ from streamlog.messaging.catalog.topology import unknown_queue
 from streamlog.messaging.hosts.storage import Storage, native_name
 from streamlog.messaging.hub.uplink import Uplink
 from streamlog.messaging.link import Link, Surroundings
+from streamlog.messaging.live.relay import LiveOutlet, Relay
 from streamlog.messaging.outlets import (
     SENDING_BYTES_MAX,
     DelayOutlet,
@@ -32,7 +33,7 @@ from streamlog.messaging.wires import Wire, Wires
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
 from streamlog.model.messaging import names
-from streamlog.model.messaging.entries import QUEUE, SUBSCRIBERS, TOPIC, Binding, Entry, Queue
+from streamlog.model.messaging.entries import LIVE, QUEUE, SUBSCRIBERS, TOPIC, Binding, Entry, Queue
 from streamlog.model.shares import Shares
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.leader_calls import unavailable
@@ -59,17 +60,18 @@ class Destinations:
         storage: Storage,
         wires: Wires,
         uplink: Uplink,
+        relay: Relay,
         clock: Clock,
         random: Random,
         tasks: TaskOwner,
     ) -> None:
         self._raft, self._data, self._queues, self._mirror = raft, data, queues, mirror
         self._storage, self._wires, self._clock, self._random = storage, wires, clock, random
-        self.ids, self._uplink = count(1), uplink
+        self.ids, self._uplink, self._relay = count(1), uplink, relay
         sending = Sending(tasks, ByteBudget(SENDING_BYTES_MAX))
         self._node = Surroundings(sending, Epochs(cluster), self.ids, self._connect)
         self._links: dict[tuple[str, str, int], Link] = {}
-        self._others: dict[tuple[str, str], Outlet] = {}
+        self._others: dict[tuple[str, str, str], Outlet] = {}
         self.unstored, self.changes = Shares(UNSTORED_BYTES_MAX), Changes()
         self.counters: Counter[str] = Counter()
         """The number of messages since the node started, by what has happened to them."""
@@ -130,17 +132,23 @@ class Destinations:
 
     def outlet(self, to: Binding) -> Outlet:
         """Return the outlet of a destination. Use it before the next `await`."""
-        name, sending = to.destination, self._node.sending
+        name = to.destination
         if to.kind == QUEUE:
             queue = self._mirror.topology.queues.get((to.vhost, name))
             return self.link(queue or Queue(to.vhost, name, node=names.node_of_reply_queue(name)))
-        key = to.kind, name if to.kind == TOPIC else names.stored_name(to.vhost, name)
-        if key not in self._others and to.kind == TOPIC:
-            parts = self._queues, self._data.appender, self._node.epochs, self._clock
-            self._others[key] = TopicOutlet(name, sending, *parts)
-        elif key not in self._others:
-            self._others[key] = DelayOutlet(key[1], sending, self._queues, self._random)
+        key = to.kind, "" if to.kind == TOPIC else to.vhost, name
+        if key not in self._others:
+            self._others[key] = self._new_outlet(to)
         return self._others[key]
+
+    def _new_outlet(self, to: Binding) -> Outlet:
+        name, sending = to.destination, self._node.sending
+        if to.kind == TOPIC:
+            parts = self._queues, self._data.appender, self._node.epochs, self._clock
+            return TopicOutlet(name, sending, *parts)
+        if to.kind == LIVE:
+            return LiveOutlet(to.vhost, sending, self._relay, self.counters)
+        return DelayOutlet(names.stored_name(to.vhost, name), sending, self._queues, self._random)
 
     def discard_idle(self) -> None:
         """Forget the outlets that nobody uses at the moment."""

@@ -70,6 +70,7 @@ class Messaging:
         for channel in [each for session in self.sessions.values() for each in session.channels]:
             channel.check_timeouts(now_ms)
         self.core.destinations.discard_idle()
+        self.core.relay.check_contact()
 
     def _follow(self, old: Entry | None, new: Entry | None) -> None:
         """End the sessions that have lost their ground, and the queues that have lost their session."""

@@ -28,15 +28,18 @@ from streamlog.messaging.hub.client import Client, ClientListener, Filter, Terms
 from streamlog.messaging.hub.inbox import Delivery
 from streamlog.messaging.hub.uplink import Message
 from streamlog.messaging.link import Outcome
+from streamlog.messaging.live.routes import LiveSubscription
+from streamlog.messaging.live.subscriber import Subscriber
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
-from streamlog.model.cluster_version import DEVICES
+from streamlog.model.cluster_version import DEVICES, STREAMS
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import Queue
+from streamlog.model.messaging.entries import EXACT, GLOB, WORDS, Queue
 
 __all__ = [
+    "EXACT", "GLOB", "WORDS",
     "Bundle", "Channel", "Client", "ClientListener", "Delivery", "Endpoints", "Filter", "Got", "Interest",
-    "Listener", "Message", "Outcome", "QueueCounts", "Session", "Sessions", "Subscription",
-    "Terms", "Will",
+    "Listener", "LiveSubscription", "Message", "Outcome", "QueueCounts", "Session", "Sessions",
+    "Subscriber", "Subscription", "Terms", "Will",
 ]  # fmt: skip
 
 STOPPING: Final = "the node is stopping"
@@ -82,6 +85,7 @@ class Session(Definitions):
         self.opened_at_ms = core.clock.wall_ms()
         self.channels: dict[Channel, None] = {}
         self.client: Client | None = None
+        self.live: Subscriber | None = None
         self._sessions, self.flow = sessions, Flow(core, self.guard, self._review_credit)
 
     def channel(self, listener: Listener) -> Channel:
@@ -100,7 +104,15 @@ class Session(Definitions):
             raise
         return client
 
+    def subscriber(self, ready: Callable[[], None]) -> Subscriber:
+        """Prepare for live subscriptions, once for each connection. Raises StreamlogError."""
+        self.core.require_version("Redis and NATS clients", STREAMS)
+        self.live = Subscriber(self, self.flow, ready, self.end)
+        return self.live
+
     def _review_credit(self) -> None:
+        if self.live is not None:
+            self.live.wake()
         if self.client is not None:
             self.client.wake()
         for each in list(self.channels):
@@ -113,6 +125,8 @@ class Session(Definitions):
         if self._sessions.pop(self.id, None) is None:
             return
         self.flow.close()
+        if self.live is not None:
+            self.live.close()
         client, self.client = self.client, None
         if client is not None:
             client.leave(send_will=True)

@@ -27,6 +27,7 @@ from streamlog.model.messaging.entries import (
     Entry,
     Exchange,
     Leftover,
+    LiveRoute,
     Member,
     Queue,
     VirtualHost,
@@ -94,6 +95,8 @@ class Draft:
             known = self.topology.exchange(entry.vhost, entry.name)
         elif isinstance(entry, VirtualHost) and entry.name == DEFAULT_VHOST:
             known = entry
+        elif isinstance(entry, LiveRoute) and entry != known:  # It has a new number of subscribers.
+            known = None
         declared = _terms(entry)
         if known is not None:
             _check_equivalent(entry, declared, known)
@@ -113,8 +116,15 @@ class Draft:
 
     def _check_parents(self, entry: Entry) -> None:
         topology = self.topology
-        if isinstance(entry, Exchange | Queue | Binding):
+        if isinstance(entry, Exchange | Queue | Binding | LiveRoute):
             topology.require_vhost(entry.vhost)
+        if (
+            isinstance(entry, Queue | LiveRoute)
+            and entry.member
+            and key_of(Member(entry.member)) not in topology.entries
+        ):
+            why = f"node {entry.node} has lost contact with the messaging catalog"
+            raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
         if isinstance(entry, Binding):
             source = topology.require_exchange(entry.vhost, entry.source)
             if entry.kind == EXCHANGE:
@@ -127,9 +137,6 @@ class Draft:
         elif isinstance(entry, Queue):
             if entry.source_topic:
                 topology.require_exchange(entry.vhost, entry.forward_to)
-            if entry.member and key_of(Member(entry.member)) not in topology.entries:
-                why = f"node {entry.node} has lost contact with the messaging catalog"
-                raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
             if not entry.member and key_of(Leftover(entry.stored_name)) in topology.entries:
                 why = f"an earlier queue {entry.name!r} is still being deleted"
                 raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
@@ -186,6 +193,8 @@ def _is_stored(entry: Entry) -> bool:
 
 def weight(entry: Entry) -> int:
     """Return how much an entry counts against ENTRIES_MAX."""
+    if isinstance(entry, LiveRoute):  # Each node limits its own.
+        return 0
     words = entry.key.count(".") if isinstance(entry, Binding) else 0
     return 1 + len(encode_entry(entry)) // ENTRY_BYTES + words // ENTRY_WORDS
 

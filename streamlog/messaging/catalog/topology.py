@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
+from streamlog.messaging.catalog.live_index import LiveIndex
 from streamlog.messaging.catalog.matchers import MATCHERS, Matcher
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import exchange_options
@@ -16,6 +17,7 @@ from streamlog.model.messaging.entries import (
     Binding,
     Entry,
     Exchange,
+    LiveRoute,
     Queue,
     VirtualHost,
     key_of,
@@ -49,6 +51,8 @@ class Topology:
         self.matchers: dict[tuple[str, str], Matcher] = {}
         """The bindings of each exchange that has any."""
         self.conditions: dict[Binding, Callable[[Envelope], bool]] = {}
+        self.live: dict[str, LiveIndex] = {}
+        """The live routes of each virtual host that has any."""
         self._children: dict[_Parent, dict[bytes, None]] = {}
         for each in in_order(entries):
             self.put(each)
@@ -77,6 +81,10 @@ class Topology:
         """Return the bindings whose destination is a queue."""
         entries = map(self.entries.get, self.children(QUEUE, vhost, queue))
         return [each for each in entries if isinstance(each, Binding)]
+
+    def live_routes(self, vhost: str, key: str) -> list[LiveRoute]:
+        """Return the live routes that match a routing key of `amq.topic`."""
+        return self.live[vhost].match(key) if vhost in self.live else []
 
     def require_vhost(self, vhost: str) -> None:
         """Raise UNKNOWN_VIRTUAL_HOST unless the virtual host exists."""
@@ -110,6 +118,8 @@ class Topology:
                 with suppress(StreamlogError):  # Older releases took any arguments.
                     if condition := binding_condition(entry.arguments):
                         self.conditions[entry] = condition
+            case LiveRoute():
+                self.live.setdefault(entry.vhost, LiveIndex()).add(entry)
         return replaced
 
     def remove(self, key: bytes) -> Entry | None:
@@ -132,6 +142,10 @@ class Topology:
                 self.conditions.pop(entry, None)
                 if ("source", *entry[:2]) not in self._children:
                     del self.matchers[entry[:2]]
+            case LiveRoute():
+                self.live[entry.vhost].remove(entry)
+                if not self.live[entry.vhost].routes:
+                    del self.live[entry.vhost]
         return entry
 
 
@@ -146,4 +160,6 @@ def _parents(entry: Entry) -> list[_Parent]:
             return [("vhost", entry.vhost), ("member", entry.member), ("session", entry.session)]
         case Binding(vhost, source, kind, destination):
             return [("vhost", vhost), ("source", vhost, source), (kind, vhost, destination)]
+        case LiveRoute():
+            return [("vhost", entry.vhost), ("member", entry.member)]
     return []

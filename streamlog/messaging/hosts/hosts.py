@@ -23,6 +23,7 @@ from streamlog.messaging.hosts.host import Host
 from streamlog.messaging.hosts.memory_store import NODE_BYTES_MAX, MemoryStore
 from streamlog.messaging.hosts.storage import Storage, native_name
 from streamlog.messaging.hosts.store import Store
+from streamlog.messaging.live.relay import Relay
 from streamlog.messaging.v1 import catalog_pb2
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import Changes, retrying
@@ -202,16 +203,20 @@ class Hosts:
 
 
 class Switchboard:
-    """Passes the requests of one node's links to the hosts of their queues."""
+    """Passes the requests of one node's links to the hosts of their queues, or to the relay."""
 
-    def __init__(self, hosts: Hosts, send: Callable[[pb.CarryResponse], None]) -> None:
-        self._hosts, self._send = hosts, send
+    def __init__(
+        self, hosts: Hosts, relay: Relay, send: Callable[[pb.CarryResponse], None]
+    ) -> None:
+        self._hosts, self._relay, self._send = hosts, relay, send
         self._links: dict[int, tuple[Host, Attachment]] = {}
 
     def receive(self, request: pb.CarryRequest) -> None:
         """Take the next request."""
         link, action = request.link, request.WhichOneof("action")
-        if action == "attach":
+        if action == "live":
+            self._relay.receive(request, self._send)
+        elif action == "attach":
             attachment = Attachment(link, request.attach.member, self._send)
             try:
                 self._links[link] = self._hosts.find(request.attach), attachment

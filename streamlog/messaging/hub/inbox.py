@@ -5,16 +5,13 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, NamedTuple
 
-from streamlog.messaging.hub.uplink import Message, Uplink
+from streamlog.messaging.hub.uplink import DELIVERY_BYTES, Message, Uplink
 from streamlog.messaging.v1 import hub_pb2 as pb
 
 INBOX_BYTES_MAX: Final = 32 << 20
 NODE_BYTES_MAX: Final = 128 << 20
 """Above either limit, a client that is behind loses QoS 0 messages. The hub bounds the others."""
 BEHIND_BYTES: Final = 64 << 10
-DELIVERY_BYTES: Final = 150
-MESSAGE_BYTES: Final = 1_000
-"""The memory that a delivery and a message count as, in addition to the message's record."""
 
 
 class Delivery(NamedTuple):
@@ -61,7 +58,4 @@ class Inbox:
     def _count(self, message: Message | None, sign: int) -> None:
         if message:
             self._size_bytes += sign * (DELIVERY_BYTES + message.size_bytes)
-            message.holders += sign
-            is_first_or_last = message.holders == (sign > 0)
-            shared_bytes = MESSAGE_BYTES + message.size_bytes if is_first_or_last else 0
-            self._uplink.untaken_bytes += sign * (DELIVERY_BYTES + shared_bytes)
+            self._uplink.untaken_bytes += message.count_holder(sign)

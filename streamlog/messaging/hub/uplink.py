@@ -27,6 +27,9 @@ from streamlog.partitions.leader_calls import LeaderCalls, ResponseT, unavailabl
 from streamlog.serving.error_mapping import from_proto
 
 RETRY_S: Final = 0.05
+DELIVERY_BYTES: Final = 150
+MESSAGE_BYTES: Final = 1_000
+"""The memory that a delivery and a message count as, in addition to the message's record."""
 _EMPTY: Final = pb.Result()
 
 Done = Callable[[pb.Result], object]
@@ -42,6 +45,12 @@ class Message:
         self._expires_at_ms, self._clock, self.holders = row.expires_at_ms, clock, 0
         self.encoded: dict[Any, Any] = {}
         """A place where adapters may keep their encodings of the message."""
+
+    def count_holder(self, sign: int) -> int:
+        """Add 1 or -1 to the deliveries that wait, and return the change of the node's memory."""
+        self.holders += sign
+        is_first_or_last = self.holders == (sign > 0)
+        return sign * (DELIVERY_BYTES + is_first_or_last * (MESSAGE_BYTES + self.size_bytes))
 
     def remaining_s(self) -> int | None:
         """Return the seconds until the message expires, rounded up, or None if it does not."""

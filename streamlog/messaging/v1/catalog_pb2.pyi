@@ -122,20 +122,44 @@ class Leftover(_message.Message):
     def __init__(self, stored_name: _Optional[str] = ..., queue_id: _Optional[int] = ..., has_topic: bool = ..., owner: _Optional[str] = ...) -> None: ...
 
 class Entry(_message.Message):
-    __slots__ = ("vhost", "exchange", "queue", "binding", "member", "leftover")
+    __slots__ = ("vhost", "exchange", "queue", "binding", "member", "leftover", "live_route")
     VHOST_FIELD_NUMBER: _ClassVar[int]
     EXCHANGE_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     BINDING_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     LEFTOVER_FIELD_NUMBER: _ClassVar[int]
+    LIVE_ROUTE_FIELD_NUMBER: _ClassVar[int]
     vhost: VirtualHost
     exchange: Exchange
     queue: Queue
     binding: Binding
     member: Member
     leftover: Leftover
-    def __init__(self, vhost: _Optional[_Union[VirtualHost, _Mapping]] = ..., exchange: _Optional[_Union[Exchange, _Mapping]] = ..., queue: _Optional[_Union[Queue, _Mapping]] = ..., binding: _Optional[_Union[Binding, _Mapping]] = ..., member: _Optional[_Union[Member, _Mapping]] = ..., leftover: _Optional[_Union[Leftover, _Mapping]] = ...) -> None: ...
+    live_route: LiveRoute
+    def __init__(self, vhost: _Optional[_Union[VirtualHost, _Mapping]] = ..., exchange: _Optional[_Union[Exchange, _Mapping]] = ..., queue: _Optional[_Union[Queue, _Mapping]] = ..., binding: _Optional[_Union[Binding, _Mapping]] = ..., member: _Optional[_Union[Member, _Mapping]] = ..., leftover: _Optional[_Union[Leftover, _Mapping]] = ..., live_route: _Optional[_Union[LiveRoute, _Mapping]] = ...) -> None: ...
+
+class LiveRoute(_message.Message):
+    __slots__ = ("vhost", "member", "kind", "key", "group", "node", "number", "subscribers", "owner")
+    VHOST_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    SUBSCRIBERS_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    vhost: str
+    member: int
+    kind: str
+    key: str
+    group: str
+    node: int
+    number: int
+    subscribers: int
+    owner: str
+    def __init__(self, vhost: _Optional[str] = ..., member: _Optional[int] = ..., kind: _Optional[str] = ..., key: _Optional[str] = ..., group: _Optional[str] = ..., node: _Optional[int] = ..., number: _Optional[int] = ..., subscribers: _Optional[int] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class Change(_message.Message):
     __slots__ = ("previous", "version", "removed", "put", "rows")

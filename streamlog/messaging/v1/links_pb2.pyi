@@ -22,7 +22,7 @@ QUERY_PURGE: Query
 QUERY_FLUSH: Query
 
 class CarryRequest(_message.Message):
-    __slots__ = ("link", "call", "attach", "publish", "update", "consume", "seal", "query")
+    __slots__ = ("link", "call", "attach", "publish", "update", "consume", "seal", "query", "live")
     LINK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     ATTACH_FIELD_NUMBER: _ClassVar[int]
@@ -31,6 +31,7 @@ class CarryRequest(_message.Message):
     CONSUME_FIELD_NUMBER: _ClassVar[int]
     SEAL_FIELD_NUMBER: _ClassVar[int]
     QUERY_FIELD_NUMBER: _ClassVar[int]
+    LIVE_FIELD_NUMBER: _ClassVar[int]
     link: int
     call: int
     attach: Attach
@@ -39,7 +40,18 @@ class CarryRequest(_message.Message):
     consume: Consumer
     seal: Seal
     query: Query
-    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., attach: _Optional[_Union[Attach, _Mapping]] = ..., publish: _Optional[_Union[Publish, _Mapping]] = ..., update: _Optional[_Union[Update, _Mapping]] = ..., consume: _Optional[_Union[Consumer, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., query: _Optional[_Union[Query, str]] = ...) -> None: ...
+    live: LiveBatch
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., attach: _Optional[_Union[Attach, _Mapping]] = ..., publish: _Optional[_Union[Publish, _Mapping]] = ..., update: _Optional[_Union[Update, _Mapping]] = ..., consume: _Optional[_Union[Consumer, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., query: _Optional[_Union[Query, str]] = ..., live: _Optional[_Union[LiveBatch, _Mapping]] = ...) -> None: ...
+
+class LiveBatch(_message.Message):
+    __slots__ = ("records", "indexes", "routes")
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    ROUTES_FIELD_NUMBER: _ClassVar[int]
+    records: _containers.RepeatedScalarFieldContainer[bytes]
+    indexes: _containers.RepeatedScalarFieldContainer[int]
+    routes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, records: _Optional[_Iterable[bytes]] = ..., indexes: _Optional[_Iterable[int]] = ..., routes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Attach(_message.Message):
     __slots__ = ("vhost", "queue", "queue_id", "member", "consumers", "held")
@@ -138,7 +150,7 @@ class Delivery(_message.Message):
     def __init__(self, consumer: _Optional[int] = ..., receipts: _Optional[_Iterable[bytes]] = ..., records: _Optional[_Iterable[_Union[_record_pb2.Record, _Mapping]]] = ..., redelivered: bool = ..., size_bytes: _Optional[int] = ..., failures: _Optional[int] = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CarryResponse(_message.Message):
-    __slots__ = ("link", "call", "error", "deliveries", "settled", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled")
+    __slots__ = ("link", "call", "error", "deliveries", "settled", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled", "missed")
     LINK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
@@ -150,6 +162,7 @@ class CarryResponse(_message.Message):
     IS_SEALED_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    MISSED_FIELD_NUMBER: _ClassVar[int]
     link: int
     call: int
     error: _error_pb2.Error
@@ -161,4 +174,5 @@ class CarryResponse(_message.Message):
     is_sealed: bool
     topics: _containers.RepeatedScalarFieldContainer[str]
     cancelled: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ...) -> None: ...
+    missed: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ..., missed: _Optional[_Iterable[int]] = ...) -> None: ...

@@ -18,6 +18,12 @@ EXCHANGE: Final = "exchange"
 TOPIC: Final = "topic"
 SUBSCRIBERS: Final = "subscribers"
 """These are the kinds of destination of a binding. Only the hub makes the last kind (ADR 67)."""
+LIVE: Final = "live"
+"""The destination that stands for all live routes. The router finds it without a binding."""
+EXACT: Final = "exact"
+WORDS: Final = "words"
+GLOB: Final = "glob"
+"""The key of a live route is a routing key, a binding key with wildcards, or a pattern of Redis."""
 
 
 class VirtualHost(NamedTuple):
@@ -105,7 +111,22 @@ class Leftover(NamedTuple):
     owner: str = ""
 
 
-Entry = VirtualHost | Exchange | Queue | Binding | Member | Leftover
+class LiveRoute(NamedTuple):
+    """The equal live subscriptions of one node's process (ADR 70)."""
+
+    vhost: str
+    member: int
+    kind: str
+    key: str
+    group: str = ""
+    node: int = 0
+    number: int = 0
+    """A random number, by which other nodes address the route."""
+    subscribers: int = 0
+    owner: str = ""
+
+
+Entry = VirtualHost | Exchange | Queue | Binding | Member | Leftover | LiveRoute
 KINDS: Final[dict[type, tuple[str, int]]] = {
     VirtualHost: ("vhost", 1),
     Exchange: ("exchange", 2),
@@ -113,6 +134,7 @@ KINDS: Final[dict[type, tuple[str, int]]] = {
     Binding: ("binding", 6),
     Member: ("member", 1),
     Leftover: ("leftover", 1),
+    LiveRoute: ("live_route", 5),
 }
 """The stored name of each kind of entry, and how many of its first fields identify an entry."""
 

@@ -1159,7 +1159,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "Messages by what has happened to them on this node: published, unroutable,"
                 " refused, delivered, acknowledged, requeued, rejected, expired, maxlen (over a"
                 " queue's length limit), delivery_limit, dropped (for a full MQTT session) or"
-                " skipped (with QoS 0, for a slow subscriber).",
+                " skipped (for a slow or unreachable subscriber that does not acknowledge).",
                 "Unroutable messages matched no binding. For refused ones, the log event"
                 " messages_refused gives the reason.",
                 ("outcome",),

@@ -31,7 +31,10 @@ def sample_messaging(samples: Samples, messaging: Messaging) -> None:
         ("streamlog_messaging_connections", len(sessions)),
         ("streamlog_messaging_blocked_connections", sum(not s.flow.may_publish for s in sessions)),
         ("streamlog_messaging_channels", sum(len(each.channels) for each in sessions)),
-        ("streamlog_messaging_consumers", core.consumers.used),
+        (
+            "streamlog_messaging_consumers",
+            core.consumers.used + core.relay.routes.subscriptions.used,
+        ),
         ("streamlog_messaging_unstored_bytes", core.destinations.unstored.used),
         ("streamlog_messaging_transient_bytes", hosts.memory.used),
         ("streamlog_messaging_transient_limit_bytes", hosts.memory.limit),

@@ -124,7 +124,8 @@ class LocalInspector:
             client=_text(session.details.get("client", "")),
             opened_at_ms=session.opened_at_ms,
             channels=len(session.channels),
-            consumers=sum(len(each.consumers) for each in session.channels),
+            consumers=sum(len(each.consumers) for each in session.channels)
+            + len(session.live.subscriptions if session.live else ()),
             unacknowledged=sum(len(each.unsettled) for each in session.channels),
         )
         if session.client is not None:

@@ -1,0 +1,196 @@
+"""Carries messages from the node of their publisher to the live subscriptions of all nodes.
+
+A batch crosses once to each node that wants some of it, and the next batch waits for the answers.
+That keeps the order, and slows publishers down to the pace of the nodes, but not of the subscribers.
+
+Invariant: a message is sent again only to a group whose chosen node says that nobody took it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from itertools import count
+from typing import Final
+
+from replication.ports import Clock, Random
+from replication.tasks import TaskOwner
+from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.hub.uplink import Message
+from streamlog.messaging.live.routes import Recipient, Route, Routes
+from streamlog.messaging.outlets import Outlet, Refusals, Sending
+from streamlog.messaging.v1 import links_pb2 as pb
+from streamlog.messaging.v1.rows_pb2 import MessageRow
+from streamlog.messaging.wires import Respond, Wires
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import LiveRoute
+from streamlog.model.messaging.values import to_text
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.v1.record_pb2 import Record
+
+TURN_STEPS: Final = 2_000
+"""The event loop gets a turn after about this many deliveries, or matching routes."""
+NODE_BYTES_MAX: Final = 256 << 20
+"""When more than this waits for a node's subscribers, those that are furthest behind are closed."""
+CUT_OFF_CHECKS: Final = 3
+_FIRST_LINK: Final = 1 << 62
+"""Each batch has a link of its own. The links of queues have lower ids."""
+
+_Copy = tuple[int, list[LiveRoute]]
+"""The index of a record, and the routes of which one should get it. The last is tried first."""
+
+
+def too_slow(why: str) -> StreamlogError:
+    """Return the error that ends a subscriber which does not keep up."""
+    return StreamlogError(Reason.QUEUE_FULL, f"the subscriber is too slow: {why}")
+
+
+class Relay:
+    """Sends and receives the live messages of one node."""
+
+    def __init__(
+        self,
+        mirror: Mirror,
+        wires: Wires,
+        live_nodes: Callable[[], Iterable[int]],
+        clock: Clock,
+        random: Random,
+        tasks: TaskOwner,
+    ) -> None:
+        self._mirror, self._wires, self._live_nodes = mirror, wires, live_nodes
+        self._clock, self._random, self._tasks = clock, random, tasks
+        self.routes, self._links = Routes(mirror, random, tasks), count(_FIRST_LINK)
+        self.recipients: dict[Recipient, None] = {}
+        self.waiting_bytes = self._failed_checks = 0
+        self._unreachable: set[int] = set()
+        """The nodes that have failed to answer a batch, and are left out until they are heard of."""
+
+    def check_contact(self) -> None:
+        """Close the subscribers if the node stays cut off, because another node may serve them."""
+        self._failed_checks = 0 if self._mirror.is_current else self._failed_checks + 1
+        for each in list(self.recipients) if self._failed_checks >= CUT_OFF_CHECKS else ():
+            each.end(unavailable("this node cannot reach a majority of the cluster"))
+
+    # At the publisher's node.
+
+    async def spread(self, vhost: str, records: Sequence[bytes]) -> int:
+        """Give records to their subscribers, and return how many copies may have been lost."""
+        copies, steps, lost = list[_Copy](), 0, 0
+        if self._unreachable:
+            self._unreachable.difference_update(self._live_nodes())
+        for index, data in enumerate(records):
+            groups: dict[str, list[LiveRoute]] = {}
+            for route in self._mirror.topology.live_routes(
+                vhost, to_text(Record.FromString(data).key)
+            ):
+                steps += 1
+                if route.node in self._unreachable:
+                    lost += not route.group
+                elif route.group:
+                    groups.setdefault(route.group, []).append(route)
+                else:
+                    copies.append((index, [route]))
+            copies += [(index, sorted(each, key=self._lot)) for each in groups.values()]
+            if steps >= TURN_STEPS:
+                lost += await self._send(records, copies)
+                copies, steps = [], 0
+                await asyncio.sleep(0)
+        return lost + await self._send(records, copies)
+
+    def _lot(self, route: LiveRoute) -> float:
+        """Return the highest of as many random numbers as the route has subscribers."""
+        return float(self._random.random() ** (1 / route.subscribers))
+
+    async def _send(self, records: Sequence[bytes], copies: list[_Copy]) -> int:
+        lost = 0
+        while copies:
+            by_node: dict[int, list[_Copy]] = {}
+            for copy in copies:
+                by_node.setdefault(copy[1][-1].node, []).append(copy)
+            answers = [self._ask(node, _batch_of(records, each)) for node, each in by_node.items()]
+            copies = []
+            for (node, sent), answer in zip(by_node.items(), answers, strict=True):
+                if (response := await answer).HasField("error"):
+                    self._unreachable.add(node)
+                    lost += len(sent)
+                missed = (sent[position] for position in response.missed)
+                copies += [(index, routes[:-1]) for index, routes in missed if len(routes) > 1]
+            copies.sort()
+        return lost
+
+    def _ask(self, node_id: int, batch: pb.LiveBatch) -> asyncio.Future[pb.CarryResponse]:
+        answer: asyncio.Future[pb.CarryResponse] = asyncio.get_running_loop().create_future()
+        try:
+            wire, link = self._wires.to(node_id), next(self._links)
+        except StreamlogError:
+            answer.set_result(pb.CarryResponse(error={}))
+            return answer
+
+        def answered(response: pb.CarryResponse) -> None:
+            del wire.links[link]
+            if not answer.done():
+                answer.set_result(response)
+
+        wire.links[link] = answered
+        wire.send(pb.CarryRequest(link=link, live=batch))
+        return answer
+
+    # At the subscribers' node.
+
+    def receive(self, request: pb.CarryRequest, respond: Respond) -> None:
+        """Deliver a batch, and then answer it."""
+        self._tasks.start(self._deliver(request, respond), "deliver live messages")
+
+    async def _deliver(self, request: pb.CarryRequest, respond: Respond) -> None:
+        batch, missed, steps = request.live, list[int](), 0
+        messages = [Message(MessageRow(record=each), self._clock) for each in batch.records]
+        for position, (index, number) in enumerate(zip(batch.indexes, batch.routes, strict=True)):
+            route, message = self.routes.by_number.get(number), messages[index]
+            if route is None or route.entry.group:
+                missed += [position] * (route is None or not _offer_in_turn(route, message))
+                continue
+            for each in list(route.subscriptions):
+                each.recipient.offer(each, message)
+                if not (steps := steps + 1) % TURN_STEPS:
+                    self._make_room()
+                    await asyncio.sleep(0)
+        self._make_room()
+        respond(pb.CarryResponse(link=request.link, missed=missed))
+
+    def _make_room(self) -> None:
+        if self.waiting_bytes <= NODE_BYTES_MAX:
+            return
+        for each in sorted(self.recipients, key=lambda each: -each.waiting_bytes):
+            if self.waiting_bytes > NODE_BYTES_MAX * 3 // 4:
+                each.end(too_slow("it is furthest behind, and the node needs the memory"))
+
+
+class LiveOutlet(Outlet):
+    """The way from one node to the live subscriptions of a virtual host. It refuses nothing."""
+
+    def __init__(self, vhost: str, sending: Sending, relay: Relay, counters: Counter[str]) -> None:
+        super().__init__(sending)
+        self._vhost, self._relay, self._counters = vhost, relay, counters
+
+    async def _store(self, records: list[bytes]) -> Refusals:
+        if lost := await self._relay.spread(self._vhost, records):
+            self._counters["skipped"] += lost
+        return {}
+
+
+def _batch_of(records: Sequence[bytes], copies: list[_Copy]) -> pb.LiveBatch:
+    positions: dict[int, int] = {}
+    indexes = [positions.setdefault(index, len(positions)) for index, _ in copies]
+    numbers = [routes[-1].number for _, routes in copies]
+    return pb.LiveBatch(records=[records[n] for n in positions], indexes=indexes, routes=numbers)
+
+
+def _offer_in_turn(route: Route, message: Message) -> bool:
+    """Give a message to the next member of a group that takes it, and return whether one has."""
+    for _ in range(len(members := route.subscriptions)):
+        if member := next(iter(members), None):  # An offer can end several subscriptions.
+            members.move_to_end(member)
+            if member.recipient.offer(member, message):
+                return True
+    return False

@@ -1,0 +1,139 @@
+"""Keeps the live subscriptions of one node, and makes the catalog agree with them.
+
+Equal subscriptions share one *route*, which is one entry of the catalog with their number.
+
+Invariant: a route counts against the node's limit until the catalog has dropped it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from math import inf
+from typing import Any, Final, Protocol
+
+from replication.ports import Random
+from replication.tasks import TaskOwner
+from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.hub.uplink import Message
+from streamlog.messaging.v1.catalog_pb2 import ACTION_DECLARE, ACTION_DELETE
+from streamlog.messaging.waiting import Changes, retrying
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import GLOB, WORDS, Entry, LiveRoute
+from streamlog.model.shares import Shares
+
+SUBSCRIPTIONS_MAX: Final = 200_000
+ROUTES_MAX: Final = 50_000
+GLOB_WEIGHT: Final = 200
+"""A glob counts as this many routes, because every node tests it against every message."""
+COMMANDS_AT_ONCE: Final = 200
+
+
+class Recipient(Protocol):
+    """A connection's subscriber, as the rest of the node sees it."""
+
+    user: str
+    waiting_bytes: int
+
+    def offer(self, subscription: LiveSubscription, message: Message) -> bool: ...
+
+    def end(self, error: StreamlogError) -> None: ...
+
+
+@dataclass(slots=True, eq=False)
+class Route:
+    """One of this node's routes. Its subscriptions are in the order of their turns."""
+
+    entry: LiveRoute
+    subscriptions: OrderedDict[LiveSubscription, None] = field(default_factory=OrderedDict)
+
+
+@dataclass(slots=True, eq=False)
+class LiveSubscription:
+    """One subscription. Its `tag` belongs to the adapter."""
+
+    recipient: Recipient
+    route: Route
+    tag: Any = None
+    received: int = 0
+    """The number of messages so far, including those that the adapter has not taken."""
+    messages_max: float = inf
+
+
+class Routes:
+    """The routes of one node."""
+
+    def __init__(self, mirror: Mirror, random: Random, tasks: TaskOwner) -> None:
+        self._mirror, self._random, self._tasks = mirror, random, tasks
+        self.by_number: dict[int, Route] = {}
+        self._by_terms: dict[tuple[object, ...], Route] = {}
+        self.subscriptions, self._weights = Shares(SUBSCRIPTIONS_MAX), Shares(ROUTES_MAX)
+        self._changed: dict[Route, None] = {}
+        self.edits = self.settled = 0
+        """The number of changes so far, and the number of those that every node knows of."""
+        self.progress = Changes()
+        mirror.watchers.append(self._follow)
+
+    def add(self, to: Recipient, vhost: str, kind: str, key: str, group: str) -> LiveSubscription:
+        """Add a subscription. Raises CATALOG_FULL."""
+        caller = self._mirror.caller
+        entry = LiveRoute(vhost, caller.member, kind, key, group, caller.node, owner=to.user)
+        _check_room(self.subscriptions, to.user, 1, "subscriptions")
+        if (route := self._by_terms.get(entry[:5])) is None:
+            what = "different subscriptions, in which a pattern counts several times"
+            _check_room(self._weights, to.user, _weight(entry), what)
+            self._weights.take(to.user, _weight(entry))
+            route = Route(entry._replace(number=self._random.getrandbits(64)))
+            self._by_terms[entry[:5]] = self.by_number[route.entry.number] = route
+        route.subscriptions[subscription := LiveSubscription(to, route)] = None
+        self.subscriptions.take(to.user)
+        self._announce_soon(route)
+        return subscription
+
+    def remove(self, subscription: LiveSubscription) -> None:
+        """Remove a subscription that exists."""
+        del subscription.route.subscriptions[subscription]
+        self.subscriptions.give(subscription.recipient.user)
+        self._announce_soon(subscription.route)
+
+    def _announce_soon(self, route: Route) -> None:
+        if self.settled == self.edits:
+            self._tasks.start(self._announce_all(), "announce live subscriptions")
+        self._changed[route] = None
+        self.edits += 1
+
+    async def _announce_all(self) -> None:
+        while self._changed:
+            routes, edits, self._changed = list(self._changed), self.edits, {}
+            for first in range(0, len(routes), COMMANDS_AT_ONCE):
+                await asyncio.gather(*map(self._announce, routes[first : first + COMMANDS_AT_ONCE]))
+            self.settled = edits
+            self.progress.notify()
+
+    async def _announce(self, route: Route) -> None:
+        entry = route.entry._replace(subscribers=len(route.subscriptions))
+        action = ACTION_DECLARE if entry.subscribers else ACTION_DELETE
+        with suppress(StreamlogError):  # The virtual host was deleted, which ends its sessions.
+            await retrying(partial(self._mirror.execute, action, entry), None)
+        if not entry.subscribers and route not in self._changed:
+            del self._by_terms[entry[:5]], self.by_number[entry.number]
+            self._weights.give(entry.owner, _weight(entry))
+
+    def _follow(self, old: Entry | None, new: Entry | None) -> None:
+        """Declare a route again that the catalog has dropped while this node was silent."""
+        route = self.by_number.get(old.number) if isinstance(old, LiveRoute) else None
+        if new is None and route and route.subscriptions:
+            self._announce_soon(route)
+
+
+def _weight(entry: LiveRoute) -> int:
+    return {GLOB: GLOB_WEIGHT, WORDS: 1 + entry.key.count(".")}.get(entry.kind, 1)
+
+
+def _check_room(shares: Shares, user: str, amount: int, what: str) -> None:
+    if not shares.fits(user, amount):
+        why = f"the node has reached its limit of {shares.limit:,} {what}"
+        raise StreamlogError(Reason.CATALOG_FULL, why + shares.explain(user))

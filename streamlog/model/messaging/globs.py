@@ -1,0 +1,46 @@
+"""Matches names against the patterns of Redis, such as `news.*`, `h?llo` and `h[^a-e]llo`.
+
+Like Redis, this compares bytes, and accepts any pattern. The module `fnmatch` has other rules for
+backslashes and negation.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from streamlog.model.messaging.values import to_bytes
+
+_TOKEN: Final = re.compile(rb"\[(\^?)((?:\\.|[^\]]-.|[^\]])*+)\]?|\\?(.)", re.DOTALL)
+_MEMBER: Final = re.compile(rb"\\(.)|(.)(?:-(.))?", re.DOTALL)
+
+
+def glob_matcher(pattern: str) -> Callable[[str], bool]:
+    """Return a function that tests a name. Its time is at most the product of the two lengths."""
+    parts = [b""]
+    for token in _TOKEN.finditer(to_bytes(pattern)):
+        if token[0] == b"*":
+            parts.append(b"")
+        elif token[3] is None:
+            parts[-1] += _set_of(token[2], is_negated=bool(token[1]))
+        else:
+            parts[-1] += b"." if token[0] == b"?" else re.escape(token[3])
+    # A part between two stars may take its first occurrence, so it never has to be tried again.
+    middle = b"".join(b"(?>.*?%s)" % each for each in parts[1:-1])
+    end = b".*" + parts[-1] if len(parts) > 1 else b""
+    matches = re.compile(parts[0] + middle + end, re.DOTALL).fullmatch
+    return lambda name: matches(to_bytes(name)) is not None
+
+
+def _set_of(members: bytes, *, is_negated: bool) -> bytes:
+    ends = map(b"".join, _MEMBER.findall(members))
+    if ranges := b"".join(rb"\x%02x-\x%02x" % (min(each), max(each)) for each in ends):
+        return b"[%s%s]" % (b"^" * is_negated, ranges)
+    return b"." if is_negated else b"(?!)"
+
+
+def covering_pattern(glob: str) -> str:
+    """Return a binding key that matches every routing key that the glob matches."""
+    whole_words, dot, _ = re.split(r"[*?\[\\]", glob, maxsplit=1)[0].rpartition(".")
+    return f"{whole_words}{dot}#"

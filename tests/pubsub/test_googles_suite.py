@@ -33,8 +33,8 @@ TIMED = (
 )
 def test_googles_system_tests(cluster, selection, workers, count):
     command = [
-        *(sys.executable, "-m", "pytest", SYSTEM_TESTS, "-q", "--tb=short", "--disable-warnings"),
-        *("-c", os.devnull, "--rootdir", SYSTEM_TESTS.parent, f"--numprocesses={workers}"),
+        *(sys.executable, "-m", "pytest", str(SYSTEM_TESTS), "-q", "--tb=short"),
+        *("-c", os.devnull, f"--rootdir={SYSTEM_TESTS.parent}", f"--numprocesses={workers}"),
         # With the plugin `flaky`, some tests would get five attempts.
         *("-p", "tests.pubsub.dummy_credentials", "-p", "no:flaky", "-p", "no:asyncio"),
         *("-k", f"({selection}) and not ({' or '.join(EXCLUDED)})"),

@@ -17,7 +17,7 @@ from google.protobuf.json_format import Error, MessageToDict, ParseDict
 from streamlog.client import QueueDescription
 from streamlog.gateways.pubsub.api import Proto, duration_ms, in_range, invalid, pb, unsupported
 from streamlog.gateways.pubsub.names import Names
-from streamlog.model.settings.queue import QUEUE_SETTINGS, QueueConfig
+from streamlog.model.settings.queue import ORPHAN_LABEL, QUEUE_SETTINGS, QueueConfig
 
 DAY_S: Final = 86_400
 DEADLINE_S_MIN: Final = 10
@@ -26,7 +26,6 @@ BACKOFF_S_MAX: Final = 600
 RETENTION: Final = "message_retention_duration"
 CREATION_LABEL: Final = "pubsub.creation"
 """A random id of the request that created the queue. Queues made in other ways lack it."""
-ORPHAN_LABEL: Final = "pubsub.topic_deleted"
 _IN_LABELS: Final = (
     *("filter", "labels", RETENTION, "retain_acked_messages"),
     *("expiration_policy", "enable_exactly_once_delivery"),

@@ -22,12 +22,12 @@ from streamlog.gateways.pubsub.api import (
 from streamlog.gateways.pubsub.caller import Caller
 from streamlog.gateways.pubsub.definitions import (
     CREATION_LABEL,
-    ORPHAN_LABEL,
     RETENTION,
     retention_ms,
     subscription_of,
 )
 from streamlog.gateways.pubsub.messages import checked_headers, message_id
+from streamlog.model.settings.queue import ORPHAN_LABEL
 from streamlog.model.settings.topic import DAY_MS, TopicConfig
 
 PUBLISH_MESSAGES_MAX: Final = 1_000

@@ -27,6 +27,8 @@ DURATION_MS_MAX: Final = 12 * HOUR_MS
 LEASE_MS_MIN: Final = 100
 PRIORITIES: Final = 10
 PRIORITY_HEADER: Final = "priority"
+ORPHAN_LABEL: Final = "pubsub.topic_deleted"
+"""It marks a queue that the Pub/Sub gateway has paused because its topic was deleted."""
 CREDIT_MAX: Final = 50_000
 """The most credit that a Consume stream may have, and the most receipts that it may take over."""
 RECEIVE_MESSAGES_MAX: Final = 1_000

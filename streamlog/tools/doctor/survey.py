@@ -149,13 +149,15 @@ class Survey:
             [each.name for each in queues if each.name.startswith(SNS_PREFIX)],
             partial(held_subscriptions, self.admin, self._now_ms),
         )
+        paused = [each.name for each in queues if each.paused]
+        labelled = await self.ask_each("queue", paused, self.admin.describe_queue)
         missing_subjects = await self._missing_subjects(facts)
         messaging = await self._messaging(facts)
         return replace(
             facts,
             described=described,
             groups=groups,
-            queues=queues,
+            queues=[labelled.get(each.name, each) for each in queues],
             dead_letters={k: each for k, each in dead.items() if isinstance(each, int)},
             sqs_dead_letters={k: each for k, each in dead.items() if not isinstance(each, int)},
             held_subscriptions=held,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from streamlog.model.access.entries import USER
 from streamlog.model.messaging.names import STORED_PREFIX
+from streamlog.model.settings.queue import ORPHAN_LABEL
 from streamlog.model.text import counted, duration_text
 from streamlog.tools.doctor.checks.transactions import first_step
 from streamlog.tools.doctor.facts import DEAD_LETTERS_MAX, Facts
@@ -67,7 +68,13 @@ def queue_without_owner(facts: Facts) -> Iterator[Symptom]:
 def queue_paused(facts: Facts) -> Iterator[Symptom]:
     """Find the queues that are paused by their setting or by their circuit breaker."""
     for queue in facts.queues:
-        if queue.paused:
+        if queue.paused and ORPHAN_LABEL in queue.labels:
+            yield Symptom(
+                f"the Pub/Sub subscription {queue.name} is paused, because its topic was deleted",
+                "Delete the subscription. To read a new topic of that name, create it again.",
+                command("queue delete", queue.name),
+            )
+        elif queue.paused:
             yield Symptom(
                 f"queue {queue.name} is paused {queue.paused}",
                 f"When its workers can process messages again, resume the queue. {_risk(queue)}",

@@ -365,6 +365,16 @@ def test_records_were_deleted_before_a_group_read_them(cluster_of):
     assert world.findings() == []
 
 
+@proves("queue_paused", "queue delete")
+def test_the_subscription_of_a_deleted_topic_is_deleted_and_not_resumed(cluster_of):
+    world = cluster_of(1)
+    left = {"settings": {"paused": "true"}, "labels": {"pubsub.topic_deleted": "true"}}
+    world.complete(world.admin.create_queue("work", topic="orders", **left))
+    (paused,) = world.finds("queue_paused")
+    world.type(f"{paused.command} --yes")
+    assert not world.complete(world.admin.list_queues())
+
+
 @proves("queue_paused", "queue alter")
 def test_a_queue_is_paused(cluster_of):
     world = cluster_of(1)

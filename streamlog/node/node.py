@@ -43,7 +43,16 @@ from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.scrub import FIRST_WITHIN_MS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.object_store import ObjectStore
-from streamlog.model.settings.address import AMQP, CLIENTS, GRPC, KAFKA, MQTT, STOMP, ListenerConfig
+from streamlog.model.settings.address import (
+    AMQP,
+    CLIENTS,
+    GRPC,
+    KAFKA,
+    MQTT,
+    REDIS,
+    STOMP,
+    ListenerConfig,
+)
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.calls import CallGate
@@ -367,13 +376,19 @@ class Node:
         from streamlog.protocols.messaging.connection import SWEEP_MS
         from streamlog.protocols.messaging.resources import Resources
         from streamlog.protocols.mqtt import connection as mqtt
+        from streamlog.protocols.redis import connection as redis
         from streamlog.protocols.stomp import connection as stomp
 
         random, refused = self._ports.random, self.counters.traffic.refuse
         resources = Resources(
             self.settings, parts.access, parts.messaging, random, gate.counting, refused
         )
-        for api, service in ((AMQP, amqp.service), (MQTT, mqtt.service), (STOMP, stomp.service)):
+        for api, service in (
+            (AMQP, amqp.service),
+            (MQTT, mqtt.service),
+            (STOMP, stomp.service),
+            (REDIS, redis.service),
+        ):
             if listeners := [each for each in self.settings.now.listeners if each.api == api]:
                 connections = Connections(self.settings, parts.clock, parts.access.logins.is_queued)
                 parts.cluster.view.on_policy_changed(connections.close_revoked)

@@ -6,6 +6,7 @@
 - `amqp1` is AMQP 1.0, the protocol of Qpid JMS. It shares the listeners of `amqp`.
 - `mqtt` is MQTT, the protocol of devices.
 - `stomp` is STOMP, the text protocol of browsers and scripts.
+- `redis` is the messaging part of Redis: pub/sub, lists and streams.
 - `messaging` has what the protocols of message brokers share.
 - `connections` and `byte_streams` serve all protocols that run directly on TCP.
 

@@ -27,6 +27,7 @@ MQTT_WS: Final = "mqtt-ws"
 MQTT_WSS: Final = "mqtt-wss"
 STOMP: Final = "stomp"
 STOMP_WS: Final = "stomp-ws"
+REDIS: Final = "redis"
 CLEAR_TEXT: Final = tuple(name for name, each in PROTOCOLS.items() if not each.has_tls)
 MUTUAL_TLS: Final = tuple(name for name, each in PROTOCOLS.items() if each.is_mutual)
 CLIENTS: Final = "clients"

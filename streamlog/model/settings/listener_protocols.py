@@ -82,6 +82,7 @@ APIS: Final = (
             ("v12.stomp", "v11.stomp", "v10.stomp", "stomp"), 15674, "/ws", has_text=True
         ),
     ),
+    Api("redis", "Redis clients", 6379),
 )
 PROTOCOLS: Final = {
     protocol.name: protocol

@@ -1,0 +1,76 @@
+"""Serves MULTI, EXEC and DISCARD, with which many clients wrap their pipelines.
+
+Nothing runs before EXEC, and nothing runs at all if a command could not be queued. Unlike a
+transaction of Redis, the batch is neither isolated nor atomic: it runs as a pipeline does.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamlog.protocols.redis.commands import Client, Command
+from streamlog.protocols.redis.resp import ARGUMENT_BYTES, NO_REPLY, OK, RedisError, Reply, status
+
+NOT_QUEUED: Final = frozenset({"multi", "exec", "discard", "quit", "reset"})
+COMMAND_BYTES: Final = 200
+"""Each queued command counts as this much memory, besides its arguments."""
+_QUEUED: Final = status("QUEUED")
+
+
+class Batch:
+    """The commands that a connection has queued since MULTI."""
+
+    def __init__(self, client: Client) -> None:
+        self._client, self._size = client, 0
+        self.commands: list[tuple[str, list[bytes]]] = []
+        self.is_open = self.has_failed = False
+
+    def add(self, name: str, arguments: list[bytes]) -> Reply:
+        """Queue a command. Raises RedisError and MemoryExceeded."""
+        if "no_multi" in self._client.commands[name].flags:
+            raise RedisError("ERR Command not allowed inside a transaction")
+        if not self.has_failed:
+            size = COMMAND_BYTES + ARGUMENT_BYTES * len(arguments) + sum(map(len, arguments))
+            self._client.holding.take(size)
+            self._size += size
+            self.commands.append((name, arguments))
+        return _QUEUED
+
+    def close(self) -> None:
+        """Drop the commands."""
+        self._client.holding.give(self._size)
+        self.commands, self._size = [], 0
+        self.is_open = self.has_failed = False
+
+
+async def _multi(client: Client, _: list[bytes]) -> Reply:
+    if (batch := client.state(Batch)).is_open:
+        raise RedisError("ERR MULTI calls can not be nested")
+    batch.is_open, batch.has_failed = True, False
+    return OK
+
+
+async def _exec(client: Client, _: list[bytes]) -> Reply:
+    if not (batch := client.state(Batch)).is_open:
+        raise RedisError("ERR EXEC without MULTI")
+    try:
+        if batch.has_failed:
+            raise RedisError("EXECABORT Transaction discarded because of previous errors.")
+        await client.run_batch(batch.commands)
+    finally:
+        batch.close()
+    return NO_REPLY
+
+
+async def _discard(client: Client, _: list[bytes]) -> Reply:
+    if not (batch := client.state(Batch)).is_open:
+        raise RedisError("ERR DISCARD without MULTI")
+    batch.close()
+    return OK
+
+
+COMMANDS: Final = {
+    "multi": Command(_multi, 1),
+    "exec": Command(_exec, 1),
+    "discard": Command(_discard, 1),
+}

@@ -1,0 +1,124 @@
+"""Defines what a command is, and what it may ask of its connection.
+
+A family of commands is a module with a table `COMMANDS`, which `table` lists. A handler gets the
+client and the arguments after the command's name. It returns a reply, or raises RedisError or
+StreamlogError, which become error replies. It is cancelled if the connection ends.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from typing import Final, Protocol, TypeVar
+
+from replication.ports import Call
+from streamlog.messaging.session import Session
+from streamlog.protocols.messaging.output import Output
+from streamlog.protocols.messaging.resources import Holding
+from streamlog.protocols.redis.resp import RedisError, Reply
+
+SYNTAX: Final = "ERR syntax error"
+WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
+NOT_INTEGER: Final = "ERR value is not an integer or out of range"
+
+StateT = TypeVar("StateT")
+
+
+@dataclass(frozen=True, slots=True)
+class Later:
+    """The reply to a write that has begun. `result` is called once, unless the connection ends."""
+
+    result: Callable[[], Awaitable[Reply]]
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """A row of a table, whose key is a lower-case name such as "xadd" or "xgroup|create"."""
+
+    run: Callable[[Client, list[bytes]], Awaitable[Reply | Later]]
+    arity: int
+    """The number of words with the name and any subcommand, as in Redis. A minimum is negative."""
+    pipeline: str = ""
+    """Consecutive commands with the same value here begin without waiting for each other's `Later`.
+
+    They begin only when `flow.may_publish` is true. Other commands wait for all earlier replies.
+    """
+    flags: str = ""
+    """Redis's flags for COMMAND, with spaces between them. `no_auth` and `no_multi` take effect."""
+    keys: tuple[int, int, int] = (0, 0, 0)
+    """The positions of the first and the last key, and the step between keys, for COMMAND."""
+
+
+class Client(Protocol):
+    """A connection, as a command sees it."""
+
+    call: Call
+    version: int
+    """The version of RESP, which is 2 or 3."""
+    details: dict[str, str]
+    """What operators see of the connection."""
+    commands: Mapping[str, Command]
+    holding: Holding
+    subscriptions: int
+    is_in_batch: bool
+    """Whether EXEC is running the command, which then must not wait for messages."""
+
+    @property
+    def session(self) -> Session:
+        """The session, which exists for every command without the flag `no_auth`."""
+
+    @property
+    def output(self) -> Output:
+        """The output, for messages that are not replies."""
+
+    @property
+    def has_left(self) -> bool:
+        """Whether the client is gone, so that nothing should be taken from a queue for it."""
+
+    def state(self, create: Callable[[Client], StateT]) -> StateT:
+        """Return the session's one result of `create`. Its `close`, if any, is called at the end."""
+
+    def blocking(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
+        """Return a block for waiting, which is left silently after the timeout, unless that is 0.
+
+        The command is cancelled if the client leaves. During EXEC, the block ends at its first wait.
+        """
+
+    async def run_batch(self, commands: list[tuple[str, list[bytes]]]) -> None:
+        """Run commands, given by name and arguments, and send their replies as one array."""
+
+    def pull(self, source: Callable[[], None]) -> None:
+        """Do what `Output.pull` does, but never in the middle of the reply to EXEC."""
+
+    async def log_in(self, user: str = "", secret: str | None = None) -> None:
+        """Check a secret, or else that none is needed, and open the session."""
+
+    def reset(self) -> None:
+        """Return the connection to the state in which it began."""
+
+
+def integer(word: bytes, error: str = NOT_INTEGER) -> int:
+    """Return a signed 64-bit number in Redis's strict notation. Raises RedisError."""
+    if re.fullmatch(rb"0|-?[1-9]\d{0,18}", word) and -(1 << 63) <= int(word) < 1 << 63:
+        return int(word)
+    raise RedisError(error)
+
+
+def shown(word: bytes) -> str:
+    """Return the start of an argument, for an error message."""
+    return word[:128].decode(errors="backslashreplace")
+
+
+def text(word: bytes, what: str) -> str:
+    """Return a name as text. Raises RedisError."""
+    try:
+        return word.decode()
+    except UnicodeDecodeError:
+        raise RedisError(f"ERR the {what} '{shown(word)}' must be valid UTF-8") from None
+
+
+def wrong_arity(name: str) -> RedisError:
+    """Return the error for a command with too few or too many arguments."""
+    return RedisError(f"ERR wrong number of arguments for '{name}' command")

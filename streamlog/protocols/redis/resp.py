@@ -1,0 +1,186 @@
+"""Decodes commands and encodes replies in RESP2 and RESP3, the wire formats of Redis.
+
+A command is an array of strings that begin with their lengths, or else a line of words, which is
+called an inline command. Decoding takes linear time, however the input is divided into pieces.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
+from streamlog.model.messaging.envelope import BODY_BYTES_MAX
+from streamlog.protocols.messaging.errors import Refusal
+
+ARGUMENTS_MAX: Final = 100_000
+COMMAND_BYTES_MAX: Final = 32 << 20
+INLINE_BYTES_MAX: Final = 16 << 10
+ARGUMENT_BYTES: Final = 48
+"""Each argument counts as this much memory, besides its content."""
+
+_LENGTH_BYTES_MAX: Final = 24
+_LENGTH: Final = re.compile(rb".(0|-?[1-9]\d{0,18})\r\n")
+_WORD: Final = re.compile(
+    rb"""([^\s"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?:\s++|\Z)"""
+)
+_ESCAPE: Final = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))")
+_ESCAPED: Final = bytes.maketrans(b"nrtba", b"\n\r\t\b\a")
+
+
+class RedisError(Refusal):
+    """An error reply. Its text begins with one of Redis's codes, such as ERR or WRONGTYPE."""
+
+    def __init__(self, text: str, reason: Reason = Reason.INVALID_REQUEST) -> None:
+        super().__init__(text)
+        self.code = reason
+
+    @classmethod
+    def of(cls, error: StreamlogError | RedisError) -> RedisError:
+        """Translate an error of the node."""
+        if isinstance(error, RedisError):
+            return cls(str(error), Reason[error.code.name])  # The copy has no traceback.
+        code = "NOPERM" if error.reason is Reason.PERMISSION_DENIED else "ERR"
+        code = "NOAUTH" if error.reason.info.code == UNAUTHENTICATED else code
+        return cls(f"{code} {error.message}", error.reason)
+
+
+@dataclass(frozen=True, slots=True)
+class Encoded:
+    """A reply that is already encoded. `resp3` is given only if it differs."""
+
+    resp2: bytes
+    resp3: bytes = b""
+
+
+Reply: TypeAlias = (
+    "bytes | str | int | Encoded | RedisError | Sequence[Reply] | Mapping[Any, Reply] | None"
+)
+"""Bytes and text are bulk strings. A mapping is a map in RESP3, and a flat array in RESP2."""
+
+
+def status(text: str) -> Encoded:
+    """Return a simple string, such as OK."""
+    return Encoded(b"+%b\r\n" % text.encode())
+
+
+def verbatim(text: str) -> Encoded:
+    """Return text that redis-cli prints without quotes."""
+    data = text.encode()
+    return Encoded(encode(data, 2), b"=%d\r\ntxt:%b\r\n" % (len(data) + 4, data))
+
+
+OK: Final = status("OK")
+NULL_ARRAY: Final = Encoded(b"*-1\r\n", b"_\r\n")
+NO_REPLY: Final = Encoded(b"")
+
+
+def encode(reply: Reply, version: int) -> bytes:
+    """Return a reply in RESP2 or RESP3."""
+    if isinstance(reply, str):
+        reply = reply.encode(errors="surrogateescape")
+    if isinstance(reply, bytes):
+        return b"$%d\r\n%b\r\n" % (len(reply), reply)
+    if isinstance(reply, int):
+        return b":%d\r\n" % reply
+    if reply is None:
+        reply = Encoded(b"$-1\r\n", b"_\r\n")
+    if isinstance(reply, Encoded):
+        return (version == 3 and reply.resp3) or reply.resp2
+    if isinstance(reply, RedisError):
+        return b"-%b\r\n" % re.sub(rb"[\r\n]", b" ", str(reply).encode(errors="replace"))
+    if isinstance(reply, Mapping):
+        head = b"%%%d\r\n" % len(reply) if version == 3 else b"*%d\r\n" % (2 * len(reply))
+        reply = [each for pair in reply.items() for each in pair]
+    else:
+        head = b"*%d\r\n" % len(reply)
+    return b"".join([head, *[encode(each, version) for each in reply]])
+
+
+class Limits(NamedTuple):
+    """How large a command may be, and the word that Redis's errors use for a larger one."""
+
+    arguments: int
+    argument_bytes: int
+    command_bytes: int
+    word: str
+
+
+BEFORE_LOGIN: Final = Limits(10, 16 << 10, 32 << 10, "unauthenticated")
+AFTER_LOGIN: Final = Limits(ARGUMENTS_MAX, BODY_BYTES_MAX, COMMAND_BYTES_MAX, "invalid")
+
+
+class Decoder:
+    """Takes commands from the start of a buffer. It cannot be used again after an error."""
+
+    def __init__(self) -> None:
+        self._words: list[bytes] = []
+        self._count = self._searched = 0
+        self.held_bytes = 0
+        """The memory of the arguments that were taken for a command that is still incomplete."""
+
+    def take(self, buffer: bytearray, limits: Limits) -> list[bytes] | None:
+        """Return a command, which may be empty, or None if it is incomplete. Raises RedisError."""
+        if not self._count:
+            if not buffer.startswith(b"*"):
+                return self._inline(buffer)
+            if (head := _length(buffer, "multibulk")) is None:
+                return None
+            if (count := int(head[1])) > limits.arguments:
+                why = f"{count:,} arguments exceed the limit of {limits.arguments:,}"
+                raise _malformed(f"{limits.word} multibulk length: {why}")
+            self._count = max(0, count)
+            del buffer[: head.end()]
+        words = self._words
+        while len(words) < self._count:
+            if buffer and not buffer.startswith(b"$"):
+                raise _malformed(f"expected '$', got {chr(buffer[0])!a}")
+            if (head := _length(buffer, "bulk")) is None:
+                return None
+            room = min(limits.argument_bytes, limits.command_bytes - self.held_bytes)
+            if not 0 <= (size := int(head[1])) <= room:
+                raise _malformed(
+                    f"{limits.word} bulk length {size}: an argument may have"
+                    f" {limits.argument_bytes:,} bytes, and a command {limits.command_bytes:,}"
+                )
+            if len(buffer) < (stop := head.end() + size) + 2:
+                return None
+            if not buffer.startswith(b"\r\n", stop):
+                raise _malformed(f"an argument does not end after its length of {size:,} bytes")
+            words.append(bytes(buffer[head.end() : stop]))
+            self.held_bytes += ARGUMENT_BYTES + size
+            del buffer[: stop + 2]
+        self._words, self._count, self.held_bytes = [], 0, 0
+        return words
+
+    def _inline(self, buffer: bytearray) -> list[bytes] | None:
+        if (end := buffer.find(b"\n", self._searched, INLINE_BYTES_MAX)) < 0:
+            self._searched = len(buffer)
+            if len(buffer) >= INLINE_BYTES_MAX:
+                raise _malformed(f"too big inline request: the limit is {INLINE_BYTES_MAX:,} bytes")
+            return None
+        line, words, at, self._searched = bytes(buffer[:end]).strip(), [], 0, 0
+        del buffer[: end + 1]
+        while at < len(line):
+            if (word := _WORD.match(line, at)) is None:
+                raise _malformed("unbalanced quotes in request")
+            (bare, double, single), at = word.groups(b""), word.end()
+            words.append(bare + _ESCAPE.sub(_unescape, double) + single.replace(b"\\'", b"'"))
+        return words
+
+
+def _length(buffer: bytearray, kind: str) -> re.Match[bytes] | None:
+    head = _LENGTH.match(buffer)
+    if head is None and (len(buffer) >= _LENGTH_BYTES_MAX or b"\n" in buffer):
+        raise _malformed(f"invalid {kind} length")
+    return head
+
+
+def _unescape(escape: re.Match[bytes]) -> bytes:
+    return bytes([int(escape[1], 16)]) if escape[1] else escape[2].translate(_ESCAPED)
+
+
+def _malformed(why: str) -> RedisError:
+    return RedisError(f"ERR Protocol error: {why}")

@@ -1,0 +1,44 @@
+"""Collects all commands, and finds the one that a client has sent."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamlog.protocols.redis import batches, server
+from streamlog.protocols.redis.commands import Command, shown, wrong_arity
+from streamlog.protocols.redis.resp import RedisError
+
+COMMANDS: Final[dict[str, Command]] = {
+    **batches.COMMANDS,
+    **server.COMMANDS,
+}
+_CONTAINERS: Final = {name.partition("|")[0] for name in COMMANDS if "|" in name}
+
+
+def find(words: list[bytes]) -> tuple[str, list[bytes]]:
+    """Return a command's name in the table, and its arguments. Raises RedisError."""
+    name = first = shown(words[0]).lower()
+    if first in _CONTAINERS and len(words) > 1:
+        if (name := f"{first}|{shown(words[1]).lower()}") not in COMMANDS:
+            known = [each.partition("|")[2] for each in COMMANDS if each.startswith(f"{first}|")]
+            hint = f"{first.upper()} supports {', '.join(sorted(known)).upper()}"
+            raise RedisError(f"ERR unknown subcommand '{shown(words[1])}'. {hint}.")
+    elif first in _CONTAINERS and first not in COMMANDS:
+        raise wrong_arity(first)
+    elif first not in COMMANDS or "|" in first:
+        raise RedisError(
+            f"ERR unknown command '{shown(words[0])}', streamlog is not a key-value store. It serves"
+            " pub/sub, lists as queues, and streams. COMMAND LIST shows its commands."
+        )
+    if len(words) != (arity := COMMANDS[name].arity) and not 0 < -arity <= len(words):
+        raise wrong_arity(name)
+    return name, words[1 + (name != first) :]
+
+
+def check_for_subscriber(name: str) -> None:
+    """Refuse a command whose reply a subscriber could mistake for a message in RESP2."""
+    if not name.endswith("subscribe") and name not in ("ping", "quit", "reset"):
+        raise RedisError(
+            f"ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT /"
+            " RESET are allowed in this context"
+        )

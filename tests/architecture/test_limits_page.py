@@ -55,6 +55,9 @@ from streamlog.messaging.hub import (
 from streamlog.messaging.hub import (
     sessions as hub_sessions,
 )
+from streamlog.messaging.live import relay as live_relay
+from streamlog.messaging.live import routes as live_routes
+from streamlog.messaging.live import subscriber as live_subscriber
 from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule, subjects
 from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens
@@ -81,6 +84,7 @@ from streamlog.protocols.kafka import connection as kafka_connection
 from streamlog.protocols.kafka import service as kafka_service
 from streamlog.protocols.messaging import connection as messaging_connection
 from streamlog.protocols.messaging import resources as messaging_resources
+from streamlog.protocols.messaging.resources import HELD_BYTES_MAX
 from streamlog.protocols.mqtt import connection as mqtt_connection
 from streamlog.protocols.mqtt import packets as mqtt_packets
 from streamlog.protocols.mqtt import publishing as mqtt_publishing
@@ -88,6 +92,8 @@ from streamlog.protocols.mqtt import requests as mqtt_requests
 from streamlog.protocols.native import access as access_service
 from streamlog.protocols.native.log import fetch
 from streamlog.protocols.native.records import subscribe
+from streamlog.protocols.redis import connection as redis_connection
+from streamlog.protocols.redis import resp as redis_resp
 from streamlog.protocols.stomp import connection as stomp_connection
 from streamlog.protocols.stomp import frames as stomp_frames
 from streamlog.protocols.stomp import sending as stomp_sending
@@ -292,6 +298,19 @@ CONSTANTS = {
     "Open transactions per STOMP": stomp_sending.TRANSACTIONS_MAX,
     "Temporary queues per STOMP": stomp_subscriptions.TEMPORARY_MAX,
     "Pending receipts per STOMP": stomp_connection.RECEIPTS_MAX,
+    "Size of an argument of a Redis command": redis_resp.AFTER_LOGIN.argument_bytes,
+    "Size of a Redis command": redis_resp.COMMAND_BYTES_MAX,
+    "Arguments of a Redis command": redis_resp.ARGUMENTS_MAX,
+    "Size of an inline command": redis_resp.INLINE_BYTES_MAX,
+    "Arguments before a required login": redis_resp.BEFORE_LOGIN.arguments,
+    "Size of an argument before a required login": redis_resp.BEFORE_LOGIN.argument_bytes,
+    "Commands that are queued after MULTI": HELD_BYTES_MAX,
+    "Pipelined writes that wait for their commit": redis_connection.OWED_MAX,
+    "Input behind a blocked command": redis_connection.BLOCKED_INPUT_BYTES,
+    "Subscriptions to channels and patterns per node": live_routes.SUBSCRIPTIONS_MAX,
+    "Different subscribed channels per node": live_routes.ROUTES_MAX,
+    "Messages that wait for one subscriber of channels": live_subscriber.WAITING_BYTES_MAX,
+    "Messages that wait for all such subscribers of a node": live_relay.NODE_BYTES_MAX,
     "Size of an AMQP 1.0 message": envelope.BODY_BYTES_MAX,
     "Properties and annotations of an AMQP 1.0 message": amqp1_sections.METADATA_BYTES_MAX,
     "Sections of an AMQP 1.0 body": amqp1_sections.SECTIONS_MAX,

@@ -4,6 +4,7 @@
 - `connection` runs a connection from its first byte to its end. An adapter subclasses it.
 - `login` checks a password, a token or a certificate.
 - `output` gathers and writes what a client is sent.
+- `live` feeds the output with the messages of live subscriptions.
 - `transaction` buffers messages and acknowledgements until their commit.
 - `errors` has the reasons to end a connection, and `replies` the addresses for replies.
 """

@@ -189,7 +189,6 @@ class RedisConnection(Connection[RedisError]):
                 raise
         finally:
             watching.cancel()
-            await asyncio.wait([watching])  # Only one task at a time may wait for input.
 
     async def _watch(self) -> None:
         if not await self._stream.fill(BLOCKED_INPUT_BYTES):

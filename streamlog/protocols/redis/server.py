@@ -7,6 +7,7 @@ from typing import Final
 
 from streamlog.protocols.messaging.errors import HangUp
 from streamlog.protocols.redis.commands import SYNTAX, Client, Command, integer, shown, wrong_arity
+from streamlog.protocols.redis.pubsub import Subscriptions
 from streamlog.protocols.redis.resp import OK, RedisError, Reply, status, verbatim
 
 REDIS_VERSION: Final = "7.2.0"
@@ -56,6 +57,8 @@ async def _hello(client: Client, arguments: list[bytes]) -> Reply:
 async def _ping(client: Client, arguments: list[bytes]) -> Reply:
     if len(arguments) > 1:
         raise wrong_arity("ping")
+    if client.subscriptions and not client.is_in_batch:
+        await client.state(Subscriptions).deliveries.until_sent()
     if client.subscriptions and client.version == 2:
         return ["pong", b"".join(arguments)]
     return arguments[0] if arguments else status("PONG")

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.protocols.redis import batches, server
+from streamlog.protocols.redis import batches, pubsub, server
 from streamlog.protocols.redis.commands import Command, shown, wrong_arity
 from streamlog.protocols.redis.resp import RedisError
 
 COMMANDS: Final[dict[str, Command]] = {
     **batches.COMMANDS,
+    **pubsub.COMMANDS,
     **server.COMMANDS,
 }
 _CONTAINERS: Final = {name.partition("|")[0] for name in COMMANDS if "|" in name}

@@ -1,0 +1,83 @@
+"""Tests Redis's pub/sub, and the order of its messages and replies."""
+
+import pytest
+
+from tests.support.simulated.redis_world import CLOSED
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+def test_channels_and_patterns_cover_the_cluster(world):
+    old, new, sender = world.redis(node=1), world.redis(node=2, version=3), world.redis(node=3)
+    assert [each[1:] for each in old.send("SUBSCRIBE a a b").take(5)] == [
+        ["a", 1],
+        ["a", 1],
+        ["b", 2],
+    ]
+    assert new.ask("PSUBSCRIBE [ac]*") == ("psubscribe", "[ac]*", 1)
+    assert sender.pipeline("PUBLISH a 1", "PUBLISH c 2", "PUBLISH d 3") == [2, 1, 0]
+    assert old.take() == [["message", "a", "1"]]
+    assert new.take() == [("pmessage", "[ac]*", "a", "1"), ("pmessage", "[ac]*", "c", "2")]
+    asked = "PUBSUB CHANNELS b*", "PUBSUB NUMSUB a c", "PUBSUB NUMPAT"
+    assert new.pipeline(*asked) == [["b"], ["a", 1, "c", 0], 1]
+    assert old.ask("TIME").startswith("-ERR Can't execute 'time'")
+    assert old.pipeline("PING", "PUNSUBSCRIBE") == [["pong", ""], ["punsubscribe", None, 2]]
+    assert old.ask("RESET") == "RESET"
+    new.leave()
+    world.run(1)
+    assert sender.pipeline(*asked) == [[], ["a", 0, "c", 0], 0]
+
+
+def test_no_message_comes_before_its_confirmation(world):
+    reader, sender = world.redis(), world.redis()
+    world.redis().ask("SUBSCRIBE 0")
+    reader.send("SUBSCRIBE", *range(300))
+    while not reader.replies:
+        sender.ask("PUBLISH 0 m")
+    kinds = [each[0] for each in reader.take()]
+    assert kinds[:301] == ["subscribe"] * 300 + ["message"]
+
+
+@pytest.mark.parametrize(("asked", "last"), [("UNSUBSCRIBE", "unsubscribe"), ("PING", "pong")])
+def test_a_reply_follows_the_messages_that_wait_for_a_slow_reader(world, asked, last):
+    reader, sender = world.redis(), world.redis()
+    reader.may_read.clear()
+    reader.ask("SUBSCRIBE a")
+    sender.pipeline(*["PUBLISH a " + "m" * 400_000] * 30)
+    reader.send(asked).take()
+    reader.may_read.set()
+    assert [reader.next()[0] for _ in range(31)] == ["message"] * 30 + [last]
+
+
+def test_no_message_comes_in_the_middle_of_a_batch(world):
+    client = world.redis(version=3)
+    client.ask("SUBSCRIBE a")
+    replies = client.pipeline("MULTI", *["PUBLISH a m", "PING"] * 3, "EXEC")
+    assert replies[-1] == [1, "PONG"] * 3
+    assert client.take() == [("message", "a", "m")] * 3
+
+
+def test_a_refused_command_subscribes_to_nothing(world):
+    ann = world.redis(world.user("ann", "READ mqtt_topic news/#"))
+    for line in "SUBSCRIBE news.a other", "PSUBSCRIBE news.* news:*", "PUBLISH news.a m":
+        assert ann.ask(line).startswith("-NOPERM")
+    for name in b"\xff", "n" * 256:
+        assert "UTF-8" in ann.ask("SUBSCRIBE", "news.a", name)
+    world.run(1)
+    assert world.redis().ask("PUBLISH news.a m") == 0
+    assert ann.ask("PSUBSCRIBE news.e*") == ["psubscribe", "news.e*", 1]
+    assert world.events("access_denied")
+    assert (ann.ask("QUIT"), ann.next()) == ("OK", CLOSED)
+
+
+def test_pipelined_messages_share_commits_and_each_gets_its_own_reply(world):
+    other, client = world.connect(), world.redis()
+    other.queue(max_length=201, overflow="reject-publish")
+    other.bind("amq.topic", "queue", "q", "a")
+    client.ask("PUBLISH a m")
+    begun = world.loop.time()
+    client.ask("PUBLISH a m")
+    one_s = world.loop.time() - begun
+    *stored, refused, malformed, pong = client.pipeline(*["PUBLISH a m"] * 200, "PUBLISH", "PING")
+    assert world.loop.time() - begun < 20 * one_s
+    assert (stored, refused[:4], pong) == ([0] * 199, "-ERR", "PONG")
+    assert malformed == "-ERR wrong number of arguments for 'publish' command"

@@ -69,7 +69,8 @@ class RedisConnection:
 
     def next(self):
         """Return the next reply, or CLOSED."""
-        self._world.wait(lambda: bool(self.replies) or self.reader.done())
+        if not self.replies:  # Every wait lets some time pass.
+            self._world.wait(lambda: bool(self.replies) or self.reader.done())
         return self.replies.pop(0) if self.replies else self.reader.result()
 
     def ask(self, *words):

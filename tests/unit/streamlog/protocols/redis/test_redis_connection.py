@@ -1,6 +1,14 @@
 """Tests the login, the pipeline and the batches of a Redis connection."""
 
-from tests.support.simulated.redis_world import CLOSED
+from random import Random
+
+from streamlog.model.access.entries import User
+from streamlog.protocols.messaging import resources
+from streamlog.protocols.redis import resp, table
+from tests.support.simulated.closed_world import PASSWORD
+from tests.support.simulated.redis_world import CLOSED, command
+
+NO_LOGIN = "-NOAUTH Authentication required."
 
 
 def test_a_batch_runs_at_exec_and_keeps_its_errors_in_place(world):
@@ -12,3 +20,92 @@ def test_a_batch_runs_at_exec_and_keeps_its_errors_in_place(world):
     ]
     client.leave()
     assert client.next() == CLOSED
+
+
+def test_a_batch_runs_nothing_if_a_command_cannot_be_queued(world, monkeypatch):
+    monkeypatch.setattr(resources, "HELD_BYTES_MAX", 1_000)
+    client = world.redis()
+    for line in "SET a b", "ECHO", "SUBSCRIBE a", "ECHO " + "a" * 1_000:
+        replies = client.pipeline("MULTI", "CLIENT SETNAME a", line, "EXEC")
+        assert [each.split()[0] for each in replies] == ["OK", "QUEUED", "-ERR", "-EXECABORT"]
+    assert client.pipeline("MULTI", "CLIENT SETNAME a", "DISCARD") == ["OK", "QUEUED", "OK"]
+    assert client.pipeline("MULTI", "CLIENT GETNAME", "EXEC")[-1] == [None]
+
+
+def test_only_a_valid_login_admits_commands(world):
+    client, key = world.socket(), world.user("ann")
+    for line in "PING", "HELLO 3", "MULTI", "SUBSCRIBE a":
+        assert client.pipeline("RESET", line) == ["RESET", NO_LOGIN]
+    assert client.ask("AUTH admin wrong").startswith("-WRONGPASS invalid username-password pair")
+    assert client.pipeline("PING", f"AUTH {key}", "PING") == [NO_LOGIN, "OK", "PONG"]
+    assert client.ask("AUTH", "admin", PASSWORD).startswith("-WRONGPASS")
+    assert client.pipeline("RESET", "PING", f"AUTH {key}") == ["RESET", NO_LOGIN, "OK"]
+    assert " user=ann " in client.ask("CLIENT INFO")
+    world.alter(remove=[User("ann", ())])
+    assert (client.next()[:7], client.next()) == ("-NOAUTH", CLOSED)
+    assert "handshake.timeout.ms" in world.socket().next()
+    assert world.events("login_refused")
+
+
+def test_the_user_name_chooses_a_virtual_host(world):
+    refused, after = world.socket().pipeline(f"AUTH shop: {world.admin}", "PUBLISH a m")
+    assert ("'shop'" in refused, after) == (True, CLOSED)
+    world.on(1, world.definitions("shop").create_vhost)
+    reader, sender = world.redis(PASSWORD, user="shop:admin", version=3), world.redis()
+    reader.ask("SUBSCRIBE a")
+    assert reader.ask("AUTH", "shop:", world.admin) == "OK", "a renewal keeps the subscription"
+    assert sender.pipeline("PUBLISH a m", f"AUTH shop: {world.admin}", "PUBLISH a m") == [
+        0,
+        "OK",
+        1,
+    ]
+
+
+def test_operators_see_what_a_client_says_about_itself(world):
+    client = world.redis()
+    assert client.ask("HELLO 4").startswith("-NOPROTO")
+    assert client.ask("HELLO 3 SETNAME worker")["proto"] == 3
+    client.pipeline("CLIENT SETINFO LIB-VER 1.2", "CLIENT SETINFO LIB-NAME lib")
+    (seen,) = world.parts(1).messaging.sessions.values()
+    assert seen.details == {"protocol": "Redis RESP3", "name": "worker", "client": "lib 1.2"}
+    assert client.ask("INFO persistence") == "txt:# Persistence\r\nloading:0\r\n"
+    assert len(client.ask("COMMAND")) == client.ask("COMMAND COUNT")
+    assert "not a key-value store" in client.ask("GET a")
+    assert "only database 0" in client.ask("SELECT 1")
+
+
+def test_malformed_input_ends_the_connection_after_the_earlier_replies(world):
+    for data in b"*x\r\n", b"*100001\r\n", b"*1\r\n$16777217\r\n", b'"a"b\n', b"a" * 20_000:
+        client = world.redis().write(b"\n*0\r\nECHO 'a b'\nPUBLISH a m\r\n", data)
+        assert (client.next(), client.next()) == ("a b", 0)
+        assert (client.next()[:19], client.next()) == ("-ERR Protocol error", CLOSED)
+    for data in b"*11\r\n", b"*1\r\n$16385\r\n":
+        assert "unauthenticated" in world.socket().write(data).next()
+    assert world.redis().write(b"POST / HTTP/1.1\r\nPING\r\n").next() == CLOSED
+    assert len(world.redis().write(b"PUT / HTTP/1.1\r\nHost: a\r\nPING\r\n").take()) == 1
+
+
+def test_replies_do_not_pile_up_before_a_login(world, caplog):
+    (client := world.socket()).may_read.clear()
+    client.write(b"x\n" * 30_000).take()
+    assert "redis_connection_closed" in caplog.messages
+
+
+def test_the_decoder_never_reads_an_argument_twice():
+    decoder, buffer = resp.Decoder(), bytearray(b"*1000\r\n")
+    for _ in range(999):
+        buffer += b"$1\r\na\r\n"
+        assert (decoder.take(buffer, resp.AFTER_LOGIN), buffer) == (None, b"")
+
+
+def test_no_arguments_cause_an_internal_error(world):
+    rng, client = Random(1), world.redis()
+    odd = "", "0", "1", "-1", "a", "*", "[", "$", ">", "9" * 30, "é" * 200, b"\xff\r\n", "COUNT"
+    for name in sorted(
+        table.COMMANDS.keys() - {"quit", "reset", "auth", "multi", "exec", "discard"}
+    ):
+        for more in range(6):
+            row, words = table.COMMANDS[name], name.split("|")
+            words += rng.choices(odd, k=abs(row.arity) - len(words) + more // 2 * (row.arity < 0))
+            client.write(command("MULTI"), command(*words), command("EXEC"))
+            assert CLOSED not in [client.next() for _ in range(3)], words

@@ -71,13 +71,16 @@ def test_a_refused_command_subscribes_to_nothing(world):
 
 def test_pipelined_messages_share_commits_and_each_gets_its_own_reply(world):
     other, client = world.connect(), world.redis()
-    other.queue(max_length=201, overflow="reject-publish")
+    other.queue()
+    other.queue("short", max_length=1, overflow="reject-publish")
+    other.bind("amq.topic", "queue", "short", "b")
     other.bind("amq.topic", "queue", "q", "a")
     client.ask("PUBLISH a m")
     begun = world.loop.time()
     client.ask("PUBLISH a m")
     one_s = world.loop.time() - begun
-    *stored, refused, malformed, pong = client.pipeline(*["PUBLISH a m"] * 200, "PUBLISH", "PING")
+    assert client.pipeline(*["PUBLISH a m"] * 200) == [0] * 200
     assert world.loop.time() - begun < 20 * one_s
-    assert (stored, refused[:4], pong) == ([0] * 199, "-ERR", "PONG")
+    stored, refused, malformed, pong = client.pipeline(*["PUBLISH b m"] * 2, "PUBLISH", "PING")
+    assert (stored, refused[:4], pong) == (0, "-ERR", "PONG")
     assert malformed == "-ERR wrong number of arguments for 'publish' command"

@@ -333,7 +333,11 @@ def test_pubsub_is_served_at_the_printed_address_although_its_port_is_taken(tmp_
 def test_secured_pubsub_needs_the_key_and_a_hangup_still_stops_the_cluster(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     with dev(
-        data := tmp_path / "data", free_ports(12)[0], 1, "--protocols=all", "--secure"
+        data := tmp_path / "data",
+        free_ports(7 + len(MESSAGING_PORTS))[0],
+        1,
+        "--protocols=all",
+        "--secure",
     ) as process:
         address = re.findall(r"api_endpoint=(\S+)", until_greeted(process))[0]
         login = bearer((data / "admin.token").read_text().strip())

@@ -231,6 +231,9 @@ def test_it(streamlog_cluster, kind):
     with socket.create_connection(streamlog_cluster.stomp_address) as script:
         script.sendall(b"CONNECT\n\n\0")
         assert script.recv(9) == b"CONNECTED"
+    with socket.create_connection(streamlog_cluster.redis_url.removeprefix("redis://").split(":")) as cli:
+        cli.sendall(b"PING\n")
+        assert cli.recv(5) == b"+PONG"
     url = f"{streamlog_cluster.amqp_url}?stack_timeout=100"
     with pika.BlockingConnection(pika.URLParameters(url)) as connection:
         channel = connection.channel()

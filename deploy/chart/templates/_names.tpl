@@ -83,4 +83,5 @@ A listener's position decides its node port, so add new ones at the end. */}}
 - {name: mqtt-ws, protocol: mqtt-wss, port: 8084}
 - {name: stomp, protocol: stomp-tls, port: 61614}
 - {name: stomp-ws, protocol: stomp-wss, port: 15673}
+- {name: redis, protocol: redis-tls, port: 6380}
 {{- end }}

@@ -23,7 +23,7 @@ from streamlog.client.sync import Admin
 from streamlog.model.access.client_options import SECURITY_KEYS
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.internal_topics import MESSAGING, is_internal
-from streamlog.model.settings.address import AMQP, MQTT, MQTT_WS, STOMP, STOMP_WS, port_of
+from streamlog.model.settings.address import AMQP, MQTT, MQTT_WS, REDIS, STOMP, STOMP_WS, port_of
 from streamlog.model.settings.listener_protocols import APIS, MESSAGING_PORTS
 from streamlog.tools.local_cluster import HOST, START_TIMEOUT_S, LocalCluster, free_ports
 
@@ -64,6 +64,7 @@ class StreamlogCluster:
         mqtt_websocket_url: The URL for MQTT clients on WebSocket.
         stomp_address: The host and the port for STOMP clients.
         stomp_websocket_url: The URL for STOMP clients on WebSocket.
+        redis_url: The URL for Redis clients.
         log_file: The file to which the node logs.
     """
 
@@ -77,6 +78,7 @@ class StreamlogCluster:
         self.mqtt_websocket_url = node.urls(MQTT_WS)[NODE]
         self.stomp_address = (HOST, port_of(node.urls(STOMP)[NODE]))
         self.stomp_websocket_url = node.urls(STOMP_WS)[NODE]
+        self.redis_url = node.urls(REDIS)[NODE]
         self.log_file = node.log_of(NODE)
 
     def reset(self) -> None:

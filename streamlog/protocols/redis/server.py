@@ -148,7 +148,7 @@ async def _client_info(client: Client, _: list[bytes]) -> Reply:
     session = client.session
     fields = {
         "id": await _id(client, []),
-        "addr": client.call.peer,
+        "addr": client.call.peer.partition(":")[2],
         "name": client.details["name"],
         "age": int(session.core.clock.wall_ms() - session.opened_at_ms) // 1_000,
         "db": 0,

@@ -1,10 +1,14 @@
 """Tests the login, the pipeline and the batches of a Redis connection."""
 
+import asyncio
+import gc
+import weakref
 from random import Random
 
 from streamlog.model.access.entries import User
 from streamlog.protocols.messaging import resources
 from streamlog.protocols.redis import resp, table
+from streamlog.protocols.redis.commands import Command
 from tests.support.simulated.closed_world import PASSWORD
 from tests.support.simulated.redis_world import CLOSED, command
 
@@ -95,12 +99,12 @@ def test_the_decoder_never_reads_an_argument_twice():
     decoder, buffer = resp.Decoder(), bytearray(b"*1000\r\n")
     for _ in range(999):
         buffer += b"$1\r\na\r\n"
-        assert (decoder.take(buffer, resp.AFTER_LOGIN), buffer) == (None, b"")
+        assert (decoder.take(buffer, resp.AFTER_LOGIN), buffer) == (None, bytearray())
 
 
 def test_no_arguments_cause_an_internal_error(world):
     rng, client = Random(1), world.redis()
-    odd = "", "0", "1", "-1", "a", "*", "[", "$", ">", "9" * 30, "é" * 200, b"\xff\r\n", "COUNT"
+    odd = "", "0", "1", "-1", "a", "*", "[", "$", ">", "9" * 30, "é" * 200, "\udcff\r\n", "COUNT"
     for name in sorted(
         table.COMMANDS.keys() - {"quit", "reset", "auth", "multi", "exec", "discard"}
     ):
@@ -109,3 +113,30 @@ def test_no_arguments_cause_an_internal_error(world):
             words += rng.choices(odd, k=abs(row.arity) - len(words) + more // 2 * (row.arity < 0))
             client.write(command("MULTI"), command(*words), command("EXEC"))
             assert CLOSED not in [client.next() for _ in range(3)], words
+
+
+def test_a_blocked_command_ends_at_its_timeout_or_when_the_client_leaves(world, monkeypatch):
+    async def wait(client, arguments):
+        async with client.blocking(int(arguments[0])):
+            await asyncio.Event().wait()
+
+    monkeypatch.setitem(table.COMMANDS, "wait", Command(wait, 2))
+    client = world.redis()
+    assert client.pipeline("WAIT 1", "MULTI", "WAIT 0", "EXEC") == [None, "OK", "QUEUED", [None]]
+    assert client.send("WAIT 0").send("ECHO", "a" * 200_000).take(5) == []
+    client.leave()
+    world.run(0.2)
+    assert not world.parts(1).messaging.sessions
+
+
+def test_a_connection_is_freed_without_the_garbage_collector(world):
+    client = world.redis(version=3)
+    client.pipeline("SUBSCRIBE a", "PUBLISH b m", "SELECT 1", "MULTI", "GET a")
+    (freed,) = (weakref.ref(s._on_end.__self__) for s in world.parts(1).messaging.sessions.values())
+    gc.disable()
+    try:
+        client.leave()
+        world.run(2)
+        assert freed() is None
+    finally:
+        gc.enable()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.simulated.redis_world import CLOSED
+from tests.support.simulated.redis_world import CLOSED, command
 
 
 @pytest.mark.parametrize("world", [3], indirect=True)
@@ -27,14 +27,15 @@ def test_channels_and_patterns_cover_the_cluster(world):
     assert sender.pipeline(*asked) == [[], ["a", 0, "c", 0], 0]
 
 
-def test_no_message_comes_before_its_confirmation(world):
+def test_messages_wait_for_the_confirmation_of_their_subscription(world):
     reader, sender = world.redis(), world.redis()
-    world.redis().ask("SUBSCRIBE 0")
-    reader.send("SUBSCRIBE", *range(300))
-    while not reader.replies:
-        sender.ask("PUBLISH 0 m")
-    kinds = [each[0] for each in reader.take()]
-    assert kinds[:301] == ["subscribe"] * 300 + ["message"]
+    other = world.connect()
+    other.queue()
+    other.bind("amq.topic", "queue", "q", "0")  # It spreads the messages over time.
+    sender.write((command("PUBLISH 0 m") + command("PING")) * 80)
+    kinds = [each[0] for each in reader.send("SUBSCRIBE", *range(600)).take()]
+    assert (promised := sender.take().count(1))
+    assert kinds[: 600 + promised] == ["subscribe"] * 600 + ["message"] * promised
 
 
 @pytest.mark.parametrize(("asked", "last"), [("UNSUBSCRIBE", "unsubscribe"), ("PING", "pong")])
@@ -77,10 +78,21 @@ def test_pipelined_messages_share_commits_and_each_gets_its_own_reply(world):
     other.bind("amq.topic", "queue", "q", "a")
     client.ask("PUBLISH a m")
     begun = world.loop.time()
-    client.ask("PUBLISH a m")
-    one_s = world.loop.time() - begun
+    client.pipeline(*["PUBLISH a m", "PING"] * 100)
+    apart_s = world.loop.time() - begun
     assert client.pipeline(*["PUBLISH a m"] * 200) == [0] * 200
-    assert world.loop.time() - begun < 20 * one_s
+    assert world.loop.time() - begun < 1.5 * apart_s
     stored, refused, malformed, pong = client.pipeline(*["PUBLISH b m"] * 2, "PUBLISH", "PING")
     assert (stored, refused[:4], pong) == (0, "-ERR", "PONG")
     assert malformed == "-ERR wrong number of arguments for 'publish' command"
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+@pytest.mark.parametrize("dead", [1, 2, 3])
+def test_connections_outlive_any_other_node(world, dead):
+    reader, sender = (world.redis(node=n) for n in (1, 2, 3) if n != dead)
+    reader.ask("SUBSCRIBE a")
+    world.kill(dead)
+    assert reader.ask("SUBSCRIBE b") == ["subscribe", "b", 2]
+    assert sender.pipeline("PUBLISH a 1", "PUBLISH b 2") == [1, 1]
+    assert reader.take() == [["message", "a", "1"], ["message", "b", "2"]]

@@ -20,6 +20,7 @@ from streamlog.messaging.hosts.storage import Storage
 from streamlog.messaging.hub.seat import Seat
 from streamlog.messaging.hub.uplink import Uplink
 from streamlog.messaging.live.relay import Relay
+from streamlog.messaging.streams.writers import Writers
 from streamlog.messaging.wires import Wires
 from streamlog.model.cluster_version import MESSAGING, version_needed
 from streamlog.model.errors import Reason, StreamlogError
@@ -79,6 +80,8 @@ class Core:
         forwarder = Forwarder(cluster.view, mirror, self.destinations, clock)
         self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock)
         queues.service.check_unowned = self.hosts.check_unowned
+        self.cluster, self.topic_access = cluster, queues.topic_access
+        self.stream_writers = Writers(cluster, queues.topic_access, clock, tasks)
         self.count_scheduled = queues.schedule_service.count
         self.consumers = Shares(CONSUMERS_MAX)
 

@@ -9,7 +9,7 @@ key, because the route was set up with a permission for the whole exchange. Deni
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -200,6 +200,10 @@ class Guard:
     def changed(self, verb: str, entry: Entry, outcome: str = "OK") -> None:
         """Count a change, and write it to the audit log under a method such as DeclareQueue."""
         self.charge(Usage.CHANGE, 1)
-        method = f"{self.call.method.rpartition('/')[0]}/{verb}{KINDS[type(entry)][0].title()}"
         fields = {k: v for k, v in entry._asdict().items() if v and k not in _INTERNAL_FIELDS}
+        self.audit(f"{verb}{KINDS[type(entry)][0].title()}", fields, outcome)
+
+    def audit(self, method: str, fields: Mapping[str, object], outcome: str) -> None:
+        """Write a change to the audit log, under a method of the caller's protocol."""
+        method = f"{self.call.method.rpartition('/')[0]}/{method}"
         self._audit.change(replace(self.call, method=method), fields, outcome)

@@ -30,6 +30,7 @@ from streamlog.messaging.hub.uplink import Message
 from streamlog.messaging.link import Outcome
 from streamlog.messaging.live.routes import LiveSubscription
 from streamlog.messaging.live.subscriber import Subscriber
+from streamlog.messaging.streams.streams import Streams
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.model.cluster_version import DEVICES, STREAMS
 from streamlog.model.errors import StreamlogError
@@ -87,6 +88,7 @@ class Session(Definitions):
         self.client: Client | None = None
         self.live: Subscriber | None = None
         self._sessions, self.flow = sessions, Flow(core, self.guard, self._review_credit)
+        self.streams = Streams(core, vhost, self.guard, self.flow)
 
     def channel(self, listener: Listener) -> Channel:
         """Open a channel."""

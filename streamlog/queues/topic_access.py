@@ -197,13 +197,16 @@ class TopicAccess:
 
     def cached(self, partition: PartitionId, offset: int) -> Batch | None:
         """Return the cached batch, or piece of a sparse batch, that contains the offset, if there is one."""
+        batch = self.cached_whole(partition, offset)
+        return batch.piece_at(offset) if batch and batch.deltas else batch
+
+    def cached_whole(self, partition: PartitionId, offset: int) -> Batch | None:
+        """Return the cached batch that contains the offset, with its holes, if there is one."""
         index = self._places.bisect_right((*partition, offset))
         if not index or (place := self._places[index - 1])[:2] != partition:
             return None
         batch = self._cache[place]
-        if offset >= batch.header.end_offset:
-            return None
-        return batch.piece_at(offset) if batch.deltas else batch
+        return batch if offset < batch.header.end_offset else None
 
     async def load(
         self, partition: PartitionId, offset: int, known_start: int | None = None
@@ -290,17 +293,27 @@ class TopicAccess:
 
         Each record's `timestamp_delta_ms` is its absolute time.
         """
+        return (await self.append_and_locate(fenced_append, records)).end
+
+    async def append_and_locate(
+        self, fenced_append: Outbox, records: Sequence[Record]
+    ) -> AppendResponse:
+        """Do what `append` does, and also return where and when the batch was stored."""
         request = AppendRequest(
             producer_id=fenced_append.producer_id,
             epoch=fenced_append.epoch,
             records={"records": records},
         )
         to = fenced_append.topic_id, fenced_append.partition
-        return (await self._calls.call(to, "Append", request, AppendResponse)).end
+        return await self._calls.call(to, "Append", request, AppendResponse)
 
     async def trim(self, partition: PartitionId, before: int) -> None:
         """Delete the partition's records below an offset, once no running backup needs them."""
         await self.trim_holds.wait()
+        await self.trim_now(partition, before)
+
+    async def trim_now(self, partition: PartitionId, before: int) -> None:
+        """Delete the partition's records below an offset, without waiting for backups."""
         await self._calls.call(partition, "Trim", TrimRequest(before=before), ReadResponse)
 
     async def _read(self, partition: PartitionId, request: ReadRequest) -> ReadResponse:
@@ -372,7 +385,15 @@ class TopicAccess:
         except StreamlogError as error:
             if error.reason not in _STORED_BEFORE:
                 raise
-        return AppendResponse(end=partition.readable_end)
+        response = AppendResponse(start=partition.start, end=partition.readable_end)
+        producer = partition.log.segment_log.state.producer(request.producer_id)
+        if producer is not None and producer.epoch == request.epoch:
+            stored = producer.batches[-1]
+            response.base_offset, response.timestamp_ms = (
+                stored.base_offset,
+                stored.max_timestamp_ms,
+            )
+        return response
 
 
 _NO_RECORDS: Final[Sequence[Record]] = ()

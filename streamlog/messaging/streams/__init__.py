@@ -1,0 +1,10 @@
+"""Presents topics as streams, which are logs of entries with ids and fields, as Redis has them.
+
+| module | what it does |
+|---|---|
+| `names` | Converts between the key of a stream and the name of its topic. |
+| `entries` | Defines ids, and converts between an entry's fields and a record. |
+| `stream` | Reads, counts and trims one stream, from any node. |
+| `writers` | Appends entries in batches that all connections of a node share. |
+| `streams` | Gives a session its streams, under its permissions and quotas. |
+"""

@@ -1,0 +1,97 @@
+"""Defines the ids of a stream's entries, and converts between their fields and records.
+
+| fields | the record's value | the header `streamlog.fields` |
+|---|---|---|
+| only `value`, or `key` and then `value` | that value, untouched | none |
+| any others, all in UTF-8 | a JSON object of strings, in order and with duplicates | `json` |
+| any others | the same, with each name and value in Base64 | `base64` |
+
+A field named `key` is also the record's key. A record without the header reads as the fields `key`
+and `value`, followed by its headers.
+"""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode, b64encode
+from collections.abc import Sequence
+from contextlib import suppress
+from json.encoder import encode_basestring
+from typing import Final, NamedTuple
+
+from streamlog.v1.record_pb2 import Record
+
+FIELDS_HEADER: Final = "streamlog.fields"
+FIELDS_MAX: Final = 10_000
+"""The most fields of one entry."""
+ID_PART_MAX: Final = (1 << 64) - 1
+NO_TIME: Final = 1
+"""The time in all ids of a topic with producers' timestamps. With 0, the first id would be 0-0."""
+
+_decode_pairs = json.JSONDecoder(object_pairs_hook=tuple).decode
+
+
+class EntryId(NamedTuple):
+    """The id of an entry. An id that a client names may also lie between those of entries."""
+
+    time_ms: int
+    offset: int
+
+    def __bytes__(self) -> bytes:
+        return b"%d-%d" % self
+
+    def plus(self, steps: int) -> EntryId:
+        """Return a neighbouring id, which may lie outside FIRST_ID to LAST_ID."""
+        carry, offset = divmod(self.offset + steps, ID_PART_MAX + 1)
+        return EntryId(self.time_ms + carry, offset)
+
+
+FIRST_ID: Final = EntryId(0, 0)
+LAST_ID: Final = EntryId(ID_PART_MAX, ID_PART_MAX)
+
+
+class Entry(NamedTuple):
+    """One record of a stream."""
+
+    id: EntryId
+    fields: list[bytes]
+    """Names and values in turn."""
+
+
+def record_of(fields: Sequence[bytes]) -> Record:
+    """Return the record that stores these names and values."""
+    names = list(fields[::2])
+    key = fields[2 * names.index(b"key") + 1] if b"key" in names else None
+    if names in ([b"value"], [b"key", b"value"]):
+        return Record(key=key, value=fields[-1])
+    try:
+        form, texts = b"json", [encode_basestring(each.decode()) for each in fields]
+    except UnicodeDecodeError:
+        form, texts = b"base64", [f'"{b64encode(each).decode()}"' for each in fields]
+    members = ",".join(map(":".join, zip(texts[::2], texts[1::2], strict=True)))
+    record = Record(key=key, value=f"{{{members}}}".encode())
+    record.headers.add(name=FIELDS_HEADER, value=form)
+    return record
+
+
+def fields_of(record: Record) -> list[bytes]:
+    """Return the names and values of any record. There is at least one field."""
+    headers: list[bytes] = []
+    for header in record.headers:
+        if header.name == FIELDS_HEADER and (fields := _members(record.value, header.value)):
+            return fields
+        headers += header.name.encode(), header.value
+    fields = [b"key", record.key] if record.HasField("key") else []
+    if record.HasField("value") or not fields:
+        fields += b"value", record.value
+    return fields + headers
+
+
+def _members(value: bytes, form: bytes) -> list[bytes]:
+    """Return no fields if the header is wrong, because any producer can write it."""
+    with suppress(ValueError, TypeError, RecursionError):
+        pairs = _decode_pairs(value.decode())
+        if isinstance(pairs, tuple) and len(pairs) <= FIELDS_MAX:
+            texts = [str.encode(text) for pair in pairs for text in pair]
+            return [b64decode(t, validate=True) for t in texts] if form == b"base64" else texts
+    return []

@@ -1,0 +1,49 @@
+"""Converts between the key of a stream and the name of its topic.
+
+In the default virtual host, a key that is a valid name for a user's topic is that name. Any other
+key becomes `redis.VHOST.KEY`, in which a colon is written as a dot, an underscore is doubled, and
+other special bytes are an underscore and two hexadecimal digits.
+
+Invariant: no two keys have the same topic, and no key names an internal topic or that of a queue.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from streamlog.cluster.metadata.checks import TOPIC_NAME_CHARACTERS_MAX
+from streamlog.model.internal_topics import INTERNAL_PREFIX
+from streamlog.model.messaging.names import DEFAULT_VHOST, STORED_PREFIX, stored_name
+
+ESCAPED_PREFIX: Final = "redis."
+_RESERVED: Final = (ESCAPED_PREFIX, STORED_PREFIX, INTERNAL_PREFIX, ".")
+_PLAIN: Final = re.compile(r"[a-zA-Z0-9._-]+")
+_ESCAPES: Final = {
+    **{byte: f"_{byte:02x}" for byte in range(256) if not re.match(r"[a-zA-Z0-9-]", chr(byte))},
+    ord(":"): ".",
+    ord("_"): "__",
+}
+_UNESCAPES: Final = {escape: chr(byte) for byte, escape in _ESCAPES.items()}
+_ESCAPE: Final = re.compile(r"\.|__|_[0-9a-f]{2}")
+
+
+def topic_of(vhost: str, key: bytes) -> str:
+    """Return the name of a stream's topic. For a long key, it is too long for a topic to have."""
+    text = key[: TOPIC_NAME_CHARACTERS_MAX + 1].decode("latin-1")
+    if vhost == DEFAULT_VHOST and _PLAIN.fullmatch(text) and not text.startswith(_RESERVED):
+        return text
+    return _prefix(vhost) + text.translate(_ESCAPES)
+
+
+def key_of(vhost: str, topic: str) -> bytes | None:
+    """Return the key that names a topic in this virtual host, or None if there is none."""
+    text = topic.removeprefix(_prefix(vhost))
+    if text != topic:
+        text = _ESCAPE.sub(lambda found: _UNESCAPES.get(found[0], ""), text)
+    key = text.encode("latin-1")
+    return key if topic_of(vhost, key) == topic else None
+
+
+def _prefix(vhost: str) -> str:
+    return ESCAPED_PREFIX + stored_name(vhost, "").removeprefix(STORED_PREFIX)

@@ -1,0 +1,192 @@
+"""Reads, counts and trims one stream from any node, through the cache that queues use.
+
+An entry's id is its record's append time and offset. A partition's append time does not go back, so
+ids rise. Producers' own timestamps may go back, so the ids of such a topic all have one time.
+
+Readers see what a `read_committed` consumer sees. Permissions are checked in `streams`. Every
+method waits through a failover, and raises StreamlogError, such as UNKNOWN_TOPIC after a deletion.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+from streamlog.cluster.metadata.state import Topic
+from streamlog.messaging.streams.entries import FIRST_ID, NO_TIME, Entry, EntryId, fields_of
+from streamlog.messaging.waiting import OPERATION_S, retrying
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.queues.topic_access import Batch, TopicAccess
+from streamlog.storage.validation import TIMESTAMP_MS_MAX
+from streamlog.v1.record_pb2 import Record
+
+COUNTED_RECORDS_MAX: Final = 1_000_000
+"""The most records that are counted one by one, in a topic whose offsets have gaps."""
+TRIM_STEP: Final = 100
+"""An approximate trim removes nothing unless it can remove this many entries."""
+RECORDS_AT_ONCE: Final = 500
+"""A scan yields to the event loop after this many records."""
+
+ResultT = TypeVar("ResultT")
+
+
+class Bounds(NamedTuple):
+    """A half-open range of readable offsets."""
+
+    start: int
+    end: int
+    has_gaps: bool = False
+    """Whether some of the offsets may have no record."""
+
+
+class Trim(NamedTuple):
+    """A request to remove a stream's oldest entries."""
+
+    keep: int | EntryId
+    """The number of entries to keep, or the lowest id to keep."""
+    is_exact: bool = True
+    limit: int = 0
+    """The most entries to remove, or 0 for no limit."""
+
+    def may_remove(self, bounds: Bounds) -> bool:
+        """Return whether the bounds are wide enough for the trim to remove anything."""
+        surplus = bounds.end - bounds.start - (self.keep if isinstance(self.keep, int) else 0)
+        return surplus >= (1 if self.is_exact or self.keep == 0 else TRIM_STEP)
+
+
+class Stream:
+    """The only partition of a topic. An instance has no state, and serves one command."""
+
+    def __init__(self, topic: Topic, access: TopicAccess) -> None:
+        self.topic, self.partition, self._access = topic, (topic.topic_id, 0), access
+        self._has_times = topic.config.message_timestamp_type == "append"
+
+    def id_of(self, offset: int, timestamp_ms: int) -> EntryId:
+        """Return the id of the record with this offset and timestamp."""
+        return EntryId(max(timestamp_ms, NO_TIME) if self._has_times else NO_TIME, offset)
+
+    async def retrying(
+        self, attempt: Callable[[], Awaitable[ResultT]], timeout_s: float | None = OPERATION_S
+    ) -> ResultT:
+        """Repeat an attempt while it fails temporarily and the topic exists."""
+
+        async def unless_deleted() -> ResultT:
+            if self._access.is_deleted(self.topic.topic_id):
+                raise StreamlogError(Reason.UNKNOWN_TOPIC, f"topic {self.topic.name} was deleted")
+            return await attempt()
+
+        return await retrying(unless_deleted, timeout_s)
+
+    async def bounds(self) -> Bounds:
+        """Return bounds that reflect every append and trim that was answered before the call."""
+        read = await self.retrying(partial(self._access.bounds, self.partition))
+        end = min(read.end, read.held_at) if read.HasField("held_at") else read.end
+        has_gaps = read.has_holes or not self.topic.slot_bits
+        return Bounds(read.start, max(read.start, end), has_gaps)
+
+    async def offset_from(self, lowest: EntryId, bounds: Bounds) -> int:
+        """Return the offset within the bounds from which the entries have this id or higher ones."""
+        time_ms, offset = lowest
+        if time_ms < NO_TIME or bounds.start == bounds.end:
+            return bounds.start
+        if time_ms > (TIMESTAMP_MS_MAX - 1 if self._has_times else NO_TIME):
+            return bounds.end
+        if self._has_times and not await self._is_beside_entry(lowest, bounds):
+            first = await self._offset_at(time_ms)
+            offset = first if offset <= first else min(offset, await self._offset_at(time_ms + 1))
+        return max(bounds.start, min(offset, bounds.end))
+
+    async def _is_beside_entry(self, at: EntryId, bounds: Bounds) -> bool:
+        """Return whether this id or the one before it is an entry's, which saves a search by time."""
+        near = Bounds(max(at.offset - 1, bounds.start), min(at.offset + 1, bounds.end))
+        return await self.scan(near, lambda found, _: found.time_ms == at.time_ms) is not None
+
+    async def _offset_at(self, time_ms: int) -> int:
+        read = await self.retrying(partial(self._access.bounds, self.partition, time_ms))
+        return read.offset_at_time
+
+    async def edge(self, bounds: Bounds, *, is_last: bool = False) -> Entry | None:
+        """Return the first or the last entry within the bounds, if there is one."""
+        return await self.scan(bounds, lambda *_: True, backwards=is_last)
+
+    async def last_id(self, bounds: Bounds) -> EntryId:
+        """Return the id of the last entry within the bounds, or 0-0 if there is none."""
+        return last.id if (last := await self.edge(bounds, is_last=True)) else FIRST_ID
+
+    async def scan(
+        self, bounds: Bounds, stops: Callable[[EntryId, Record], bool], *, backwards: bool = False
+    ) -> Entry | None:
+        """Pass each record to `stops` until that returns true, and return the entry at which it did."""
+        (start, end, _), seen = bounds, 0
+        while start < end:
+            offset = end - 1 if backwards else start
+            batch = self._access.cached_whole(self.partition, offset)
+            if batch is None and backwards and seen:  # One read brings the batches in between too.
+                await self._load(max(start, offset - min(seen, RECORDS_AT_ONCE)))
+                batch = self._access.cached_whole(self.partition, offset)
+            if batch is None:
+                log_start, log_end = await self._load(offset)
+                start, end = max(start, log_start), min(end, log_end)
+                if (batch := self._access.cached_whole(self.partition, offset)) is None:
+                    continue
+            base, deltas = batch.header.base_offset, _deltas(batch)
+            indexes = range(bisect_left(deltas, start - base), bisect_left(deltas, end - base))
+            for index in reversed(indexes) if backwards else indexes:
+                record = batch.records[index]
+                found = self.id_of(base + deltas[index], batch.timestamp_ms(record))
+                if stops(found, record):
+                    return Entry(found, fields_of(record))
+                if not (seen := seen + 1) % RECORDS_AT_ONCE:
+                    await asyncio.sleep(0)
+            start, end = (start, base) if backwards else (batch.header.end_offset, end)
+        return None
+
+    async def _load(self, offset: int, timeout_s: float | None = OPERATION_S) -> tuple[int, int]:
+        await asyncio.sleep(0)  # A read from the leader's own memory would not yield.
+        return await self.retrying(partial(self._access.load, self.partition, offset), timeout_s)
+
+    async def until_beyond(self, offset: int) -> None:
+        """Wait, without a time limit, until the stream's end has passed an offset."""
+        await self._load(offset, None)
+
+    async def length(self, bounds: Bounds) -> int:
+        """Return the number of entries within the bounds."""
+        return (await self._newest(bounds, bounds.end - bounds.start))[0]
+
+    async def _newest(self, bounds: Bounds, wanted: int) -> tuple[int, int]:
+        """Return how many of the `wanted` newest entries exist, and the offset where they begin."""
+        if not (bounds.has_gaps and wanted):
+            return (count := min(wanted, bounds.end - bounds.start)), bounds.end - count
+        count = 0
+
+        def is_enough(*_: object) -> bool:
+            nonlocal count
+            if (count := count + 1) > COUNTED_RECORDS_MAX:
+                why = f"the offsets of topic {self.topic.name} have gaps, so at most"
+                why += f" {COUNTED_RECORDS_MAX:,} of its entries can be counted"
+                raise StreamlogError(Reason.INVALID_REQUEST, why)
+            return count == wanted
+
+        oldest = await self.scan(bounds, is_enough, backwards=True)
+        return count, oldest.id.offset if oldest else bounds.start
+
+    async def trim_point(self, trim: Trim, bounds: Bounds) -> int:
+        """Return the offset at which the stream would start after a trim."""
+        if isinstance(trim.keep, EntryId):
+            start = await self.offset_from(trim.keep, bounds)
+        else:
+            _, start = await self._newest(bounds, trim.keep)
+        if not trim.is_exact and start < min(bounds.start + TRIM_STEP, bounds.end):
+            return bounds.start
+        return min(start, bounds.start + trim.limit) if trim.limit else start
+
+    async def remove_below(self, offset: int) -> None:
+        """Delete the records below an offset, for the readers of all protocols."""
+        await self.retrying(partial(self._access.trim_now, self.partition, offset))
+
+
+def _deltas(batch: Batch) -> Sequence[int]:
+    return batch.deltas or range(len(batch.records))

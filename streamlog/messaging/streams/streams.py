@@ -1,0 +1,190 @@
+"""Gives one session its streams, under its user's permissions and quotas.
+
+A stream has the ACLs of its topic. Trimming needs the permission to delete, as in every protocol.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from streamlog.cluster.metadata.checks import TOPIC_NAME_CHARACTERS_MAX
+from streamlog.cluster.metadata.state import Topic
+from streamlog.messaging.core import Core
+from streamlog.messaging.destinations import MESSAGE_OVERHEAD_BYTES
+from streamlog.messaging.flow import Flow
+from streamlog.messaging.guard import Guard
+from streamlog.messaging.hosts.storage import NEW_TOPIC_MS
+from streamlog.messaging.streams.entries import FIELDS_MAX, record_of
+from streamlog.messaging.streams.names import key_of, topic_of
+from streamlog.messaging.streams.stream import Stream, Trim
+from streamlog.messaging.streams.writers import Added, Addition
+from streamlog.messaging.waiting import retrying
+from streamlog.model.access.rules import Usage
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import TOPIC
+from streamlog.partitions.append import writable_config
+from streamlog.partitions.keys import missing_key
+
+SEGMENT_BYTES: Final = 31 << 20
+"""The `segment.bytes` of a topic that was created as a stream. The unusual value marks it as one."""
+AUDITED_MAX: Final = 1_000
+"""The most streams for which a session remembers that the audit log has its trimming additions."""
+_TOPIC_SETTINGS: Final = {
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "segment.bytes": str(SEGMENT_BYTES),
+    "message.timestamp.type": "append",
+}
+
+
+class Streams:
+    """Finds, creates, deletes and changes streams. The coroutines raise StreamlogError."""
+
+    def __init__(self, core: Core, vhost: str, guard: Guard, flow: Flow) -> None:
+        self._core, self._vhost, self._guard, self._flow = core, vhost, guard, flow
+        self._audited: set[int] = set()
+
+    def exists(self, key: bytes) -> bool:
+        """Return whether this node knows the key's topic, whatever the user may do with it."""
+        return self._core.view.topic(topic_of(self._vhost, key)) is not None
+
+    def keys(self) -> list[bytes]:
+        """Return the keys of the topics that this node knows and the user may describe."""
+        assert self._core.view.state is not None
+        names = [each.name for each in self._core.view.state.topics.values()]
+        keys = (key_of(self._vhost, n) for n in names if self._guard.may("look at", TOPIC, n))
+        return [key for key in keys if key is not None]
+
+    def check(self, key: bytes, verb: str) -> None:
+        """Raise PERMISSION_DENIED unless the user may do what a verb of MESSAGING_RIGHTS says."""
+        self._guard.check(verb, TOPIC, topic_of(self._vhost, key))
+
+    async def find(self, key: bytes, verb: str) -> Stream | None:
+        """Check the permission for a verb, and return the stream if it exists."""
+        topic = await self._topic(key, verb)
+        return topic and self._stream(topic)
+
+    async def _topic(self, key: bytes, verb: str) -> Topic | None:
+        name, view = topic_of(self._vhost, key), self._core.view
+        self._guard.check(verb, TOPIC, name)
+        if view.topic(name) is None:  # Another node may just have created it.
+            await retrying(self._core.cluster.operations.current_metadata)
+        return view.topic(name)
+
+    def _stream(self, topic: Topic) -> Stream:
+        if (count := len(topic.partitions)) > 1:
+            why = f"topic {topic.name} has {count} partitions, but a stream needs a topic with one"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        return Stream(topic, self._core.topic_access)
+
+    async def create(self, key: bytes) -> Stream:
+        """Return a stream, after creating it if it does not exist."""
+        name, cluster = topic_of(self._vhost, key), self._core.cluster
+        if len(name) > TOPIC_NAME_CHARACTERS_MAX:
+            why = f"the key is too long for a stream: the name of its topic, {name[:40]}...,"
+            why += f" may have at most {TOPIC_NAME_CHARACTERS_MAX} characters"
+            raise StreamlogError(Reason.INVALID_TOPIC_NAME, why)
+        if cluster.view.topic(name) is None:
+            self._guard.check("declare", TOPIC, name)
+            create = partial(cluster.create_topic, name, partition_count=1, user=self._guard.user)
+            create = partial(create, overrides=_TOPIC_SETTINGS)
+            await self._change("CreateTopic", name, create, Reason.TOPIC_EXISTS)
+        return self._stream(await cluster.wait_for_topic(name, NEW_TOPIC_MS))
+
+    async def delete(self, key: bytes) -> bool:
+        """Delete a stream's topic, and return whether it existed."""
+        if (topic := await self._topic(key, "delete")) is None:
+            return False
+        if topic.config.segment_bytes != SEGMENT_BYTES:
+            why = f"topic {topic.name} was not created as a stream; use `streamlog topic delete`"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        delete = partial(self._core.cluster.delete_topic, topic.name, topic_id=topic.topic_id)
+        await self._change("DeleteTopic", topic.name, delete, Reason.UNKNOWN_TOPIC)
+        return True
+
+    async def _change(
+        self, method: str, name: str, attempt: Callable[[], Awaitable[object]], harmless: Reason
+    ) -> None:
+        await self._guard.wait(Usage.CHANGE, 1)
+        outcome = "CANCELLED"
+        try:
+            await retrying(attempt)
+            outcome = "OK"
+        except StreamlogError as error:
+            outcome = error.reason.name
+            if error.reason is not harmless:
+                raise
+        finally:
+            self._guard.audit(method, {"name": name}, outcome)
+
+    async def trim(self, stream: Stream, trim: Trim) -> int:
+        """Remove a stream's oldest entries, and return their number."""
+        self._guard.check("delete", TOPIC, name := stream.topic.name)
+        bounds = await stream.bounds()
+        if (start := await stream.trim_point(trim, bounds)) == bounds.start:
+            return 0
+        count = await stream.length(bounds._replace(end=start))
+        remove = partial(stream.remove_below, start)
+        await self._change("TrimStream", name, remove, Reason.UNKNOWN_TOPIC)
+        return count
+
+    async def add(
+        self, stream: Stream, fields: Sequence[bytes], trim: Trim | None, recreated: bytes | None
+    ) -> asyncio.Future[Added]:
+        """Check an entry and queue it. The future gets its id, or an error, after the commit.
+
+        The stream must have been found with the verb "send to". If it turns out to be deleted, it is
+        created again under the key `recreated`, unless that is None.
+        """
+        topic, guard, flow, core = stream.topic, self._guard, self._flow, self._core
+        if len(fields) > 2 * FIELDS_MAX:
+            why = f"the entry has {len(fields) // 2:,} fields, and the limit is {FIELDS_MAX:,}"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        _check_size(topic, sum(map(len, fields)))  # This bounds the work of encoding.
+        config, record = writable_config(topic), record_of(fields)
+        _check_size(topic, size_bytes := record.ByteSize())
+        if config.compacts and not record.key:
+            raise missing_key(topic.name, "an entry without the field 'key'")
+        if config.validates_schemas:
+            await retrying(partial(core.topic_access.check_schemas, topic, [record], "the entry"))
+        if trim is not None:
+            self._allow_trimming(topic)
+        if not flow.may_publish:
+            await flow.until_may_publish()
+        added: asyncio.Future[Added] = asyncio.get_running_loop().create_future()
+        held_bytes = size_bytes + MESSAGE_OVERHEAD_BYTES
+
+        def done(result: Added) -> None:
+            flow.count_unstored(-held_bytes)
+            core.destinations.unstored.give(guard.user, held_bytes)
+            core.destinations.changes.notify_soon()
+            with suppress(asyncio.InvalidStateError):  # The connection has ended.
+                added.set_result(result)
+
+        guard.charge(Usage.PRODUCE, size_bytes)
+        flow.count_unstored(held_bytes)
+        core.destinations.unstored.take(guard.user, held_bytes)
+        create = None if recreated is None else partial(self.create, recreated)
+        core.stream_writers.add(stream, Addition(record, size_bytes, trim, create, done))
+        return added
+
+    def _allow_trimming(self, topic: Topic) -> None:
+        """Audit only a session's first trimming addition, because programs ask for it every time."""
+        self._guard.check("delete", TOPIC, topic.name)
+        if topic.topic_id not in self._audited:
+            if len(self._audited) >= AUDITED_MAX:
+                self._audited.clear()
+            self._audited.add(topic.topic_id)
+            self._guard.audit("TrimStream", {"name": topic.name}, "OK")
+
+
+def _check_size(topic: Topic, size_bytes: int) -> None:
+    if size_bytes > (limit := topic.config.max_batch_bytes):
+        why = (
+            f"the entry has {size_bytes:,} bytes, but max.batch.bytes of {topic.name} is {limit:,}"
+        )
+        raise StreamlogError(Reason.BATCH_TOO_LARGE, why)

@@ -166,7 +166,12 @@ class Appender:
         if not draft.format_and_flags & format_.DEDUPLICATE:
             return self._store(partition, draft, config, expected_end_offset, limit_timestamps)
         append = self._deduplicator.append(
-            partition, draft, config, expected_end_offset, self._clock.wall_ms(), id_holder
+            partition,
+            draft,
+            config,
+            expected_end_offset,
+            self._now_ms(partition, config),
+            id_holder,
         )
         return self._pending(append, draft)
 
@@ -196,7 +201,7 @@ class Appender:
         *,
         must_stamp: bool = False,
     ) -> PendingAppend:
-        now_ms = self._clock.wall_ms()
+        now_ms = self._now_ms(partition, config)
         stamps = must_stamp or config.message_timestamp_type == "append"
         if limit_timestamps and not stamps:
             check_timestamps(draft, config, now_ms)
@@ -206,6 +211,14 @@ class Appender:
             append_time_ms=now_ms if stamps else None,
         )
         return self._pending(append, draft)
+
+    def _now_ms(self, partition: Partition, config: TopicConfig) -> int:
+        now_ms = self._clock.wall_ms()
+        if config.message_timestamp_type != "append":
+            return now_ms
+        return partition.append_clock.time_ms(
+            partition.log.segment_log, partition.group.term, now_ms
+        )
 
     def _pending(self, append: Append, draft: BatchDraft) -> PendingAppend:
         pending = PendingAppend(append)

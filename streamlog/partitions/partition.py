@@ -55,6 +55,7 @@ from streamlog.model.batch import (
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.orders import Orders, start_offset
 from streamlog.partitions.proposer import Append, Proposer
+from streamlog.partitions.timestamps import AppendClock
 from streamlog.partitions.transactions import PartitionTransactions
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.group.records import StoredRecords
@@ -109,6 +110,7 @@ class Partition:
         self.number = group.creation.partition
         self.removed = False
         self.proposer = Proposer(group)
+        self.append_clock = AppendClock()
         self.orders = Orders(group)
         self.transactions = PartitionTransactions(self)
         self._watchers: dict[Watcher, None] = {}

@@ -1,10 +1,41 @@
-"""Checks a batch against its topic's limits on timestamps, using only the batch header."""
+"""Chooses a batch's append time, and checks a batch's header against the limits on timestamps."""
 
 from __future__ import annotations
+
+from typing import Final
 
 from streamlog.model.batch import BatchDraft
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.topic import UNLIMITED, TopicConfig
+from streamlog.storage.segments.segment_log import SegmentLog
+
+AHEAD_MS_MAX: Final = 24 * 3_600_000
+"""A log's time is ignored if it is further ahead, so that a wrong date cannot freeze it for years."""
+
+
+class AppendClock:
+    """Keeps one partition's append time from going back, which the ids of streams rely on."""
+
+    __slots__ = ("_last_ms", "_term")
+
+    def __init__(self) -> None:
+        self._term, self._last_ms = -1, 0
+
+    def time_ms(self, log: SegmentLog, term: int, now_ms: int) -> int:
+        """Return the time for the next batch of the leader of this term."""
+        if term != self._term:
+            # The producers' last batches are known even if their records have been deleted.
+            times_ms = [
+                each.batches[-1].max_timestamp_ms for each in log.state.producers().values()
+            ]
+            times_ms += [each.max_timestamp_ms or 0 for each in log.segments[-2:]]
+            self._last_ms = max(
+                t for t in (0, self._last_ms, *times_ms) if t <= now_ms + AHEAD_MS_MAX
+            )
+            self._term = term if log.state.exact else -1
+        if not now_ms < self._last_ms <= now_ms + AHEAD_MS_MAX:
+            self._last_ms = now_ms
+        return self._last_ms
 
 
 def check_timestamps(draft: BatchDraft, config: TopicConfig, now_ms: int) -> None:

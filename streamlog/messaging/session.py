@@ -30,6 +30,9 @@ from streamlog.messaging.hub.uplink import Message
 from streamlog.messaging.link import Outcome
 from streamlog.messaging.live.routes import LiveSubscription
 from streamlog.messaging.live.subscriber import Subscriber
+from streamlog.messaging.streams.entries import FIRST_ID, LAST_ID, Entry, EntryId
+from streamlog.messaging.streams.reading import STREAMS_MAX, Cursor, Reading
+from streamlog.messaging.streams.stream import Stream, Trim
 from streamlog.messaging.streams.streams import Streams
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.model.cluster_version import DEVICES, STREAMS
@@ -41,6 +44,9 @@ __all__ = [
     "Bundle", "Channel", "Client", "ClientListener", "Delivery", "Endpoints", "Filter", "Got", "Interest",
     "Listener", "LiveSubscription", "Message", "Outcome", "QueueCounts", "Session", "Sessions",
     "Subscriber", "Subscription", "Terms", "Will",
+]  # fmt: skip
+__all__ += [
+    "FIRST_ID", "LAST_ID", "STREAMS_MAX", "Cursor", "Entry", "EntryId", "Reading", "Stream", "Trim",
 ]  # fmt: skip
 
 STOPPING: Final = "the node is stopping"

@@ -6,5 +6,6 @@
 | `entries` | Defines ids, and converts between an entry's fields and a record. |
 | `stream` | Reads, counts and trims one stream, from any node. |
 | `writers` | Appends entries in batches that all connections of a node share. |
+| `reading` | Collects the entries of one reply, and waits for new ones. |
 | `streams` | Gives a session its streams, under its permissions and quotas. |
 """

@@ -26,8 +26,10 @@ from streamlog.messaging.waiting import retrying
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import TOPIC
+from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.append import writable_config
 from streamlog.partitions.keys import missing_key
+from streamlog.v1.record_pb2 import Record
 
 SEGMENT_BYTES: Final = 31 << 20
 """The `segment.bytes` of a topic that was created as a stream. The unusual value marks it as one."""
@@ -58,10 +60,6 @@ class Streams:
         names = [each.name for each in self._core.view.state.topics.values()]
         keys = (key_of(self._vhost, n) for n in names if self._guard.may("look at", TOPIC, n))
         return [key for key in keys if key is not None]
-
-    def check(self, key: bytes, verb: str) -> None:
-        """Raise PERMISSION_DENIED unless the user may do what a verb of MESSAGING_RIGHTS says."""
-        self._guard.check(verb, TOPIC, topic_of(self._vhost, key))
 
     async def find(self, key: bytes, verb: str) -> Stream | None:
         """Check the permission for a verb, and return the stream if it exists."""
@@ -104,6 +102,8 @@ class Streams:
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         delete = partial(self._core.cluster.delete_topic, topic.name, topic_id=topic.topic_id)
         await self._change("DeleteTopic", topic.name, delete, Reason.UNKNOWN_TOPIC)
+        # A node that had not heard of it would add the next entries to the deleted topic.
+        await self._core.cluster.await_metadata(self._core.view.metadata_offset)
         return True
 
     async def _change(
@@ -133,26 +133,30 @@ class Streams:
         return count
 
     async def add(
-        self, stream: Stream, fields: Sequence[bytes], trim: Trim | None, recreated: bytes | None
+        self,
+        key: bytes,
+        stream: Stream | None,
+        fields: Sequence[bytes],
+        trim: Trim | None,
+        *,
+        may_create: bool,
     ) -> asyncio.Future[Added]:
         """Check an entry and queue it. The future gets its id, or an error, after the commit.
 
-        The stream must have been found with the verb "send to". If it turns out to be deleted, it is
-        created again under the key `recreated`, unless that is None.
+        `stream` is the result of `find` with the verb "send to". If it is None, the stream is created.
+        `may_create` says whether that also happens if the stream is deleted before the commit.
         """
-        topic, guard, flow, core = stream.topic, self._guard, self._flow, self._core
-        if len(fields) > 2 * FIELDS_MAX:
-            why = f"the entry has {len(fields) // 2:,} fields, and the limit is {FIELDS_MAX:,}"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
-        _check_size(topic, sum(map(len, fields)))  # This bounds the work of encoding.
-        config, record = writable_config(topic), record_of(fields)
-        _check_size(topic, size_bytes := record.ByteSize())
-        if config.compacts and not record.key:
-            raise missing_key(topic.name, "an entry without the field 'key'")
-        if config.validates_schemas:
+        guard, flow, core, name = self._guard, self._flow, self._core, topic_of(self._vhost, key)
+        config = writable_config(stream.topic) if stream else TopicConfig()
+        record = _checked_record(name, config, fields)
+        if trim is not None:
+            guard.check("delete", TOPIC, name)
+        stream = stream or await self.create(key)
+        topic, size_bytes = stream.topic, record.ByteSize()
+        if topic.config.validates_schemas:
             await retrying(partial(core.topic_access.check_schemas, topic, [record], "the entry"))
         if trim is not None:
-            self._allow_trimming(topic)
+            self._audit_trimming(topic)
         if not flow.may_publish:
             await flow.until_may_publish()
         added: asyncio.Future[Added] = asyncio.get_running_loop().create_future()
@@ -168,13 +172,12 @@ class Streams:
         guard.charge(Usage.PRODUCE, size_bytes)
         flow.count_unstored(held_bytes)
         core.destinations.unstored.take(guard.user, held_bytes)
-        create = None if recreated is None else partial(self.create, recreated)
+        create = partial(self.create, key) if may_create else None
         core.stream_writers.add(stream, Addition(record, size_bytes, trim, create, done))
         return added
 
-    def _allow_trimming(self, topic: Topic) -> None:
+    def _audit_trimming(self, topic: Topic) -> None:
         """Audit only a session's first trimming addition, because programs ask for it every time."""
-        self._guard.check("delete", TOPIC, topic.name)
         if topic.topic_id not in self._audited:
             if len(self._audited) >= AUDITED_MAX:
                 self._audited.clear()
@@ -182,9 +185,14 @@ class Streams:
             self._guard.audit("TrimStream", {"name": topic.name}, "OK")
 
 
-def _check_size(topic: Topic, size_bytes: int) -> None:
-    if size_bytes > (limit := topic.config.max_batch_bytes):
-        why = (
-            f"the entry has {size_bytes:,} bytes, but max.batch.bytes of {topic.name} is {limit:,}"
-        )
+def _checked_record(topic: str, config: TopicConfig, fields: Sequence[bytes]) -> Record:
+    if len(fields) > 2 * FIELDS_MAX:
+        why = f"the entry has {len(fields) // 2:,} fields, and the limit is {FIELDS_MAX:,}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    limit, size = config.max_batch_bytes, sum(map(len, fields))
+    if size > limit or (size := (record := record_of(fields)).ByteSize()) > limit:
+        why = f"the entry takes {size:,} bytes, but max.batch.bytes of topic {topic} is {limit:,}"
         raise StreamlogError(Reason.BATCH_TOO_LARGE, why)
+    if config.compacts and not record.key:
+        raise missing_key(topic, "an entry without the field 'key'")
+    return record

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.protocols.redis import batches, pubsub, server
+from streamlog.protocols.redis import batches, pubsub, server, streams
 from streamlog.protocols.redis.commands import Command, shown, wrong_arity
 from streamlog.protocols.redis.resp import RedisError
 
@@ -12,6 +12,7 @@ COMMANDS: Final[dict[str, Command]] = {
     **batches.COMMANDS,
     **pubsub.COMMANDS,
     **server.COMMANDS,
+    **streams.COMMANDS,
 }
 _CONTAINERS: Final = {name.partition("|")[0] for name in COMMANDS if "|" in name}
 

@@ -111,7 +111,8 @@ class GroupCapture:
             return None, first
         found = [w for w in history if w.state is not None and w.state.end == durable.end]
         invariant(found, "a checkpoint ends where some write ended", end=durable.end)
-        self._start.captured(durable.end.end)
+        assert found[0].state is not None
+        self._start.captured(found[0].state.start.end, durable.end.end)
         return durable, found[0]
 
     def _encode(

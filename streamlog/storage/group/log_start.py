@@ -6,6 +6,9 @@
 
 A truncation lowers the end that the checkpoint is known to cover. The log keeps its old start until
 step 3, so the entries between the two starts can still be read.
+
+A log that is trimmed all the time may always want a start beyond the last checkpoint. It moves to the
+start that this checkpoint has stored instead.
 """
 
 from __future__ import annotations
@@ -39,6 +42,8 @@ class LogStart:
         self._checkpointed_end = end
         self._captured_end = end
         """Like `_checkpointed_end`, but for the checkpoint in progress."""
+        self._checkpointed_start = self._captured_start = Position(0)
+        """The starts that those two checkpoints store."""
         self.is_moving = False
         """Whether segments below the start are being removed."""
 
@@ -63,13 +68,14 @@ class LogStart:
         self._checkpointed_end = min(self._checkpointed_end, end)
         self._captured_end = min(self._captured_end, end)
 
-    def captured(self, end: Position) -> None:
-        """Note that the checkpoint that is being taken holds everything below `end`."""
-        self._captured_end = end
+    def captured(self, start: Position, end: Position) -> None:
+        """Note that the checkpoint that is being taken stores `start` and everything below `end`."""
+        self._captured_start, self._captured_end = start, end
 
     def checkpointed(self, end: Position) -> None:
         """Note that the checkpoint is durable up to `end`, and move the start if that allows it."""
         self._checkpointed_end = min(end, self._captured_end)
+        self._checkpointed_start = self._captured_start
         self.apply_soon()
 
     def replaced(self, start: LogPosition, end: Position) -> None:
@@ -77,6 +83,7 @@ class LogStart:
         self.wanted = start
         self._journalled = True
         self._checkpointed_end = self._captured_end = end
+        self._checkpointed_start = self._captured_start = Position(0)
 
     def apply_soon(self) -> None:
         """Move the start in the background, if it may move."""
@@ -94,7 +101,7 @@ class LogStart:
                 return
             self.is_moving = True
             try:
-                await segments.move_start(self.wanted.end)
+                await segments.move_start(self._target())
             finally:
                 self.is_moving = False
             self._on_moved()
@@ -104,10 +111,12 @@ class LogStart:
         except (StorageFailed, LogCorrupt):
             return  # The error was already reported. The move is retried after a repair.
 
+    def _target(self) -> Position:
+        is_covered = self._journalled and self.wanted.end <= self._checkpointed_end
+        return self.wanted.end if is_covered else self._checkpointed_start
+
     def _may_move(self) -> bool:
         segments = self._files.segments
         return (
-            segments is not None
-            and self._journalled
-            and segments.start.end < self.wanted.end <= self._checkpointed_end
+            segments is not None and segments.start.end < self._target() <= self._checkpointed_end
         )

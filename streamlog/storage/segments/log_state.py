@@ -47,6 +47,9 @@ Version 2 added orders, version 3 transactions, and version 4 tiers."""
 PRODUCER_BATCHES_MAX: Final = 5
 PRODUCERS_MAX: Final = 2_000
 """The number of idempotent producers that a log remembers."""
+TRIMS_MAX: Final = 64
+"""The number of orders that a log remembers if they only move its start. Each supersedes the one
+before it, and a leader gives one at a time, so a truncation does not need the older ones."""
 SEQUENCE_COUNT: Final = 1 << 31
 """Sequence numbers wrap from 2^31 - 1 to 0."""
 
@@ -240,6 +243,8 @@ class LogState:
         match record.type:
             case batch_pb2.CONTROL_TYPE_CLEANING_ORDER:
                 self.orders.append(Order.decode(record.body))
+                if len(self.orders) > TRIMS_MAX and not self.orders[-TRIMS_MAX].owns_start:
+                    del self.orders[-TRIMS_MAX]
             case (
                 batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN | batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER
             ):

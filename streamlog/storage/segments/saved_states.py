@@ -71,9 +71,9 @@ class SavedStates:
                     return state, end
         return None
 
-    async def delete_below(self, first: int) -> None:
-        """Remove the files of states that end below `first`. Raises OSError."""
-        for end in [e for e in self._saved if e < first]:
+    async def delete_below(self, first: int, former_start: int) -> None:
+        """Remove the states below either position, except the one at `first`. Raises OSError."""
+        for end in [e for e in self._saved if e < first or first < e < former_start]:
             self._saved.pop(end, None)
             await self._directory.remove(file_name(end, STATE))
 

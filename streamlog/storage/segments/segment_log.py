@@ -49,6 +49,11 @@ WRITE_BYTES_MAX: Final = 8 * 1024 * 1024
 """The maximum size of one write call, unless a single frame is longer."""
 WRITE_BUFFERS_MAX: Final = 512
 """The maximum number of buffers in one write call. The operating system allows 1,024."""
+TRIM_SEGMENTS_MAX: Final = 8
+"""A log has at most this many segments that were closed by trims, which may follow every record.
+
+Half of them are reserved for the trims that delete records of the active segment.
+"""
 FOLD_BYTES: Final = 1024 * 1024
 
 
@@ -65,6 +70,8 @@ class SegmentLog:
         self.states = SavedStates(directory)
         self.tail = LogTail(directory.resources.tail_memory)
         self._bases: list[int] = []
+        self._trim_ends: list[int] = []
+        """The ends of the segments that trims have closed."""
         self._appended_end: LogPosition | None = None
         """The end that the last append left, or None if there was none since a truncation."""
         self._lowest_cut: SegmentCheckpoint | None = None
@@ -185,13 +192,14 @@ class SegmentLog:
         """Append frames in memory, where they are readable at once. They all go to one segment.
 
         An entry that moves the log's start begins a new segment, so that every replica can remove
-        the files of the deleted records in the same way. So does a first frame that
-        `orders.begins_segment`.
+        the files of the deleted records in the same way, up to TRIM_SEGMENTS_MAX. A first frame that
+        `orders.begins_segment` always begins one.
         """
         total = sum(map(len, frames))
         moves_start = bool(entries) and entries[0].control and begins_segment(frames[0])
         for entry in entries:
-            moves_start |= entry.log_start is not None
+            if entry.log_start is not None and self._rolls_for_trim(entry.log_start):
+                moves_start = True
         if self._must_roll(total, moves_start):
             self.roll()
         active, state, tail = self.segments[-1], self.directory.state, self.tail
@@ -254,6 +262,14 @@ class SegmentLog:
         self.segments.append(segment)
         self._bases.append(segment.base)
         self._may_have_cuts = True
+
+    def _rolls_for_trim(self, start: Position) -> bool:
+        """Return whether a trim may close the active segment, and count it if so."""
+        ends = self._trim_ends = [end for end in self._trim_ends if end > self._bases[0]]
+        if len(ends) >= TRIM_SEGMENTS_MAX // (1 if start > self.active.base else 2):
+            return False
+        ends.append(self.active.end)
+        return True
 
     def _must_roll(self, size: int, moves_start: bool) -> bool:
         active = self.segments[-1]
@@ -502,7 +518,7 @@ class SegmentLog:
         start_state = frozen.serialize()
         await self.states.save(boundary, start_state)
         self.start_state = start_state
-        self.start = self.position_at(boundary)
+        former_start, self.start = self.start.end, self.position_at(boundary)
         self.directory.truncations += 1
         self.state.forget_below(boundary)
         dropped = [s for s in self.segments[:-1] if s.end <= boundary]
@@ -511,7 +527,7 @@ class SegmentLog:
             self.directory.resources.indexes.forget(segment)
         for segment in dropped:
             await segment.delete()
-        await self.states.delete_below(self.segments[0].base)
+        await self.states.delete_below(self.segments[0].base, former_start)
 
     def log_state(self, end: Position) -> bytes:
         """Return the serialized LogStateSnapshot of the prefix [0, end). `end` must be the start."""

@@ -1,0 +1,149 @@
+"""Streams on topics that use other features, and the forms in which keys and fields are stored."""
+
+from functools import partial
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from jepsen_like.sim.ports.scheduler import silence
+from streamlog.cluster.metadata.checks import check_topic_name
+from streamlog.messaging.streams.entries import FIELDS_HEADER, fields_of, record_of
+from streamlog.messaging.streams.names import key_of, topic_of
+from streamlog.messaging.streams.stream import Stream
+from streamlog.storage.segments.log_state import TRIMS_MAX
+from streamlog.storage.segments.segment_log import TRIM_SEGMENTS_MAX
+from streamlog.v1.record_pb2 import Record
+from tests.support.simulated.compacted_world import CompactedWorld
+from tests.support.simulated.redis_world import RedisWorld
+from tests.support.simulated.tiered_world import TOPIC, TieredWorld
+from tests.support.simulated.transaction_world import PLAIN, TransactionWorld
+
+WORDS = st.sampled_from([b"key", b"value", b'"\\\n', "é".encode()]) | st.binary(max_size=8)
+
+
+class Compacted(CompactedWorld, RedisWorld):
+    pass
+
+
+class Transactional(TransactionWorld, RedisWorld):  # type: ignore[misc]
+    protocol = "kafka-tls"
+
+    def configured(self, number, config):
+        return super().configured(number, RedisWorld.configured(self, number, config))
+
+
+@pytest.fixture
+def keep(request):
+    """Return a function that disposes of a world after the test."""
+    with silence():
+        yield lambda world: request.addfinalizer(world.dispose) or world
+
+
+def values(entries):
+    return [fields[-1] for _, fields in entries]
+
+
+@given(st.sampled_from(["/", "default", "a.b"]), st.binary(max_size=20))
+@example("/", b"redis.default.a.b")
+@example("/", b"__queues")
+@example("/", b"mq.default.q")
+@example("/", b"..")
+@example("/", b"a:_3a")
+def test_a_key_has_a_topic_of_its_own(vhost, key):
+    check_topic_name(topic := topic_of(vhost, key))
+    assert not topic.startswith(("__", "mq."))
+    assert (key_of(vhost, topic), key_of("other", topic)) == (key, None)
+
+
+@given(st.lists(st.tuples(WORDS, WORDS), min_size=1, max_size=4))
+def test_fields_come_back_exactly(pairs):
+    fields = [word for pair in pairs for word in pair]
+    assert fields_of(record_of(fields)) == fields
+
+
+def test_the_stored_forms_are_the_documented_ones():
+    assert topic_of("/", b"orders:eu_1/") == "redis.default.orders.eu__1_2f"
+    assert record_of([b"key", b"k", b"value", b"\xff"]) == Record(key=b"k", value=b"\xff")
+    assert record_of([b"a", b"1", b"a", b"2"]).value == b'{"a":"1","a":"2"}'
+    assert record_of([b"a", b"\xff"]).value == b'{"YQ==":"/w=="}'
+
+
+def test_a_record_with_a_wrong_header_still_reads():
+    for value in (b"\xff", b"{}", b'{"a":1}', b'["ab"]', b'{"a":"\\ud800"}', b"[" * 100_000):
+        record = Record(value=value, headers=[{"name": FIELDS_HEADER, "value": b"json"}])
+        assert fields_of(record)[:2] == [b"value", value]
+
+
+@pytest.mark.parametrize("slot_bits", [0, 12])
+def test_compaction_keeps_ids_and_its_gaps_are_not_counted(keep, slot_bits):
+    world = keep(Compacted({"message.timestamp.type": "append"}, slot_bits=slot_bits))
+    client = world.redis()
+    assert "without the field 'key'" in client.ask("XADD c * a b")
+    added = [client.ask(f"XADD c * key {key} value {n}") for n, key in enumerate("abbccd")]
+    world.run(6)
+    assert [at for at, _ in client.ask("XRANGE c - +")] == [added[n] for n in (0, 2, 4, 5)]
+    assert values(client.ask(f"XREVRANGE c {added[3]} -")) == ["2", "0"]
+    assert client.pipeline("XLEN c", "XTRIM c MAXLEN 3", "XLEN c") == [4, 1, 3]
+
+
+def test_readers_see_only_committed_transactions(keep):
+    world = keep(Transactional())
+    producer, client = world.producer(), world.redis()
+    producer.write(b"aborted")
+    assert client.ask("XLEN c") == 0
+    client.send("XREAD BLOCK 0 STREAMS c $")
+    producer.abort()
+    producer.write(b"committed")
+    assert client.take() == []
+    producer.commit()
+    assert values(client.next()[0][1]) == values(client.ask("XREVRANGE c + -")) == ["committed"]
+    assert client.ask("XLEN c") == 1
+
+
+def test_schemas_and_retention_apply(keep):
+    world = keep(Compacted(PLAIN))
+    client = world.redis()
+    assert len(client.pipeline("XADD c * a b", "XRANGE c - +")[1]) == 1
+    world.configure(value_schema_validation="id", retention_ms=1_000)
+    assert "schema" in client.ask("XADD c * a b")
+    world.run(5)
+    assert client.pipeline("XLEN c", "XRANGE c - +") == [0, []]
+
+
+def test_a_stream_is_read_from_the_object_store(keep):
+    world = keep(TieredWorld({"message.timestamp.type": "append"}))
+    world.fill()
+    assert world.local_start() > 10
+    core, found = world.parts(1).messaging.core, []
+    stream, do = Stream(core.view.topic(TOPIC), core.topic_access), partial(RedisWorld.on, world, 1)
+    bounds = do(stream.bounds)
+    do(stream.scan, bounds, lambda at, record: found.append((at, record.value)), backwards=True)
+    assert [value for _, value in found] == [value for *_, value in reversed(world.written)]
+    assert do(stream.offset_from, found[-6][0]._replace(offset=0), bounds) == 5
+
+
+def test_a_stream_that_is_trimmed_all_the_time_frees_its_files(keep):
+    """Its start is always beyond the last checkpoint."""
+    world = keep(Compacted(PLAIN | {"compression.type": "none"}, checkpoint_interval_ms=50))
+    client, log = world.redis(), world.replica(1).log
+    client.pipeline(*["XADD c MAXLEN 0 * a " + "x" * 3_000, "PING"] * 100)
+    assert log.segment_log.segments[0].base > 0
+    last = client.ask("XADD c * a b")
+    world.restart()
+    assert world.redis().ask("XRANGE c - +") == [[last, ["a", "b"]]]
+
+
+def test_small_trims_of_a_long_stream_leave_nothing_behind(keep):
+    world = keep(Compacted(PLAIN | {"segment.bytes": None}, checkpoint_interval_ms=10))
+    client, log = world.redis(), world.replica(1).log.segment_log
+    for _ in range(100):
+        client.pipeline(*["XADD c * a b"] * 2)
+    for _ in range(80):
+        client.pipeline(*["XADD c MAXLEN 199 * a b"] * 2)
+        world.run(0.02)
+    assert len(log.segments) <= TRIM_SEGMENTS_MAX
+    assert len(log.states._saved) <= TRIM_SEGMENTS_MAX + 2
+    assert len(log.state.orders) == TRIMS_MAX
+    world.restart()
+    assert len(world.redis().ask("XRANGE c - +")) == 199

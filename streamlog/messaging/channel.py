@@ -295,22 +295,30 @@ class Channel:
 
     async def get(self, name: str, *, auto_ack: bool = False) -> Got | None:
         """Take one message from a queue, or return None if it has none."""
+        return next(iter(await self.get_many(name, 1, auto_ack=auto_ack)), None)
+
+    async def get_many(self, name: str, count: int, *, auto_ack: bool = False) -> list[Got]:
+        """Take up to `count` messages, and about a mebibyte. Several need cluster version 16."""
         if len(self.unsettled) >= UNSETTLED_MAX:
             why = f"the channel has reached its limit of {UNSETTLED_MAX:,} unacknowledged messages"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         await self.session.guard.wait(Usage.FETCH)
         queue = await self.session.find(name, "take from", may_be_native=True)
-        response = await (link := self._core.destinations.link(queue)).call(query=pb.QUERY_GET)
+        link, got = self._core.destinations.link(queue), list[Got]()
+        response = await (link.call(take=count) if count > 1 else link.call(query=pb.QUERY_GET))
         for delivery in response.deliveries:
             try:
                 self._check_reader(link)
             except StreamlogError:
-                link.settle(delivery.receipts[:], "unseen")
+                link.settle([r for each in response.deliveries for r in each.receipts], "unseen")
                 raise
             self.session.guard.charge(Usage.FETCH, delivery.size_bytes)
-            number = self._number(link, None, delivery.receipts[:], auto_ack=auto_ack)
-            return Got(number, delivery.records[0], delivery.redelivered, response.messages)
-        return None
+            first = self._number(link, None, delivery.receipts[:], auto_ack=auto_ack)
+            got += [
+                Got(number, record, delivery.redelivered, response.messages)
+                for number, record in enumerate(delivery.records, first)
+            ]
+        return got
 
     def _check_reader(self, link: Link) -> None:
         guard, queue = self.session.guard, link.queue

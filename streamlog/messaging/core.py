@@ -78,7 +78,7 @@ class Core:
             cluster, self.replicas, calls, mirror, self.destinations, clock, ports.worker, space
         )
         forwarder = Forwarder(cluster.view, mirror, self.destinations, clock)
-        self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock)
+        self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock, random)
         queues.service.check_unowned = self.hosts.check_unowned
         self.cluster, self.topic_access = cluster, queues.topic_access
         self.stream_writers = Writers(cluster, queues.topic_access, clock, tasks)

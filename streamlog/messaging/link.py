@@ -57,6 +57,8 @@ class Link(Outlet):
         super().__init__(node.sending)
         self.queue, self.options, self._node = queue, queue_options(queue.arguments), node
         self.topics: Sequence[str] = ()
+        self.length = 0
+        """The number of ready messages just after this node's last batch was stored."""
         self.subscribers: dict[int, Subscriber] = {}
         self.failure: StreamlogError | None = None
         """Why the link has ended for good."""
@@ -134,9 +136,10 @@ class Link(Outlet):
         try:
             response = await retrying(attempt, None)
         except StreamlogError as error:
-            if error.reason is Reason.UNKNOWN_QUEUE:
+            if error.reason is Reason.UNKNOWN_QUEUE and not self.queue.ends_when_empty:
                 return {}  # The messages have gone with their queue.
             raise
+        self.length = max(response.length, response.messages)
         refused = range(response.messages, len(records))
         return dict.fromkeys(refused, from_proto(response.refusal)) if refused else {}
 

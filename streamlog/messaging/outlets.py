@@ -83,6 +83,8 @@ class Outlet(ABC):
     def __init__(self, sending: Sending) -> None:
         (self._tasks, self._memory), self._is_sending = sending, False
         self._parcels: list[tuple[Sequence[bytes], Callable[[Refusals], None]]] = []
+        self.stored_behind = 0
+        """During a call of `done`, how many records of its batch a queue took after that parcel."""
 
     @property
     def is_idle(self) -> bool:
@@ -129,6 +131,7 @@ class Outlet(ABC):
             if is_large:
                 self._memory.give(size_bytes)
             for places, done in waiting:
+                self.stored_behind = max(0, len(batch) - len(refusals) - places.stop)
                 done(refusals and {i - places.start: refusals[i] for i in places if i in refusals})
         self._is_sending = False
 

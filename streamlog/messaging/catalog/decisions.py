@@ -81,6 +81,8 @@ class Draft:
             return self._declare(entry, known)
         if known is None or getattr(known, "queue_id", 0) != getattr(entry, "queue_id", 0):
             return False
+        if isinstance(entry, Queue) and isinstance(known, Queue) and action != pb.ACTION_DELETE:
+            return self._change_queue(action, entry, known)
         if action == pb.ACTION_UPDATE:
             self._add(entry)
         elif action == pb.ACTION_DELETE_IF_UNUSED and known[:2] in self.topology.matchers:
@@ -89,6 +91,23 @@ class Draft:
         else:
             self._remove(key)
         return True
+
+    def _change_queue(self, action: pb.Action, entry: Queue, known: Queue) -> bool:
+        """Change only what the action is about, because the caller's copy may be out of date."""
+        if action == pb.ACTION_UPDATE:
+            self._add(entry._replace(ends_when_empty=known.ends_when_empty, fence=known.fence))
+        elif action == pb.ACTION_FENCE and known.ends_when_empty:
+            self._add(known._replace(fence=entry.fence))
+        elif action == pb.ACTION_DELETE_IF_UNUSED and entry.fence == known.fence != 0:
+            self._remove(key_of(known))
+        else:
+            return False
+        return True
+
+    def _keep(self, queue: Entry | None) -> None:
+        """Make a list permanent, because a client that will not create it again relies on it."""
+        if isinstance(queue, Queue) and queue.ends_when_empty:
+            self._add(queue._replace(ends_when_empty=False, fence=0))
 
     def _declare(self, entry: Entry, known: Entry | None) -> bool:
         if isinstance(entry, Exchange):
@@ -100,6 +119,8 @@ class Draft:
         declared = _terms(entry)
         if known is not None:
             _check_equivalent(entry, declared, known)
+            if isinstance(entry, Queue) and not entry.ends_when_empty:
+                self._keep(known)
             return False
         added = [entry]
         if isinstance(entry, Exchange) and entry.type == DELAYED_TYPE:
@@ -112,6 +133,8 @@ class Draft:
             self._check_room(each)
         for each in added:
             self._add(each)
+        if isinstance(entry, Binding) and entry.kind == QUEUE:
+            self._keep(self.topology.queues[entry.vhost, entry.destination])
         return True
 
     def _check_parents(self, entry: Entry) -> None:

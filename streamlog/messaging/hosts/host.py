@@ -20,6 +20,7 @@ from streamlog.messaging.catalog.leader import SILENCE_S, log_failure
 from streamlog.messaging.forwarding import Forwarder
 from streamlog.messaging.hosts.backlog import Backlog
 from streamlog.messaging.hosts.consumers import Attachment, Consumers, deal, hand_over
+from streamlog.messaging.hosts.fences import EMPTY_MS, Fences
 from streamlog.messaging.hosts.groups import Groups
 from streamlog.messaging.hosts.store import Store
 from streamlog.messaging.v1 import links_pb2 as pb
@@ -45,6 +46,7 @@ class Surroundings(Protocol):
     """The services that a node gives its hosts."""
 
     clock: Clock
+    fences: Fences
     forwarder: Forwarder
 
     async def open_store(self, queue: Queue, wake: Callable[[], None]) -> Store: ...
@@ -170,6 +172,8 @@ class Host:
             if (next_ms := await self._backlog.tidy()) < inf:
                 self._wake_at(self._clock.monotonic_ms() + next_ms - self._clock.wall_ms())
             self._end_if_unused()
+            if self.queue.ends_when_empty:
+                await self._end_if_empty()
 
     def _check_store(self) -> None:
         if self._backlog.store.has_ended:
@@ -324,12 +328,17 @@ class Host:
         self._check_usable(needs_counts=self._backlog.is_limited)
         self._publishes += 1
         try:
-            return await self._backlog.publish(request.publish)
+            self._node.fences.check(self.queue)
+            response = await self._backlog.publish(request.publish)
+            self._node.fences.check(self.queue)
         except StreamlogError as error:
             if error.reason is Reason.QUEUE_FULL and self.is_subscription:
                 self._node.fullest_subscription(self.queue.owner).give_up()
                 raise unavailable("a subscriber that is too slow is being cancelled") from None
             raise
+        else:
+            response.length = self.ready
+            return response
         finally:
             self._publishes -= 1
             if self._backlog.store.has_offers:
@@ -348,6 +357,7 @@ class Host:
         if request.query == pb.QUERY_PURGE or request.HasField("seal"):
             await self._return_parked()
         if request.query == pb.QUERY_PURGE:
+            self._used_ms = self._clock.monotonic_ms()
             self._confirm(to, request, pb.CarryResponse(messages=backlog.purge()))
             return None
         if request.HasField("seal"):
@@ -356,9 +366,11 @@ class Host:
             if not self._add(to, request.consume):
                 raise self._refusal(Reason.RESOURCE_RESERVED, "in exclusive use")
             self._was_consumed = True
-        elif request.query == pb.QUERY_GET:
-            hand_over(to, response, 0, await backlog.take(1, self._clock.wall_ms()))
+        elif request.query == pb.QUERY_GET or request.take:
+            hand_over(to, response, 0, await backlog.take(request.take or 1, self._clock.wall_ms()))
             self._check_store()
+        elif request.peek:
+            response.bodies.extend([each.value for each, _ in await store.peek(request.peek)])
         self._used_ms, response.messages = self._clock.monotonic_ms(), self.ready
         return response
 
@@ -393,6 +405,16 @@ class Host:
             self._seal(pb.Seal())
         else:
             self._wake_at(end_ms)
+
+    async def _end_if_empty(self) -> None:
+        store, fences, now_ms = self._backlog.store, self._node.fences, self._clock.monotonic_ms()
+        if self.queue.fence:
+            await fences.lift(self.queue)
+        if self.consumers.all or store.ready or store.has_leases:
+            self._used_ms = now_ms
+        elif now_ms >= self._used_ms + EMPTY_MS:
+            await fences.delete_if_empty(self.queue, store)
+        self._wake_at(self._used_ms + EMPTY_MS)
 
     def _seal(self, seal: pb.Seal) -> None:
         if seal.if_unused and self.consumers.all:

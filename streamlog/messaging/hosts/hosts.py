@@ -12,13 +12,14 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from replication.ports import Clock
+from replication.ports import Clock, Random
 from replication.tasks import TaskOwner
 from streamlog.messaging.catalog.leader import log_failure
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.topology import unknown_queue
 from streamlog.messaging.forwarding import Forwarder
 from streamlog.messaging.hosts.consumers import Attachment
+from streamlog.messaging.hosts.fences import Fences
 from streamlog.messaging.hosts.host import Host
 from streamlog.messaging.hosts.memory_store import NODE_BYTES_MAX, MemoryStore
 from streamlog.messaging.hosts.storage import Storage, native_name
@@ -46,10 +47,11 @@ class Hosts:
     """The hosts of one node, by the names of their native queues."""
 
     def __init__(
-        self, mirror: Mirror, storage: Storage, forwarder: Forwarder, clock: Clock
+        self, mirror: Mirror, storage: Storage, forwarder: Forwarder, clock: Clock, random: Random
     ) -> None:
         self._mirror, self._storage = mirror, storage
         self.forwarder, self.clock = forwarder, clock
+        self.fences = Fences(mirror, random)
         self.running: dict[str, Host] = {}
         self.failures: dict[str, str] = {}
         """Why each of this node's stored queues that has no host has lost it."""
@@ -155,6 +157,7 @@ class Hosts:
         if isinstance(old, Queue) and (host := self.running.get(old.stored_name)):
             if isinstance(new, Queue) and new.queue_id == host.queue.queue_id:
                 host.queue = new
+                host.wake()
             else:
                 host.end(unknown_queue(old.vhost, old.name))
         if isinstance(new, Leftover) or (isinstance(new, Queue) and not new.node):

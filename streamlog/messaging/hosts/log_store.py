@@ -83,6 +83,10 @@ class LogStore(Store):
         return self._worker.has_offers
 
     @property
+    def has_leases(self) -> bool:
+        return self._worker.may_have_inherited
+
+    @property
     def withholds(self) -> bool:
         return self._own is not None and self._queue.workers.inheritance.is_open
 

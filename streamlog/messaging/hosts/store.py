@@ -43,6 +43,11 @@ class Store(ABC):
         return self.ready > 0
 
     @property
+    def has_leases(self) -> bool:
+        """Whether any worker may have unsettled messages, even one that the host does not know."""
+        return False
+
+    @property
     def withholds(self) -> bool:
         """Whether messages that the former host had reserved are still kept back."""
         return False

@@ -13,11 +13,13 @@ class Action(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ACTION_UPDATE: _ClassVar[Action]
     ACTION_DELETE: _ClassVar[Action]
     ACTION_DELETE_IF_UNUSED: _ClassVar[Action]
+    ACTION_FENCE: _ClassVar[Action]
 ACTION_UNSPECIFIED: Action
 ACTION_DECLARE: Action
 ACTION_UPDATE: Action
 ACTION_DELETE: Action
 ACTION_DELETE_IF_UNUSED: Action
+ACTION_FENCE: Action
 
 class VirtualHost(_message.Message):
     __slots__ = ("name", "owner")
@@ -48,7 +50,7 @@ class Exchange(_message.Message):
     def __init__(self, vhost: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[str] = ..., durable: bool = ..., auto_delete: bool = ..., internal: bool = ..., arguments: _Optional[str] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("vhost", "name", "queue_id", "durable", "auto_delete", "arguments", "session", "node", "member", "was_consumed", "forward_to", "source_topic", "owner", "owner_roles")
+    __slots__ = ("vhost", "name", "queue_id", "durable", "auto_delete", "arguments", "session", "node", "member", "was_consumed", "forward_to", "source_topic", "owner", "owner_roles", "push_end", "ends_when_empty", "fence")
     VHOST_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     QUEUE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -63,6 +65,9 @@ class Queue(_message.Message):
     SOURCE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     OWNER_ROLES_FIELD_NUMBER: _ClassVar[int]
+    PUSH_END_FIELD_NUMBER: _ClassVar[int]
+    ENDS_WHEN_EMPTY_FIELD_NUMBER: _ClassVar[int]
+    FENCE_FIELD_NUMBER: _ClassVar[int]
     vhost: str
     name: str
     queue_id: int
@@ -77,7 +82,10 @@ class Queue(_message.Message):
     source_topic: str
     owner: str
     owner_roles: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, vhost: _Optional[str] = ..., name: _Optional[str] = ..., queue_id: _Optional[int] = ..., durable: bool = ..., auto_delete: bool = ..., arguments: _Optional[str] = ..., session: _Optional[int] = ..., node: _Optional[int] = ..., member: _Optional[int] = ..., was_consumed: bool = ..., forward_to: _Optional[str] = ..., source_topic: _Optional[str] = ..., owner: _Optional[str] = ..., owner_roles: _Optional[_Iterable[str]] = ...) -> None: ...
+    push_end: str
+    ends_when_empty: bool
+    fence: int
+    def __init__(self, vhost: _Optional[str] = ..., name: _Optional[str] = ..., queue_id: _Optional[int] = ..., durable: bool = ..., auto_delete: bool = ..., arguments: _Optional[str] = ..., session: _Optional[int] = ..., node: _Optional[int] = ..., member: _Optional[int] = ..., was_consumed: bool = ..., forward_to: _Optional[str] = ..., source_topic: _Optional[str] = ..., owner: _Optional[str] = ..., owner_roles: _Optional[_Iterable[str]] = ..., push_end: _Optional[str] = ..., ends_when_empty: bool = ..., fence: _Optional[int] = ...) -> None: ...
 
 class Binding(_message.Message):
     __slots__ = ("vhost", "source", "kind", "destination", "key", "arguments", "owner", "owner_roles")

@@ -22,7 +22,7 @@ QUERY_PURGE: Query
 QUERY_FLUSH: Query
 
 class CarryRequest(_message.Message):
-    __slots__ = ("link", "call", "attach", "publish", "update", "consume", "seal", "query", "live")
+    __slots__ = ("link", "call", "attach", "publish", "update", "consume", "seal", "query", "live", "take", "peek")
     LINK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     ATTACH_FIELD_NUMBER: _ClassVar[int]
@@ -32,6 +32,8 @@ class CarryRequest(_message.Message):
     SEAL_FIELD_NUMBER: _ClassVar[int]
     QUERY_FIELD_NUMBER: _ClassVar[int]
     LIVE_FIELD_NUMBER: _ClassVar[int]
+    TAKE_FIELD_NUMBER: _ClassVar[int]
+    PEEK_FIELD_NUMBER: _ClassVar[int]
     link: int
     call: int
     attach: Attach
@@ -41,7 +43,9 @@ class CarryRequest(_message.Message):
     seal: Seal
     query: Query
     live: LiveBatch
-    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., attach: _Optional[_Union[Attach, _Mapping]] = ..., publish: _Optional[_Union[Publish, _Mapping]] = ..., update: _Optional[_Union[Update, _Mapping]] = ..., consume: _Optional[_Union[Consumer, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., query: _Optional[_Union[Query, str]] = ..., live: _Optional[_Union[LiveBatch, _Mapping]] = ...) -> None: ...
+    take: int
+    peek: int
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., attach: _Optional[_Union[Attach, _Mapping]] = ..., publish: _Optional[_Union[Publish, _Mapping]] = ..., update: _Optional[_Union[Update, _Mapping]] = ..., consume: _Optional[_Union[Consumer, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., query: _Optional[_Union[Query, str]] = ..., live: _Optional[_Union[LiveBatch, _Mapping]] = ..., take: _Optional[int] = ..., peek: _Optional[int] = ...) -> None: ...
 
 class LiveBatch(_message.Message):
     __slots__ = ("records", "indexes", "routes")
@@ -150,7 +154,7 @@ class Delivery(_message.Message):
     def __init__(self, consumer: _Optional[int] = ..., receipts: _Optional[_Iterable[bytes]] = ..., records: _Optional[_Iterable[_Union[_record_pb2.Record, _Mapping]]] = ..., redelivered: bool = ..., size_bytes: _Optional[int] = ..., failures: _Optional[int] = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CarryResponse(_message.Message):
-    __slots__ = ("link", "call", "error", "deliveries", "settled", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled", "missed")
+    __slots__ = ("link", "call", "error", "deliveries", "settled", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled", "missed", "length", "bodies")
     LINK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
@@ -163,6 +167,8 @@ class CarryResponse(_message.Message):
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
+    LENGTH_FIELD_NUMBER: _ClassVar[int]
+    BODIES_FIELD_NUMBER: _ClassVar[int]
     link: int
     call: int
     error: _error_pb2.Error
@@ -175,4 +181,6 @@ class CarryResponse(_message.Message):
     topics: _containers.RepeatedScalarFieldContainer[str]
     cancelled: _containers.RepeatedScalarFieldContainer[int]
     missed: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ..., missed: _Optional[_Iterable[int]] = ...) -> None: ...
+    length: int
+    bodies: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ..., missed: _Optional[_Iterable[int]] = ..., length: _Optional[int] = ..., bodies: _Optional[_Iterable[bytes]] = ...) -> None: ...

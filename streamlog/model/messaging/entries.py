@@ -69,6 +69,12 @@ class Queue(NamedTuple):
     """The topic that such a queue reads, if it has no topic of its own."""
     owner: str = ""
     owner_roles: tuple[str, ...] = ()
+    push_end: str = ""
+    """The end at which the queue is pushed as a list, which is "left", "right" or not yet known."""
+    ends_when_empty: bool = False
+    """Whether the queue was created as a list, and nobody has declared or bound it since."""
+    fence: int = 0
+    """A random number while such a queue is about to be deleted. No host confirms messages then."""
 
     @property
     def ends_with_owner(self) -> bool:

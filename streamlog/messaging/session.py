@@ -28,6 +28,9 @@ from streamlog.messaging.hub.client import Client, ClientListener, Filter, Terms
 from streamlog.messaging.hub.inbox import Delivery
 from streamlog.messaging.hub.uplink import Message
 from streamlog.messaging.link import Outcome
+from streamlog.messaging.lists.lists import Lists
+from streamlog.messaging.lists.pop import Pop
+from streamlog.messaging.lists.queues import End
 from streamlog.messaging.live.routes import LiveSubscription
 from streamlog.messaging.live.subscriber import Subscriber
 from streamlog.messaging.streams.entries import FIRST_ID, LAST_ID, Entry, EntryId
@@ -41,8 +44,8 @@ from streamlog.model.messaging.entries import EXACT, GLOB, WORDS, Queue
 
 __all__ = [
     "EXACT", "GLOB", "WORDS",
-    "Bundle", "Channel", "Client", "ClientListener", "Delivery", "Endpoints", "Filter", "Got", "Interest",
-    "Listener", "LiveSubscription", "Message", "Outcome", "QueueCounts", "Session", "Sessions",
+    "Bundle", "Channel", "Client", "ClientListener", "Delivery", "End", "Endpoints", "Filter", "Got", "Interest",
+    "Listener", "LiveSubscription", "Message", "Outcome", "Pop", "QueueCounts", "Session", "Sessions",
     "Subscriber", "Subscription", "Terms", "Will",
 ]  # fmt: skip
 __all__ += [
@@ -92,6 +95,7 @@ class Session(Definitions):
         self.opened_at_ms = core.clock.wall_ms()
         self.channels: dict[Channel, None] = {}
         self.client: Client | None = None
+        self._lists: Lists | None = None
         self.live: Subscriber | None = None
         self._sessions, self.flow = sessions, Flow(core, self.guard, self._review_credit)
         self.streams = Streams(core, vhost, self.guard, self.flow)
@@ -118,6 +122,14 @@ class Session(Definitions):
         self.live = Subscriber(self, self.flow, ready, self.end)
         return self.live
 
+    @property
+    def lists(self) -> Lists:
+        """The queues as lists. Raises StreamlogError."""
+        if self._lists is None:
+            self.core.require_version("Redis clients", STREAMS)
+            self._lists = Lists(self, self.flow, self.channel)
+        return self._lists
+
     def _review_credit(self) -> None:
         if self.live is not None:
             self.live.wake()
@@ -130,6 +142,7 @@ class Session(Definitions):
 
     def close(self) -> None:
         """Close the channels, send the will, and delete the exclusive queues. This may be repeated."""
+        self._lists = None
         if self._sessions.pop(self.id, None) is None:
             return
         self.flow.close()

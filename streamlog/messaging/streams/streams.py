@@ -54,6 +54,11 @@ class Streams:
         """Return whether this node knows the key's topic, whatever the user may do with it."""
         return self._core.view.topic(topic_of(self._vhost, key)) is not None
 
+    async def exists_now(self, key: bytes) -> bool:
+        """Do what `exists` does, but with the controllers' latest metadata."""
+        await retrying(self._core.cluster.operations.current_metadata)
+        return self.exists(key)
+
     def keys(self) -> list[bytes]:
         """Return the keys of the topics that this node knows and the user may describe."""
         assert self._core.view.state is not None
@@ -93,13 +98,18 @@ class Streams:
             await self._change("CreateTopic", name, create, Reason.TOPIC_EXISTS)
         return self._stream(await cluster.wait_for_topic(name, NEW_TOPIC_MS))
 
-    async def delete(self, key: bytes) -> bool:
-        """Delete a stream's topic, and return whether it existed."""
-        if (topic := await self._topic(key, "delete")) is None:
-            return False
-        if topic.config.segment_bytes != SEGMENT_BYTES:
+    async def deletable(self, key: bytes) -> Topic | None:
+        """Return the topic that `delete` would delete, or raise the error that it would raise."""
+        topic = await self._topic(key, "delete")
+        if topic and topic.config.segment_bytes != SEGMENT_BYTES:
             why = f"topic {topic.name} was not created as a stream; use `streamlog topic delete`"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
+        return topic
+
+    async def delete(self, key: bytes) -> bool:
+        """Delete a stream's topic, and return whether it existed."""
+        if (topic := await self.deletable(key)) is None:
+            return False
         delete = partial(self._core.cluster.delete_topic, topic.name, topic_id=topic.topic_id)
         await self._change("DeleteTopic", topic.name, delete, Reason.UNKNOWN_TOPIC)
         # A node that had not heard of it would add the next entries to the deleted topic.

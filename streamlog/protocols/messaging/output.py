@@ -67,6 +67,7 @@ class Output:
         """None once the output has ended."""
         self._source: Callable[[], None] | None = None
         self._frames: list[bytes] = []
+        self._on_sent: list[Callable[[], None]] = []
         self._body, self._body_at, self._after_body = b"", 0, bytearray()
         self._size = self.written_bytes = 0
         self.is_due = False
@@ -87,6 +88,18 @@ class Output:
         self._size += len(frames)
         if self._size >= WRITE_BYTES:
             self._write_frames()
+
+    def add_tracked(self, frames: bytes, on_sent: Callable[[], None]) -> None:
+        """Write frames now, and call `on_sent` once the connection has taken them, if it ever does."""
+        self.add(frames)
+        self._write_frames()
+        self._on_sent.append(on_sent)
+        self._report_sent()
+
+    def _report_sent(self) -> None:
+        if self._on_change and not (self.is_full or self._body or self._stream.is_closed):
+            while self._on_sent:
+                self._on_sent.pop()()
 
     def write_apart(self, frames: Iterable[bytes]) -> None:
         """Write each frame now, as a WebSocket message of its own. Do not mix this with `pull`."""
@@ -121,6 +134,8 @@ class Output:
             self._write_slices()
         self.is_due = False
         self._write_frames()
+        if self._on_sent:
+            self._report_sent()
         if (self._source or self._body) and not (self.is_full or self.is_due):
             self._writer.schedule(self)
         return self.written_bytes - before

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.protocols.redis import batches, pubsub, server, streams
+from streamlog.protocols.redis import batches, keys, lists, pubsub, server, streams
 from streamlog.protocols.redis.commands import Command, shown, wrong_arity
 from streamlog.protocols.redis.resp import RedisError
 
 COMMANDS: Final[dict[str, Command]] = {
     **batches.COMMANDS,
     **pubsub.COMMANDS,
+    **keys.COMMANDS,
+    **lists.COMMANDS,
     **server.COMMANDS,
     **streams.COMMANDS,
 }

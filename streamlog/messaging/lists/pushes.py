@@ -1,0 +1,101 @@
+"""Stores the pushes of one session, and works out the length of the list after each.
+
+The pushes that wait for one list are sent together, and the next ones follow after the answer. If the
+queue has been deleted meanwhile, they can therefore be repeated on a new one in the same order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from functools import partial
+from typing import NamedTuple
+
+from streamlog.messaging.destinations import MESSAGE_OVERHEAD_BYTES
+from streamlog.messaging.flow import Flow
+from streamlog.messaging.lists.queues import End, ListQueues
+from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
+from streamlog.messaging.waiting import retrying
+from streamlog.model.access.rules import Usage
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.partitions.leader_calls import unavailable
+
+
+class _Push(NamedTuple):
+    records: list[bytes]
+    memory_bytes: int
+    length: asyncio.Future[int]
+
+
+class Pushes:
+    """The pushes that are not stored yet. They are stored even if their session ends."""
+
+    def __init__(self, queues: ListQueues, flow: Flow) -> None:
+        self._queues, self._flow, self._destinations = queues, flow, queues.core.destinations
+        self._waiting: dict[str, deque[_Push]] = {}
+        self._envelope = Envelope()
+
+    def add(self, name: str, end: End, elements: Sequence[bytes]) -> asyncio.Future[int]:
+        """Store elements after all earlier ones of this list, and return the future length."""
+        if self._envelope.routing_key != name:
+            self._envelope = Envelope("", name)
+        records = list(map(self._envelope.record, elements))
+        self._queues.guard.charge(Usage.PRODUCE, size_bytes := sum(map(len, records)))
+        memory_bytes = size_bytes + MESSAGE_OVERHEAD_BYTES * len(records)
+        self._flow.count_unstored(memory_bytes)
+        self._destinations.unstored.take(self._queues.guard.user, memory_bytes)
+        self._destinations.counters["published"] += len(records)
+        if name not in self._waiting:
+            self._waiting[name] = deque()
+            self._queues.core.tasks.start(self._send(name, end), "push to a list")
+        length: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._waiting[name].append(_Push(records, memory_bytes, length))
+        return length
+
+    async def until_stored(self, name: str) -> None:
+        """Wait until all pushes to a list are stored or refused."""
+        await self._destinations.changes.until(lambda: name not in self._waiting)
+
+    async def _send(self, name: str, end: End) -> None:
+        while waiting := self._waiting[name]:
+            pushes, records, memory_bytes = list[_Push](), list[bytes](), 0
+            while waiting and len(records) < BATCH_RECORDS and memory_bytes < BATCH_BYTES:
+                pushes.append(push := waiting.popleft())
+                records += push.records
+                memory_bytes += push.memory_bytes
+            try:
+                length, refusals = await retrying(partial(self._store, name, end, records), None)
+            except StreamlogError as error:
+                length, refusals = 0, dict.fromkeys(range(len(records)), error)
+            _answer(pushes, length, len(records) - len(refusals), refusals)
+            self._flow.count_unstored(-memory_bytes)
+            self._destinations.unstored.give(self._queues.guard.user, memory_bytes)
+            self._destinations.counters["refused"] += len(refusals)
+            self._destinations.changes.notify_soon()
+        del self._waiting[name]
+
+    async def _store(self, name: str, end: End, records: list[bytes]) -> tuple[int, Refusals]:
+        link = self._destinations.link(await self._queues.ensured(name, end))
+        answers: asyncio.Queue[tuple[int, Refusals]] = asyncio.Queue()
+        link.put(records, lambda no: answers.put_nowait((link.length - link.stored_behind, no)))
+        length, refusals = await answers.get()
+        if 0 in refusals and refusals[0].reason is Reason.UNKNOWN_QUEUE:
+            raise unavailable(f"the list {name!r} was deleted during a push")
+        return length, refusals
+
+
+def _answer(pushes: list[_Push], length: int, stored: int, refusals: Refusals) -> None:
+    """Answer each push of a batch, whose first `stored` records have led to this length."""
+    before, sent = max(0, length - stored), 0
+    for push in pushes:
+        first, sent = sent, sent + len(push.records)
+        if push.length.cancelled():
+            continue
+        if (error := refusals.get(sent - 1)) is None:
+            push.length.set_result(before + sent)
+            continue
+        note = f"; it took only the first {stored - first:,} of the elements" * (stored > first)
+        push.length.set_exception(StreamlogError(error.reason, error.message + note))
+        push.length.exception()  # It is not a defect if the client has left without the error.

@@ -54,6 +54,10 @@ class Streams:
         """Return whether this node knows the key's topic, whatever the user may do with it."""
         return self._core.view.topic(topic_of(self._vhost, key)) is not None
 
+    def check_visible(self, key: bytes) -> None:
+        """Raise PERMISSION_DENIED unless the user may describe the key's topic."""
+        self._guard.check("look at", TOPIC, topic_of(self._vhost, key))
+
     async def exists_now(self, key: bytes) -> bool:
         """Do what `exists` does, but with the controllers' latest metadata."""
         await retrying(self._core.cluster.operations.current_metadata)

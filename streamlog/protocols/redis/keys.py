@@ -24,7 +24,7 @@ async def _type_of(client: Client, key: bytes) -> str:
         return "list"
     is_stream = await session.streams.exists_now(key)
     if is_stream or not session.guard.may("look at", QUEUE, name):
-        session.streams.check(key, "look at")
+        session.streams.check_visible(key)
     return "stream" if is_stream else "none"
 
 

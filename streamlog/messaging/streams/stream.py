@@ -173,6 +173,12 @@ class Stream:
         oldest = await self.scan(bounds, is_enough, backwards=True)
         return count, oldest.id.offset if oldest else bounds.start
 
+    def check_trim(self, trim: Trim) -> None:
+        """Refuse a trim by time if the ids have none, because it would remove every entry."""
+        if isinstance(trim.keep, EntryId) and trim.keep.time_ms > NO_TIME and not self._has_times:
+            why = f"topic {self.topic.name} has producers' timestamps, so its ids are {NO_TIME}-OFFSET"
+            raise StreamlogError(Reason.INVALID_REQUEST, f"{why}, and MINID cannot be a time")
+
     async def trim_point(self, trim: Trim, bounds: Bounds) -> int:
         """Return the offset at which the stream would start after a trim."""
         if isinstance(trim.keep, EntryId):

@@ -138,6 +138,7 @@ class Streams:
     async def trim(self, stream: Stream, trim: Trim) -> int:
         """Remove a stream's oldest entries, and return their number."""
         self._guard.check("delete", TOPIC, name := stream.topic.name)
+        stream.check_trim(trim)
         bounds = await stream.bounds()
         if (start := await stream.trim_point(trim, bounds)) == bounds.start:
             return 0
@@ -170,6 +171,7 @@ class Streams:
         if topic.config.validates_schemas:
             await retrying(partial(core.topic_access.check_schemas, topic, [record], "the entry"))
         if trim is not None:
+            stream.check_trim(trim)
             self._audit_trimming(topic)
         if not flow.may_publish:
             await flow.until_may_publish()

@@ -23,6 +23,7 @@ from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.protocols.redis.commands import (
     SYNTAX,
+    WRONG_TYPE,
     Client,
     Command,
     Later,
@@ -71,7 +72,8 @@ async def find_stream(client: Client, key: bytes, verb: str) -> Stream | None:
 
 
 async def _check_no_list(client: Client, key: bytes) -> None:
-    del client, key
+    if await client.session.lists.exists(key):
+        raise RedisError(WRONG_TYPE)
 
 
 # Writing.

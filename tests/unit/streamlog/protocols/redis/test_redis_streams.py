@@ -154,7 +154,12 @@ def test_a_refused_command_creates_nothing(world):
     world.call("CreateTopic", world.admin, name="wide", partition_count=2)
     assert client.pipeline("XADD s NOMKSTREAM * a b", "XLEN s", "XRANGE s - +") == [None, 0, []]
     assert client.ask("XRANGE __messaging - +") == []
+    client.ask("RPUSH list a")
     for line, why in {
+        "XADD list * a b": "WRONGTYPE",
+        "XREAD STREAMS list 0": "WRONGTYPE",
+        "XTRIM t MINID 1700000000000": "cannot be a time",
+        "DEL t": "not created as a stream",
         "XADD s 5-1 a b": "explicit ID 5-1",
         "XADD s x a b": "Invalid stream ID",
         "XADD s * a b c": "wrong number",

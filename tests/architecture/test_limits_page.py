@@ -58,6 +58,9 @@ from streamlog.messaging.hub import (
 from streamlog.messaging.live import relay as live_relay
 from streamlog.messaging.live import routes as live_routes
 from streamlog.messaging.live import subscriber as live_subscriber
+from streamlog.messaging.streams import entries as stream_entries
+from streamlog.messaging.streams import reading as stream_reading
+from streamlog.messaging.streams.stream import COUNTED_RECORDS_MAX
 from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule, subjects
 from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens
@@ -307,6 +310,10 @@ CONSTANTS = {
     "Commands that are queued after MULTI": HELD_BYTES_MAX,
     "Pipelined writes that wait for their commit": redis_connection.OWED_MAX,
     "Input behind a blocked command": redis_connection.BLOCKED_INPUT_BYTES,
+    "Fields of a stream's entry": stream_entries.FIELDS_MAX,
+    "Size of a reply to XRANGE or XREAD": stream_reading.REPLY_BYTES_MAX,
+    "Streams in one XREAD": stream_reading.STREAMS_MAX,
+    "Counted entries of a stream with gaps": COUNTED_RECORDS_MAX,
     "Subscriptions to channels and patterns per node": live_routes.SUBSCRIPTIONS_MAX,
     "Different subscribed channels per node": live_routes.ROUTES_MAX,
     "Messages that wait for one subscriber of channels": live_subscriber.WAITING_BYTES_MAX,

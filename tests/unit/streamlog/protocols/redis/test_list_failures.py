@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from streamlog.messaging.hosts.log_store import LogStore
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE_IF_UNUSED, ACTION_FENCE
 from tests.support.simulated.redis_world import command
 
@@ -71,21 +72,32 @@ def test_the_late_deletion_by_a_former_host_has_no_effect(world):
 
 
 @three_nodes
-@pytest.mark.parametrize(("kills_host", "delay_s"), [(True, 0.002), (True, 0.008), (False, 0)])
-def test_a_killed_node_is_invisible_to_the_clients_of_the_others(world, kills_host, delay_s):
+@pytest.mark.parametrize("kills_host", [True, False])
+def test_a_killed_node_is_invisible_to_the_clients_of_the_others(world, kills_host):
     world.redis().pipeline("RPUSH q a", "LPOP q")
     victim = world.host_of("q") if kills_host else world.host_of("q") % 3 + 1
     pusher, worker = (world.redis(node=each) for each in (1, 2, 3) if each != victim)
-    doomed = world.redis(node=victim)
-    worker.write(command("BLPOP q 0") * 40)
-    for number in range(40):
-        if number == 20:
-            world.wait(lambda: len(worker.replies) == 20)
-            assert doomed.send("BLPOP q 0").take(0.1) == []
-        pusher.send("RPUSH", "q", number)
-        if number == 20:
-            world.run(delay_s)
-            world.kill(victim)
-        assert pusher.next() >= 1
+    world.redis(node=victim).send("BLPOP q 0").take(0.1)
+    worker.write(command("BLPOP q 0") * 40).take(0.1)
+    host = world.parts(world.host_of("q")).messaging.core.hosts.running["mq.default.q"]
+    pushes = b"".join(command("RPUSH", "q", number) for number in range(40))
+    world.loop.create_task(pusher.stream.send(pushes))
+    world.wait(lambda: host.ready > 0)  # The pushes are stored, but not yet confirmed.
+    world.kill(victim)
+    assert all(pusher.next() >= 1 for _ in range(40))
     assert sorted(int(worker.next()[1]) for _ in range(40)) == list(range(40))
     assert pusher.pipeline("LLEN q", "RPUSH q a") == [0, 1]
+
+
+def test_a_slow_append_is_not_confirmed_behind_the_last_check_of_a_deletion(world, monkeypatch):
+    client, entries = world.redis(), delay(world, 1, ACTION_DELETE_IF_UNUSED)
+    client.pipeline("RPUSH q a", "LPOP q")
+    append = LogStore.append
+
+    async def late(*arguments):
+        await asyncio.sleep(0 if entries else 2.5)
+        await append(*arguments)
+
+    monkeypatch.setattr(LogStore, "append", late)
+    assert client.send("RPUSH q b").take(6) == [1]
+    assert client.ask("LPOP q 9") == ["b"]

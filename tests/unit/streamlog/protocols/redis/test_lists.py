@@ -1,7 +1,10 @@
 """Shows that lists behave as Redis's do, for as long as they are used as queues."""
 
+import asyncio
+
 import pytest
 
+from streamlog.messaging.hosts.log_store import LogStore
 from streamlog.messaging.lists.lists import VISIBLE_MAX
 from streamlog.messaging.lists.queues import ELEMENTS_MAX
 from streamlog.model.access.entries import Quota
@@ -73,6 +76,13 @@ def test_pipelined_pushes_share_commits_and_each_gets_its_length(world):
     client.ask("RPUSH q a")
     client.write(command("RPUSH q a b") * 500)
     assert client.take(0.1) == list(range(3, 1_003, 2))
+    sessions = [world.connect().session for _ in range(3)]
+
+    async def push_together():
+        lengths = [await each.lists.push("q", "right", [b"a"]) for each in sessions]
+        return [await each for each in lengths]
+
+    assert world.on(1, push_together) == [1_002, 1_003, 1_004]
 
 
 def test_long_lists(world):
@@ -104,12 +114,18 @@ def test_a_waiter_takes_only_one_of_two_simultaneous_elements(world):
         assert sorted([waiter.next(), client.ask("BLPOP q r 1")]) == [["q", "a"], ["r", "b"]]
 
 
-def test_no_element_is_lost_to_a_timeout(world):
-    client, waiter = world.redis(), world.redis()
-    for step in range(1, 40):
-        waiter.send("BLPOP", "q", step / 4_000)
-        client.ask("RPUSH", "q", step)
-        assert (waiter.next() or client.ask("BLPOP q 1")) == ["q", str(step)]
+def test_an_element_that_is_on_its_way_at_the_timeout_returns(world, monkeypatch):
+    client, waiter, take = world.redis(), world.redis(), LogStore.take
+
+    async def slowly(*arguments):
+        await asyncio.sleep(2)
+        return await take(*arguments)
+
+    monkeypatch.setattr(LogStore, "take", slowly)
+    waiter.send("BLPOP q 2").take(1)
+    client.ask("RPUSH q a")
+    assert waiter.take(3) == [None]
+    assert client.ask("LPOP q") == "a"
 
 
 def test_an_element_returns_unless_it_was_written(world):

@@ -26,6 +26,7 @@ covers (ADR 54).
 - `label_secrets` hides passwords in labels.
 - `holds` keeps retention from deleting unfinished messages.
 - `trim_holds` keeps the settled messages of stored queues while a backup copies them.
+- `stream_groups` lets a queue be the consumer group of a Redis stream.
 - `schedule` implements scheduled messages.
 - `v1` is the generated code of the stored and internal messages.
 """

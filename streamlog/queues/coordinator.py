@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -23,6 +23,7 @@ from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import QUEUES
+from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.queue import PRIORITIES
 from streamlog.partitions.leader_calls import unavailable
@@ -201,23 +202,34 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         ends = await ends_of(
             self._topic_access, bound_topics(definition) if request.from_end else ()
         )
+        change = self.first_change(request.queue, definition, owner, ends)
+        if request.validate_only:
+            decision = await self.read(lambda state: QueueMachine().decide(state, change))
+            return pb.CreateQueueResponse(created=bool(decision.response))
+        return pb.CreateQueueResponse(created=bool(await self.execute(change)))
+
+    def first_change(
+        self,
+        name: str,
+        definition: pb.QueueDefinition,
+        owner: Owner,
+        starts: Mapping[PartitionId, int],
+    ) -> QueueChange:
+        """Return the change that creates a queue, which reads some partitions from these offsets."""
         head = QueueHead(
-            name=request.queue,
+            name=name,
             queue_id=self._random.getrandbits(64),
             revision=1,
             created_at_ms=self._clock.wall_ms(),
             recovery_epochs={
                 key_of(at): len(each)
                 for at, each in self._topic_access.recoveries.items()
-                if at in ends
+                if at in starts
             },
         )
-        change = change_of(head, {at: (end,) * PRIORITIES for at, end in ends.items()}, {}, {})
+        change = change_of(head, {at: (n,) * PRIORITIES for at, n in starts.items()}, {}, {})
         add_definition(change, definition, owner)
-        if request.validate_only:
-            decision = await self.read(lambda state: QueueMachine().decide(state, change))
-            return pb.CreateQueueResponse(created=bool(decision.response))
-        return pb.CreateQueueResponse(created=bool(await self.execute(change)))
+        return change
 
     async def queue(self, name: str) -> Queue:
         """Return the running queue. Raises UNKNOWN_QUEUE or LEADER_NOT_AVAILABLE."""

@@ -40,6 +40,7 @@ from streamlog.queues.peek import oldest_messages
 from streamlog.queues.redrive import Redrive
 from streamlog.queues.rows import describe_some
 from streamlog.queues.status import Status
+from streamlog.queues.stream_groups.group import Group
 from streamlog.queues.tails import Tails
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.topics import bounds_of, ends_of, require_topics
@@ -83,6 +84,10 @@ class Queue:
         self._is_deleted = False
         self._told_trip_ms = -inf
         self.name = stored.head.name
+        self.group: Group | None = None
+        """It is set if the queue is the consumer group of a Redis stream."""
+        if queue.head.HasField("group"):
+            self.group = Group(stored, queue, self.workers, intake, topic_access)
 
     @property
     def definition(self) -> pb.QueueDefinition:
@@ -127,6 +132,10 @@ class Queue:
         """Follow a change of the definition, or of the cluster's topics or permissions."""
         if self._commits.has_ended:
             return
+        if self.group and self._topic_access.is_deleted(self.group.topic_id):
+            self._is_deleted = True
+            self._commits.soon(at_once=True)
+            return
         self._allowance.review()
         self._intake.follow_topics()
         self._redrive.follow_topics()
@@ -145,6 +154,8 @@ class Queue:
         """Change the definition. The caller has the permissions that the new one needs."""
         before = self._queue.definition
         after = altered(before, request)
+        if self.group:
+            self.group.check_definition(after)
         await require_topics(self._topic_access.view, named_topics(request.definition))
         added = [name for name in bound_topics(after) if name not in self.topics]
         ends = await ends_of(self._topic_access, added if request.from_end else ())
@@ -189,6 +200,8 @@ class Queue:
         bounds = await bounds_of(self._topic_access, topics, request.timestamp_ms)
         if topics != self.topics:  # The retry checks the permissions again.
             raise unavailable(f"the topics of queue {self.name} have changed")
+        if self.group:
+            self.group.start_after((0, 0))
         await self.restart_at({at: each.offset_at_time for at, each in bounds.items()})
         return pb.SeekQueueResponse()
 
@@ -223,7 +236,10 @@ class Queue:
 
     def description(self) -> pb.QueueDescription:
         """Describe the queue as it is in memory."""
-        return self._status.description(self._now(), len(self.workers.receivers.waiting))
+        waiting = len(self.workers.receivers.waiting) + (
+            self.group.new.waiting if self.group else 0
+        )
+        return self._status.description(self._now(), waiting)
 
     async def catch_up(self) -> None:
         """Read what is readable now, as far as there is room, for at most CATCH_UP_S."""
@@ -252,6 +268,8 @@ class Queue:
         self._commits.begin_round()
         queue.tick(now)
         has_leased = self.workers.serve(now)
+        if self.group:
+            self.group.new.notify()
         self._allowance.count_open_messages()
         self._intake.look_for_room()
         self._dead_letters.look_for_work()
@@ -263,6 +281,8 @@ class Queue:
             return True
         change = queue.next_change(now, self.workers.early_lessees())
         change.deleted = self._is_deleted
+        if self.group:
+            self.group.pending.add_changes(change)
         return await self._commits.commit(change, now.monotonic_ms) and not change.deleted
 
     def _next_timer_ms(self) -> float:

@@ -14,6 +14,7 @@ from streamlog.queues.holds import Holds
 from streamlog.queues.schedule.coordinator import ScheduleCoordinators
 from streamlog.queues.schedule.service import ScheduleService
 from streamlog.queues.service import QueueService
+from streamlog.queues.stream_groups.calls import GroupCalls
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.serving.handlers import Handlers
 
@@ -40,6 +41,7 @@ class Queues:
         self.service = QueueService(
             node_id, view, calls, data.partitions, self.coordinators, ports.random
         )
+        self.stream_groups = GroupCalls(view, calls, self.coordinators)
         data.retention.gather_holds = Holds(view, calls).gather
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, topic_access)
         self.schedule_service = ScheduleService(view, calls, self.schedules, topic_access)

@@ -106,7 +106,7 @@ class Dispatcher:
         self.reservation = Reservation(self.head, lasts_until_ms)
         for id_ in sorted(stored.messages):
             delivery = self.open.delivery(id_)
-            if delivery.phase in (LEASED, DELAYED):
+            if delivery.phase in (LEASED, DELAYED) and not delivery.holder:
                 self.open.set_timer(id_, _restarted(delivery.duration_ms, delivery.until_ms, now))
             elif delivery is NEW and id_ < reserved.ids_end:
                 self.open.split(id_, reserved.ids_end - id_)
@@ -213,10 +213,12 @@ class Dispatcher:
     def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
         """Close the messages of these partitions, and read them again from these offsets.
 
-        Dead messages stay, so that each failure still leaves its dead letter.
+        Dead messages stay, so that each failure still leaves its dead letter. So do messages that
+        have a holder.
         """
         for id_, row in list(self.open.messages.items()):
-            if row[:2] in offsets and self.open.delivery(id_).phase < DEAD:
+            delivery = self.open.delivery(id_)
+            if row[:2] in offsets and delivery.phase < DEAD and not delivery.holder:
                 self.counted["purged"] += min(row.length, max(0, offsets[row[:2]] - row.offset))
                 self.open.close(id_)
         for partition, offset in offsets.items():
@@ -363,7 +365,8 @@ class Dispatcher:
 
     def unclaimed(self) -> list[int]:
         """Return the rows that are leased only because the former coordinator reserved them."""
-        return [id_ for id_ in self.open.by_phase[LEASED] if not self.open.delivery(id_).attempts]
+        leased = ((id_, self.open.delivery(id_)) for id_ in self.open.by_phase[LEASED])
+        return [id_ for id_, each in leased if not (each.attempts or each.holder)]
 
     def end_inheritance(self, now: Now) -> None:
         """Release the unclaimed rows, because it is known that no worker holds them."""
@@ -397,7 +400,7 @@ class Dispatcher:
             return pb.SETTLE_RESULT_GONE
         delivery = self.open.delivery(row)
         is_open = delivery.phase < DEAD if is_late_ok else delivery.phase == LEASED
-        if not (lease and delivery.lease == lease and is_open):
+        if not (lease and delivery.lease == lease and is_open) or delivery.holder:
             return pb.SETTLE_RESULT_LEASE_ENDED
         if delivery.phase == LEASED and not delivery.attempts:
             self.open.put(row, delivery._replace(attempts=1), keeps_timer=True)

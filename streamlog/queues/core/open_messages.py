@@ -13,7 +13,7 @@ from __future__ import annotations
 import heapq
 from bisect import bisect_left, insort
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from math import inf
 from typing import Final, NamedTuple
 
@@ -76,6 +76,8 @@ class OpenMessages:
         self._changed: dict[int, Delivery] = {}
         self._closed: list[int] = []
         self._origins: dict[int, PartitionId] = {}
+        self.on_pending_closed: Callable[[Message, Delivery], None] | None = None
+        """It is called for each closed message that had a holder."""
         self.limit = config.max_open
         """How many messages may be open: max.open, or fewer when the node is short of memory."""
         self.arrange(config)
@@ -201,10 +203,11 @@ class OpenMessages:
         self.split(id_, length)
 
     def describe(self, id_: int, message: Message) -> None:
-        """Replace a run of one message by that message. Call `arrange` before its key matters."""
+        """Replace a row of one message by that message. Call `arrange` before its key matters."""
         phase = self.delivery(id_).phase
         self._moved(id_, phase, None)
-        del self.runs[bisect_left(self.runs, id_)]
+        if self.messages[id_].run:
+            del self.runs[bisect_left(self.runs, id_)]
         self.messages[id_] = self._opened[id_] = message
         self._moved(id_, None, phase)
 
@@ -220,7 +223,9 @@ class OpenMessages:
 
     def close(self, id_: int) -> int:
         """Remove a row that the queue has finished with, and return its number of messages."""
-        self._moved(id_, self._deliveries.pop(id_, NEW).phase, None)
+        self._moved(id_, (delivery := self._deliveries.pop(id_, NEW)).phase, None)
+        if delivery.holder and self.on_pending_closed:
+            self.on_pending_closed(self.messages[id_], delivery)
         if (message := self.messages.pop(id_)).run:
             del self.runs[bisect_left(self.runs, id_)]
         for by_id in (self._deadlines, self._origins, self.sessions, self._opened, self._changed):

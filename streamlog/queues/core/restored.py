@@ -14,8 +14,8 @@ from streamlog.queues.v1.queues_pb2 import QueueChange
 def restored_queue(saved: QueueChange) -> QueueChange:
     """Return the first change of a queue that has the saved messages, and no workers.
 
-    A message that was leased is ready again, and that delivery does not count as an attempt. Raises
-    StreamlogError if the state is not valid.
+    A message that was leased is ready again, and that delivery does not count as an attempt. A
+    message with a holder stays pending. Raises StreamlogError if the state is not valid.
     """
     check_queue_name(saved.head.name)
     checked(saved.definition)
@@ -29,7 +29,7 @@ def restored_queue(saved: QueueChange) -> QueueChange:
     rows = change.deliveries
     for row, phase in enumerate(rows.phase):
         rows.lease[row] = 0
-        if phase == LEASED:
+        if phase == LEASED and not (rows.holder and rows.holder[row]):
             rows.phase[row], rows.attempts[row] = READY, max(0, rows.attempts[row] - 1)
             rows.until_ms[row] = rows.duration_ms[row] = 0
         elif phase == SENDING:
@@ -41,14 +41,28 @@ def _check_columns(saved: QueueChange) -> None:
     """Refuse what the replicas could not replay, because that would stop all their queues."""
     opened, deliveries = saved.opened, saved.deliveries
     names = Message._fields if opened.run else Message._fields[:-1]
+    states = Delivery._fields if deliveries.holder else Delivery._fields[:-1]
     if not (
         all(len(getattr(opened, name)) == len(opened.id) for name in names)
-        and all(len(getattr(deliveries, name)) == len(deliveries.id) for name in Delivery._fields)
+        and all(len(getattr(deliveries, name)) == len(deliveries.id) for name in states)
         and all(len(cursor.offsets) == PRIORITIES for cursor in saved.cursors)
         and max(opened.priority, default=0) < PRIORITIES
         and max(deliveries.phase, default=0) <= SENDING
         and frozenset(opened.id).issuperset(deliveries.id)
         and not saved.deleted
+        and _has_valid_holders(saved)
     ):
         why = f"the saved state of queue {saved.head.name} is not consistent"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+
+def _has_valid_holders(saved: QueueChange) -> bool:
+    """Return whether each pending message is leased once, to a holder that exists."""
+    rows, offsets = saved.deliveries, dict(zip(saved.opened.id, saved.opened.offset, strict=True))
+    ids = {each.id for each in saved.holders if not each.deleted}
+    pending = [row for row, holder in enumerate(rows.holder) if holder]
+    return (
+        len(ids) == len({each.name for each in saved.holders}) == len(saved.holders)
+        and all(rows.holder[row] in ids and rows.phase[row] == LEASED for row in pending)
+        and len({offsets[rows.id[row]] for row in pending}) == len(pending)
+    )

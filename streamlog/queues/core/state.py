@@ -97,6 +97,16 @@ class Delivery(NamedTuple):
     """End of the lease or delay by the wall clock."""
     duration_ms: int = 0
     error: str = ""
+    holder: int = 0
+    """The id of the holder for which the message is pending (`core.pending`), or 0."""
+
+
+class Holder(NamedTuple):
+    """A named consumer of a stream's consumer group."""
+
+    id: int
+    seen_at_ms: int
+    active_at_ms: int = 0
 
 
 class Resolved(NamedTuple):
@@ -127,6 +137,7 @@ class QueueState:
     resolved: Mapping[PartitionId, Resolved] = field(default_factory=dict)
     owner: Owner = field(default_factory=Owner)
     """Its user is empty if the queue has no owner."""
+    holders: Mapping[bytes, Holder] = field(default_factory=dict)
 
     @property
     def head(self) -> QueueHead:
@@ -145,6 +156,7 @@ class QueueState:
         change = change_of(self.head, self.cursors, dict(sorted(self.messages.items())), deliveries)
         add_definition(change, self.definition, self.owner)
         add_resolved(change, self.resolved)
+        add_holders(change, self.holders)
         return QueuesSnapshot(queues=[change]).SerializeToString(deterministic=True)
 
 
@@ -230,6 +242,12 @@ def add_resolved(change: QueueChange, resolved: Mapping[PartitionId, Resolved]) 
         change.resolved.add(topic_id=topic_id, partition=number, **each._asdict())
 
 
+def add_holders(change: QueueChange, holders: Mapping[bytes, Holder | None]) -> None:
+    """Store holders in the change. None stands for a deleted one."""
+    for name, each in sorted(holders.items()):
+        change.holders.add(name=name, **(each._asdict() if each else {"deleted": True}))
+
+
 def _check_room(state: State, name: str, user: str) -> None:
     if len(state) < QUEUES_MAX:
         return
@@ -263,14 +281,28 @@ def _changed(before: QueueState, change: QueueChange) -> QueueState:
         resolved[told.topic_id, told.partition] = Resolved(tuple(told.bounds), told.recovery_epoch)
         if not told.bounds:
             del resolved[told.topic_id, told.partition]
+    holders = _changed_holders(before, change) if change.holders else before.holders
     # A dict that was emptied keeps its former size.
-    return QueueState(head, definition, cursors, messages or {}, deliveries or {}, resolved, owner)
+    return QueueState(
+        head, definition, cursors, messages or {}, deliveries or {}, resolved, owner, holders
+    )
+
+
+def _changed_holders(before: QueueState, change: QueueChange) -> dict[bytes, Holder]:
+    holders = dict(before.holders)
+    for each in change.holders:
+        holders[each.name] = Holder(each.id, each.seen_at_ms, each.active_at_ms)
+        if each.deleted:
+            del holders[each.name]
+    return holders
 
 
 def _columns(kind: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:
     columns = dict(zip(kind._fields, zip(*rows.values(), strict=True), strict=False))
-    if not any(columns.get("run", ())):  # Releases before cluster version 7 lack this column.
-        columns.pop("run", None)
+    if not any(
+        columns.get(last := kind._fields[-1], ())
+    ):  # Older releases lack `run` and `holder`.
+        columns.pop(last, None)
     return {**columns, "id": tuple(rows)}
 
 

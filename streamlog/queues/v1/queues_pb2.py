@@ -26,7 +26,7 @@ from streamlog.queues.v1 import owner_pb2 as streamlog_dot_queues_dot_v1_dot_own
 from streamlog.v1 import queue_service_pb2 as streamlog_dot_v1_dot_queue__service__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n streamlog/queues/v1/queues.proto\x12\x13streamlog.queues.v1\x1a\x1fstreamlog/queues/v1/owner.proto\x1a streamlog/v1/queue_service.proto\"\xbd\x01\n\x08Messages\x12\n\n\x02id\x18\x01 \x03(\x04\x12\x10\n\x08topic_id\x18\x02 \x03(\x04\x12\x11\n\tpartition\x18\x03 \x03(\r\x12\x0e\n\x06offset\x18\x04 \x03(\x04\x12\x12\n\nsize_bytes\x18\x05 \x03(\r\x12\x10\n\x08key_hash\x18\x06 \x03(\x04\x12\x10\n\x08priority\x18\x07 \x03(\r\x12\x14\n\x0ctimestamp_ms\x18\x08 \x03(\x12\x12\x15\n\rexpires_at_ms\x18\t \x03(\x12\x12\x0b\n\x03run\x18\n \x03(\r\"\x93\x01\n\nDeliveries\x12\n\n\x02id\x18\x01 \x03(\x04\x12\r\n\x05phase\x18\x02 \x03(\r\x12\x10\n\x08\x61ttempts\x18\x03 \x03(\r\x12\r\n\x05lease\x18\x04 \x03(\x04\x12\x13\n\x0b\x66irst_at_ms\x18\x05 \x03(\x03\x12\x10\n\x08until_ms\x18\x06 \x03(\x03\x12\x13\n\x0b\x64uration_ms\x18\x07 \x03(\r\x12\r\n\x05\x65rror\x18\x08 \x03(\t\">\n\x06\x43ursor\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0f\n\x07offsets\x18\x03 \x03(\x04\"W\n\x08Resolved\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06\x62ounds\x18\x03 \x03(\x04\x12\x16\n\x0erecovery_epoch\x18\x04 \x01(\r\"Q\n\x06Outbox\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x13\n\x0bproducer_id\x18\x03 \x01(\x04\x12\r\n\x05\x65poch\x18\x04 \x01(\r\"h\n\x0fReservedOffsets\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12\x0e\n\x06length\x18\x04 \x01(\r\x12\x10\n\x08\x66irst_id\x18\x05 \x01(\x04\"\x8f\x01\n\x0bReservation\x12\x35\n\x07offsets\x18\x01 \x03(\x0b\x32$.streamlog.queues.v1.ReservedOffsets\x12\x11\n\tconsumers\x18\x02 \x03(\x06\x12\x13\n\x0b\x64uration_ms\x18\x03 \x01(\r\x12\x10\n\x08until_ms\x18\x04 \x01(\x03\x12\x0f\n\x07ids_end\x18\x05 \x01(\x04\"\xe3\x04\n\tQueueHead\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08queue_id\x18\x02 \x01(\x06\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x15\n\rcreated_at_ms\x18\x04 \x01(\x03\x12\x17\n\x0fnext_message_id\x18\x05 \x01(\x04\x12)\n\x06totals\x18\x06 \x01(\x0b\x32\x19.streamlog.v1.QueueTotals\x12+\n\x06outbox\x18\x07 \x01(\x0b\x32\x1b.streamlog.queues.v1.Outbox\x12K\n\x0frecovery_epochs\x18\x08 \x03(\x0b\x32\x32.streamlog.queues.v1.QueueHead.RecoveryEpochsEntry\x12\x43\n\x0bpassed_over\x18\t \x03(\x0b\x32..streamlog.queues.v1.QueueHead.PassedOverEntry\x12\x35\n\x0breservation\x18\n \x01(\x0b\x32 .streamlog.queues.v1.Reservation\x12:\n\x06unseen\x18\x0b \x03(\x0b\x32*.streamlog.queues.v1.QueueHead.UnseenEntry\x1a\x35\n\x13RecoveryEpochsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\x1a\x31\n\x0fPassedOverEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\x1a-\n\x0bUnseenEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x08:\x02\x38\x01\"\xfd\x02\n\x0bQueueChange\x12,\n\x04head\x18\x01 \x01(\x0b\x32\x1e.streamlog.queues.v1.QueueHead\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.streamlog.v1.QueueDefinition\x12,\n\x07\x63ursors\x18\x03 \x03(\x0b\x32\x1b.streamlog.queues.v1.Cursor\x12-\n\x06opened\x18\x04 \x01(\x0b\x32\x1d.streamlog.queues.v1.Messages\x12\x33\n\ndeliveries\x18\x05 \x01(\x0b\x32\x1f.streamlog.queues.v1.Deliveries\x12\x0e\n\x06\x63losed\x18\x06 \x03(\x04\x12\x0f\n\x07\x64\x65leted\x18\x07 \x01(\x08\x12/\n\x08resolved\x18\x08 \x03(\x0b\x32\x1d.streamlog.queues.v1.Resolved\x12)\n\x05owner\x18\t \x01(\x0b\x32\x1a.streamlog.queues.v1.Owner\"B\n\x0eQueuesSnapshot\x12\x30\n\x06queues\x18\x01 \x03(\x0b\x32 .streamlog.queues.v1.QueueChangeb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n streamlog/queues/v1/queues.proto\x12\x13streamlog.queues.v1\x1a\x1fstreamlog/queues/v1/owner.proto\x1a streamlog/v1/queue_service.proto\"\xbd\x01\n\x08Messages\x12\n\n\x02id\x18\x01 \x03(\x04\x12\x10\n\x08topic_id\x18\x02 \x03(\x04\x12\x11\n\tpartition\x18\x03 \x03(\r\x12\x0e\n\x06offset\x18\x04 \x03(\x04\x12\x12\n\nsize_bytes\x18\x05 \x03(\r\x12\x10\n\x08key_hash\x18\x06 \x03(\x04\x12\x10\n\x08priority\x18\x07 \x03(\r\x12\x14\n\x0ctimestamp_ms\x18\x08 \x03(\x12\x12\x15\n\rexpires_at_ms\x18\t \x03(\x12\x12\x0b\n\x03run\x18\n \x03(\r\"\xa3\x01\n\nDeliveries\x12\n\n\x02id\x18\x01 \x03(\x04\x12\r\n\x05phase\x18\x02 \x03(\r\x12\x10\n\x08\x61ttempts\x18\x03 \x03(\r\x12\r\n\x05lease\x18\x04 \x03(\x04\x12\x13\n\x0b\x66irst_at_ms\x18\x05 \x03(\x03\x12\x10\n\x08until_ms\x18\x06 \x03(\x03\x12\x13\n\x0b\x64uration_ms\x18\x07 \x03(\r\x12\r\n\x05\x65rror\x18\x08 \x03(\t\x12\x0e\n\x06holder\x18\t \x03(\x04\"]\n\x06Holder\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\x0c\x12\x12\n\nseen_at_ms\x18\x03 \x01(\x03\x12\x14\n\x0c\x61\x63tive_at_ms\x18\x04 \x01(\x03\x12\x0f\n\x07\x64\x65leted\x18\x05 \x01(\x08\"+\n\x08StreamId\x12\x0f\n\x07time_ms\x18\x01 \x01(\x04\x12\x0e\n\x06offset\x18\x02 \x01(\x04\"\xcf\x01\n\x0bStreamGroup\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\x0c\x12\x12\n\ncreated_by\x18\x03 \x01(\x06\x12,\n\x05\x61\x66ter\x18\x04 \x01(\x0b\x32\x1d.streamlog.queues.v1.StreamId\x12\x35\n\x0elast_delivered\x18\x05 \x01(\x0b\x32\x1d.streamlog.queues.v1.StreamId\x12\x16\n\x0e\x61nswered_calls\x18\x06 \x03(\x06\x12\x0f\n\x07\x61nswers\x18\x07 \x03(\r\">\n\x06\x43ursor\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0f\n\x07offsets\x18\x03 \x03(\x04\"W\n\x08Resolved\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06\x62ounds\x18\x03 \x03(\x04\x12\x16\n\x0erecovery_epoch\x18\x04 \x01(\r\"Q\n\x06Outbox\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x13\n\x0bproducer_id\x18\x03 \x01(\x04\x12\r\n\x05\x65poch\x18\x04 \x01(\r\"h\n\x0fReservedOffsets\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12\x0e\n\x06length\x18\x04 \x01(\r\x12\x10\n\x08\x66irst_id\x18\x05 \x01(\x04\"\x8f\x01\n\x0bReservation\x12\x35\n\x07offsets\x18\x01 \x03(\x0b\x32$.streamlog.queues.v1.ReservedOffsets\x12\x11\n\tconsumers\x18\x02 \x03(\x06\x12\x13\n\x0b\x64uration_ms\x18\x03 \x01(\r\x12\x10\n\x08until_ms\x18\x04 \x01(\x03\x12\x0f\n\x07ids_end\x18\x05 \x01(\x04\"\x94\x05\n\tQueueHead\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08queue_id\x18\x02 \x01(\x06\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x15\n\rcreated_at_ms\x18\x04 \x01(\x03\x12\x17\n\x0fnext_message_id\x18\x05 \x01(\x04\x12)\n\x06totals\x18\x06 \x01(\x0b\x32\x19.streamlog.v1.QueueTotals\x12+\n\x06outbox\x18\x07 \x01(\x0b\x32\x1b.streamlog.queues.v1.Outbox\x12K\n\x0frecovery_epochs\x18\x08 \x03(\x0b\x32\x32.streamlog.queues.v1.QueueHead.RecoveryEpochsEntry\x12\x43\n\x0bpassed_over\x18\t \x03(\x0b\x32..streamlog.queues.v1.QueueHead.PassedOverEntry\x12\x35\n\x0breservation\x18\n \x01(\x0b\x32 .streamlog.queues.v1.Reservation\x12:\n\x06unseen\x18\x0b \x03(\x0b\x32*.streamlog.queues.v1.QueueHead.UnseenEntry\x12/\n\x05group\x18\x0c \x01(\x0b\x32 .streamlog.queues.v1.StreamGroup\x1a\x35\n\x13RecoveryEpochsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\x1a\x31\n\x0fPassedOverEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\x1a-\n\x0bUnseenEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x08:\x02\x38\x01\"\xab\x03\n\x0bQueueChange\x12,\n\x04head\x18\x01 \x01(\x0b\x32\x1e.streamlog.queues.v1.QueueHead\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.streamlog.v1.QueueDefinition\x12,\n\x07\x63ursors\x18\x03 \x03(\x0b\x32\x1b.streamlog.queues.v1.Cursor\x12-\n\x06opened\x18\x04 \x01(\x0b\x32\x1d.streamlog.queues.v1.Messages\x12\x33\n\ndeliveries\x18\x05 \x01(\x0b\x32\x1f.streamlog.queues.v1.Deliveries\x12\x0e\n\x06\x63losed\x18\x06 \x03(\x04\x12\x0f\n\x07\x64\x65leted\x18\x07 \x01(\x08\x12/\n\x08resolved\x18\x08 \x03(\x0b\x32\x1d.streamlog.queues.v1.Resolved\x12)\n\x05owner\x18\t \x01(\x0b\x32\x1a.streamlog.queues.v1.Owner\x12,\n\x07holders\x18\n \x03(\x0b\x32\x1b.streamlog.queues.v1.Holder\"B\n\x0eQueuesSnapshot\x12\x30\n\x06queues\x18\x01 \x03(\x0b\x32 .streamlog.queues.v1.QueueChangeb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -42,27 +42,33 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_MESSAGES']._serialized_start=125
   _globals['_MESSAGES']._serialized_end=314
   _globals['_DELIVERIES']._serialized_start=317
-  _globals['_DELIVERIES']._serialized_end=464
-  _globals['_CURSOR']._serialized_start=466
-  _globals['_CURSOR']._serialized_end=528
-  _globals['_RESOLVED']._serialized_start=530
-  _globals['_RESOLVED']._serialized_end=617
-  _globals['_OUTBOX']._serialized_start=619
-  _globals['_OUTBOX']._serialized_end=700
-  _globals['_RESERVEDOFFSETS']._serialized_start=702
-  _globals['_RESERVEDOFFSETS']._serialized_end=806
-  _globals['_RESERVATION']._serialized_start=809
-  _globals['_RESERVATION']._serialized_end=952
-  _globals['_QUEUEHEAD']._serialized_start=955
-  _globals['_QUEUEHEAD']._serialized_end=1566
-  _globals['_QUEUEHEAD_RECOVERYEPOCHSENTRY']._serialized_start=1415
-  _globals['_QUEUEHEAD_RECOVERYEPOCHSENTRY']._serialized_end=1468
-  _globals['_QUEUEHEAD_PASSEDOVERENTRY']._serialized_start=1470
-  _globals['_QUEUEHEAD_PASSEDOVERENTRY']._serialized_end=1519
-  _globals['_QUEUEHEAD_UNSEENENTRY']._serialized_start=1521
-  _globals['_QUEUEHEAD_UNSEENENTRY']._serialized_end=1566
-  _globals['_QUEUECHANGE']._serialized_start=1569
-  _globals['_QUEUECHANGE']._serialized_end=1950
-  _globals['_QUEUESSNAPSHOT']._serialized_start=1952
-  _globals['_QUEUESSNAPSHOT']._serialized_end=2018
+  _globals['_DELIVERIES']._serialized_end=480
+  _globals['_HOLDER']._serialized_start=482
+  _globals['_HOLDER']._serialized_end=575
+  _globals['_STREAMID']._serialized_start=577
+  _globals['_STREAMID']._serialized_end=620
+  _globals['_STREAMGROUP']._serialized_start=623
+  _globals['_STREAMGROUP']._serialized_end=830
+  _globals['_CURSOR']._serialized_start=832
+  _globals['_CURSOR']._serialized_end=894
+  _globals['_RESOLVED']._serialized_start=896
+  _globals['_RESOLVED']._serialized_end=983
+  _globals['_OUTBOX']._serialized_start=985
+  _globals['_OUTBOX']._serialized_end=1066
+  _globals['_RESERVEDOFFSETS']._serialized_start=1068
+  _globals['_RESERVEDOFFSETS']._serialized_end=1172
+  _globals['_RESERVATION']._serialized_start=1175
+  _globals['_RESERVATION']._serialized_end=1318
+  _globals['_QUEUEHEAD']._serialized_start=1321
+  _globals['_QUEUEHEAD']._serialized_end=1981
+  _globals['_QUEUEHEAD_RECOVERYEPOCHSENTRY']._serialized_start=1830
+  _globals['_QUEUEHEAD_RECOVERYEPOCHSENTRY']._serialized_end=1883
+  _globals['_QUEUEHEAD_PASSEDOVERENTRY']._serialized_start=1885
+  _globals['_QUEUEHEAD_PASSEDOVERENTRY']._serialized_end=1934
+  _globals['_QUEUEHEAD_UNSEENENTRY']._serialized_start=1936
+  _globals['_QUEUEHEAD_UNSEENENTRY']._serialized_end=1981
+  _globals['_QUEUECHANGE']._serialized_start=1984
+  _globals['_QUEUECHANGE']._serialized_end=2411
+  _globals['_QUEUESSNAPSHOT']._serialized_start=2413
+  _globals['_QUEUESSNAPSHOT']._serialized_end=2479
 # @@protoc_insertion_point(module_scope)

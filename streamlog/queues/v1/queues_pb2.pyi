@@ -32,7 +32,7 @@ class Messages(_message.Message):
     def __init__(self, id: _Optional[_Iterable[int]] = ..., topic_id: _Optional[_Iterable[int]] = ..., partition: _Optional[_Iterable[int]] = ..., offset: _Optional[_Iterable[int]] = ..., size_bytes: _Optional[_Iterable[int]] = ..., key_hash: _Optional[_Iterable[int]] = ..., priority: _Optional[_Iterable[int]] = ..., timestamp_ms: _Optional[_Iterable[int]] = ..., expires_at_ms: _Optional[_Iterable[int]] = ..., run: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Deliveries(_message.Message):
-    __slots__ = ("id", "phase", "attempts", "lease", "first_at_ms", "until_ms", "duration_ms", "error")
+    __slots__ = ("id", "phase", "attempts", "lease", "first_at_ms", "until_ms", "duration_ms", "error", "holder")
     ID_FIELD_NUMBER: _ClassVar[int]
     PHASE_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -41,6 +41,7 @@ class Deliveries(_message.Message):
     UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     DURATION_MS_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    HOLDER_FIELD_NUMBER: _ClassVar[int]
     id: _containers.RepeatedScalarFieldContainer[int]
     phase: _containers.RepeatedScalarFieldContainer[int]
     attempts: _containers.RepeatedScalarFieldContainer[int]
@@ -49,7 +50,48 @@ class Deliveries(_message.Message):
     until_ms: _containers.RepeatedScalarFieldContainer[int]
     duration_ms: _containers.RepeatedScalarFieldContainer[int]
     error: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, id: _Optional[_Iterable[int]] = ..., phase: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., lease: _Optional[_Iterable[int]] = ..., first_at_ms: _Optional[_Iterable[int]] = ..., until_ms: _Optional[_Iterable[int]] = ..., duration_ms: _Optional[_Iterable[int]] = ..., error: _Optional[_Iterable[str]] = ...) -> None: ...
+    holder: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, id: _Optional[_Iterable[int]] = ..., phase: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., lease: _Optional[_Iterable[int]] = ..., first_at_ms: _Optional[_Iterable[int]] = ..., until_ms: _Optional[_Iterable[int]] = ..., duration_ms: _Optional[_Iterable[int]] = ..., error: _Optional[_Iterable[str]] = ..., holder: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class Holder(_message.Message):
+    __slots__ = ("id", "name", "seen_at_ms", "active_at_ms", "deleted")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SEEN_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    ACTIVE_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    DELETED_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    name: bytes
+    seen_at_ms: int
+    active_at_ms: int
+    deleted: bool
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[bytes] = ..., seen_at_ms: _Optional[int] = ..., active_at_ms: _Optional[int] = ..., deleted: bool = ...) -> None: ...
+
+class StreamId(_message.Message):
+    __slots__ = ("time_ms", "offset")
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    time_ms: int
+    offset: int
+    def __init__(self, time_ms: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
+
+class StreamGroup(_message.Message):
+    __slots__ = ("topic_id", "name", "created_by", "after", "last_delivered", "answered_calls", "answers")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    CREATED_BY_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    LAST_DELIVERED_FIELD_NUMBER: _ClassVar[int]
+    ANSWERED_CALLS_FIELD_NUMBER: _ClassVar[int]
+    ANSWERS_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    name: bytes
+    created_by: int
+    after: StreamId
+    last_delivered: StreamId
+    answered_calls: _containers.RepeatedScalarFieldContainer[int]
+    answers: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[bytes] = ..., created_by: _Optional[int] = ..., after: _Optional[_Union[StreamId, _Mapping]] = ..., last_delivered: _Optional[_Union[StreamId, _Mapping]] = ..., answered_calls: _Optional[_Iterable[int]] = ..., answers: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Cursor(_message.Message):
     __slots__ = ("topic_id", "partition", "offsets")
@@ -114,7 +156,7 @@ class Reservation(_message.Message):
     def __init__(self, offsets: _Optional[_Iterable[_Union[ReservedOffsets, _Mapping]]] = ..., consumers: _Optional[_Iterable[int]] = ..., duration_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., ids_end: _Optional[int] = ...) -> None: ...
 
 class QueueHead(_message.Message):
-    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs", "passed_over", "reservation", "unseen")
+    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs", "passed_over", "reservation", "unseen", "group")
     class RecoveryEpochsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -147,6 +189,7 @@ class QueueHead(_message.Message):
     PASSED_OVER_FIELD_NUMBER: _ClassVar[int]
     RESERVATION_FIELD_NUMBER: _ClassVar[int]
     UNSEEN_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
     name: str
     queue_id: int
     revision: int
@@ -158,10 +201,11 @@ class QueueHead(_message.Message):
     passed_over: _containers.ScalarMap[str, int]
     reservation: Reservation
     unseen: _containers.ScalarMap[str, bool]
-    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ..., reservation: _Optional[_Union[Reservation, _Mapping]] = ..., unseen: _Optional[_Mapping[str, bool]] = ...) -> None: ...
+    group: StreamGroup
+    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ..., reservation: _Optional[_Union[Reservation, _Mapping]] = ..., unseen: _Optional[_Mapping[str, bool]] = ..., group: _Optional[_Union[StreamGroup, _Mapping]] = ...) -> None: ...
 
 class QueueChange(_message.Message):
-    __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved", "owner")
+    __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved", "owner", "holders")
     HEAD_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     CURSORS_FIELD_NUMBER: _ClassVar[int]
@@ -171,6 +215,7 @@ class QueueChange(_message.Message):
     DELETED_FIELD_NUMBER: _ClassVar[int]
     RESOLVED_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
+    HOLDERS_FIELD_NUMBER: _ClassVar[int]
     head: QueueHead
     definition: _queue_service_pb2.QueueDefinition
     cursors: _containers.RepeatedCompositeFieldContainer[Cursor]
@@ -180,7 +225,8 @@ class QueueChange(_message.Message):
     deleted: bool
     resolved: _containers.RepeatedCompositeFieldContainer[Resolved]
     owner: _owner_pb2.Owner
-    def __init__(self, head: _Optional[_Union[QueueHead, _Mapping]] = ..., definition: _Optional[_Union[_queue_service_pb2.QueueDefinition, _Mapping]] = ..., cursors: _Optional[_Iterable[_Union[Cursor, _Mapping]]] = ..., opened: _Optional[_Union[Messages, _Mapping]] = ..., deliveries: _Optional[_Union[Deliveries, _Mapping]] = ..., closed: _Optional[_Iterable[int]] = ..., deleted: bool = ..., resolved: _Optional[_Iterable[_Union[Resolved, _Mapping]]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ...) -> None: ...
+    holders: _containers.RepeatedCompositeFieldContainer[Holder]
+    def __init__(self, head: _Optional[_Union[QueueHead, _Mapping]] = ..., definition: _Optional[_Union[_queue_service_pb2.QueueDefinition, _Mapping]] = ..., cursors: _Optional[_Iterable[_Union[Cursor, _Mapping]]] = ..., opened: _Optional[_Union[Messages, _Mapping]] = ..., deliveries: _Optional[_Union[Deliveries, _Mapping]] = ..., closed: _Optional[_Iterable[int]] = ..., deleted: bool = ..., resolved: _Optional[_Iterable[_Union[Resolved, _Mapping]]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ...) -> None: ...
 
 class QueuesSnapshot(_message.Message):
     __slots__ = ("queues",)

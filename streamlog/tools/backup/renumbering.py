@@ -56,6 +56,8 @@ def _queue(saved: QueueChange, ids: Mapping[int, int]) -> QueueChange:
     queue = deepcopy(saved)
     _renumber(queue.cursors, ids)
     _renumber(queue.resolved, ids)
+    if queue.head.HasField("group"):
+        queue.head.group.topic_id = ids.get(queue.head.group.topic_id, 0)
     for name in ("passed_over", "unseen"):
         (by_partition := getattr(queue.head, name)).clear()
         for key, value in getattr(saved.head, name).items():

@@ -1,0 +1,165 @@
+"""Keeps the pending entries of a queue that is the consumer group of a Redis stream.
+
+An entry is *pending* from its delivery to a named consumer, its *holder*, until it is acknowledged.
+To the dispatcher it is a leased message without a timer. The number of its lease is the id of the
+call that delivered it, so a call that is repeated after a failover finds its entries again.
+
+Invariant: a pending entry is a row of one message, so the dispatcher never splits it. Its timestamp
+is the time in its id, which therefore outlives its record.
+Invariant: an offset is pending at most once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sortedcontainers import SortedList
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.queues.core.dispatcher import Dispatcher
+from streamlog.queues.core.state import LEASED, Delivery, Holder, Message, QueueState, add_holders
+from streamlog.queues.v1.queues_pb2 import QueueChange
+
+HOLDERS_MAX: Final = 10_000
+"""The consumers of one group. A further one replaces the longest idle one that holds nothing."""
+ANY_HOLDER: Final = 0
+
+Id = tuple[int, int]
+"""The id of an entry, which is a time and the entry's offset."""
+
+
+class _Index:
+    """Finds pending entries. It does not refer to the dispatcher, which refers to it."""
+
+    def __init__(self) -> None:
+        self.rows: dict[int, int] = {}
+        """The row of each pending offset."""
+        self.ids: dict[int, SortedList[Id]] = {}
+        """The entries of each holder that has any. ANY_HOLDER has them all."""
+
+    def add(self, row: int, message: Message, delivery: Delivery) -> None:
+        self.rows[message.offset] = row
+        for holder in (ANY_HOLDER, delivery.holder):
+            if holder not in self.ids:
+                self.ids[holder] = SortedList()
+            self.ids[holder].add((message.timestamp_ms, message.offset))
+
+    def remove(self, message: Message, delivery: Delivery) -> None:
+        del self.rows[message.offset]
+        for holder in (ANY_HOLDER, delivery.holder):
+            self.ids[holder].remove((message.timestamp_ms, message.offset))
+            if not self.ids[holder]:
+                del self.ids[holder]
+
+
+class Pending:
+    """The holders of one queue and their entries. Like the dispatcher, it runs ahead of the log."""
+
+    def __init__(self, dispatcher: Dispatcher, stored: QueueState) -> None:
+        self._queue, self._open, self._index = dispatcher, dispatcher.open, _Index()
+        self.holders = dict(stored.holders)
+        self.names = {each.id: name for name, each in self.holders.items()}
+        self._changed: dict[bytes, Holder | None] = {}
+        self.must_commit = False
+        """Whether the next change is needed. The times of holders alone wait for another change."""
+        self._open.on_pending_closed = self._index.remove
+        for row, delivery in stored.deliveries.items():
+            if delivery.holder:
+                self._index.add(row, stored.messages[row], delivery)
+
+    def add_changes(self, change: QueueChange) -> None:
+        """Add the holders that have changed to the dispatcher's next change."""
+        add_holders(change, self._changed)
+        self._changed, self.must_commit = {}, False
+
+    def see(self, name: bytes, now_ms: int, *, is_active: bool = False) -> int:
+        """Note that a holder asks for entries or gets them, and return its id. It may be new."""
+        if (holder := self.holders.get(name)) is None:
+            self._make_room()
+            holder = Holder(max(self.names, default=0) + 1, now_ms)
+            self.names[holder.id], self.must_commit = name, True
+        active_at_ms = now_ms if is_active else holder.active_at_ms
+        self.holders[name] = self._changed[name] = Holder(holder.id, now_ms, active_at_ms)
+        return holder.id
+
+    def delete_holder(self, name: bytes) -> int:
+        """Delete a holder with its entries, and return their number."""
+        if (holder := self.holders.pop(name, None)) is None:
+            return 0
+        del self.names[holder.id]
+        self._changed[name], self.must_commit = None, True
+        return sum(self.close(each, "purged") for each in list(self.ids(holder.id)))
+
+    def _make_room(self) -> None:
+        if len(self.holders) < HOLDERS_MAX:
+            return
+        idle = [(h.seen_at_ms, name) for name, h in self.holders.items() if not self.count(h.id)]
+        if not idle:
+            why = (
+                f"the group has {HOLDERS_MAX:,} consumers with pending entries, which is its limit"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        self.delete_holder(min(idle)[1])
+
+    def count(self, holder: int = ANY_HOLDER) -> int:
+        """Return the number of a holder's entries."""
+        return len(self._index.ids.get(holder, ()))
+
+    def ids(
+        self, holder: int = ANY_HOLDER, first: Id | None = None, last: Id | None = None
+    ) -> Iterator[Id]:
+        """Iterate in order over a holder's entries between two ids, which are both included."""
+        ids = self._index.ids.get(holder)
+        return iter(()) if ids is None else ids.irange(first, last)
+
+    def extremes(self) -> list[Id]:
+        """Return the lowest and the highest pending id, or nothing if no entry is pending."""
+        ids = self._index.ids.get(ANY_HOLDER)
+        return [ids[0], ids[-1]] if ids else []
+
+    def __contains__(self, id_: Id) -> bool:
+        return id_[1] in self._index.rows and self.message(id_).timestamp_ms == id_[0]
+
+    def message(self, id_: Id) -> Message:
+        """Return the row of a pending entry."""
+        return self._open.messages[self._index.rows[id_[1]]]
+
+    def delivery(self, id_: Id) -> Delivery:
+        """Return the delivery state of a pending entry."""
+        return self._open.delivery(self._index.rows[id_[1]])
+
+    def add(self, row: int, time_ms: int, holder: int, call_id: int, now_ms: int) -> None:
+        """Make the first message of a ready row pending. `time_ms` is the time in its id."""
+        self._open.split(row, 1)
+        message = Message(*self._open.messages[row][:6], time_ms, 0)
+        if message.offset in self._index.rows:  # The group was set back to an earlier id.
+            self._open.close(self._index.rows[message.offset])
+        self._open.describe(row, message)
+        self._put(row, Delivery(LEASED, 1, call_id, now_ms, now_ms, holder=holder))
+
+    def assign(self, id_: Id, holder: int, call_id: int, at_ms: int, deliveries: int) -> None:
+        """Deliver a pending entry again, to the same holder or to another."""
+        row, before = self._index.rows[id_[1]], self.delivery(id_)
+        self._index.remove(self.message(id_), before)
+        self._queue.counted["redeliveries"] += 1
+        self._put(
+            row, before._replace(attempts=deliveries, lease=call_id, until_ms=at_ms, holder=holder)
+        )
+
+    def release(self, id_: Id) -> None:
+        """Make an entry ready again, because its holder has never seen it."""
+        row = self._index.rows[id_[1]]
+        self._index.remove(self.message(id_), self.delivery(id_))
+        self._open.put(row, Delivery())
+
+    def close(self, id_: Id, total: str) -> bool:
+        """Finish with an entry and count it in one of QueueTotals. Return whether it was pending."""
+        if is_pending := id_ in self:
+            self._queue.counted[total] += self._open.close(self._index.rows[id_[1]])
+        return is_pending
+
+    def _put(self, row: int, delivery: Delivery) -> None:
+        self._open.put(row, delivery)
+        self._index.add(row, self._open.messages[row], delivery)
+        self._queue.counted["deliveries"] += 1

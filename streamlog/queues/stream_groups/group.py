@@ -1,0 +1,161 @@
+"""Answers the requests about one running consumer group, and waits for their commits."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.settings.queue import QueueConfig
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.queues.core.dispatcher import Dispatcher, allows_runs
+from streamlog.queues.core.pending import Pending
+from streamlog.queues.core.state import DELAYED, READY, QueueState
+from streamlog.queues.intake import Intake
+from streamlog.queues.stream_groups.new_entries import NewEntries
+from streamlog.queues.stream_groups.pages import id_from, stored_id
+from streamlog.queues.stream_groups.pending_entries import PendingEntries
+from streamlog.queues.topic_access import TopicAccess
+from streamlog.queues.v1 import stream_groups_pb2 as pb
+from streamlog.queues.workers import Workers
+from streamlog.v1.queue_service_pb2 import QueueDefinition
+
+ANSWERS_KEPT: Final = 64
+"""The group stores its last answers that were counts, for calls that are repeated."""
+_DELIVERING: Final = (pb.GROUP_VERB_TAKE, pb.GROUP_VERB_REREAD, pb.GROUP_VERB_CLAIM)
+
+
+class Group:
+    """The part of a running queue that makes it a consumer group. It raises StreamlogError."""
+
+    def __init__(
+        self,
+        stored: QueueState,
+        dispatcher: Dispatcher,
+        workers: Workers,
+        intake: Intake,
+        topic_access: TopicAccess,
+    ) -> None:
+        self._queue, self._intake, self._topic_access = dispatcher, intake, topic_access
+        self._commits, self._now = workers.commits, workers.moment
+        self.topic_id = dispatcher.head.group.topic_id
+        self.pending = pending = Pending(dispatcher, stored)
+        self.new = NewEntries(dispatcher, pending, workers, intake, topic_access)
+        self._old = PendingEntries(pending, topic_access, self._now)
+        self._attempts: dict[int, pb.GroupRequest] = {}
+        """The newest attempt of each running call. A lost connection may leave an older one."""
+
+    def check_definition(self, after: QueueDefinition) -> None:
+        """Refuse a definition with which the queue would not deliver one stream in its order."""
+        config, before = QueueConfig.from_overrides(after.settings), self._queue.definition
+        if after.bindings != before.bindings or config.dead_letter_topic or not allows_runs(config):
+            why = (
+                f"queue {self._queue.head.name} is the consumer group of a Redis stream, so its"
+                " bindings, order, priority.levels and dead.letter.topic cannot be changed"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+    async def answer(self, request: pb.GroupRequest) -> tuple[pb.GroupResponse, bool]:
+        """Return a response that shows only committed decisions, and whether it took a commit.
+
+        Without a commit, the caller must confirm that this node still leads.
+        """
+        self._attempts[request.call_id] = request
+        try:
+            response = await self._decide(request)
+        finally:
+            if self._attempts.get(request.call_id) is request:
+                del self._attempts[request.call_id]
+            self._commits.wake()
+        commits = self._queue.open.has_changes or self.pending.must_commit
+        await self._commits.wait(0 if commits else self._queue.head.revision)
+        self._commits.check_running()
+        return response, commits
+
+    async def _decide(self, request: pb.GroupRequest) -> pb.GroupResponse:
+        if request.verb in _DELIVERING:
+            return await self._deliver(request)
+        if request.verb == pb.GROUP_VERB_LIST_PENDING:
+            return self._old.listed(request)
+        if request.verb == pb.GROUP_VERB_DESCRIBE:
+            return pb.GroupResponse(groups=[await self.status(with_holders=request.count > 0)])
+        group = self._queue.head.group
+        if request.is_repeated and request.call_id in (answered := list(group.answered_calls)):
+            return pb.GroupResponse(count=group.answers[answered.index(request.call_id)])
+        if count := self._change(request):
+            group.answered_calls.append(request.call_id)
+            group.answers.append(count)
+            del group.answered_calls[:-ANSWERS_KEPT], group.answers[:-ANSWERS_KEPT]
+            self.pending.must_commit = True
+        return pb.GroupResponse(count=count)
+
+    async def _deliver(self, request: pb.GroupRequest) -> pb.GroupResponse:
+        def check_current() -> None:
+            if self._attempts.get(request.call_id) is not request:
+                raise unavailable("the call was repeated")
+
+        readable = await self._readable()
+        check_current()
+        self.pending.see(request.holder, self._now().wall_ms)
+        if request.verb == pb.GROUP_VERB_TAKE:
+            return await self.new.take(request, readable, check_current)
+        again = self._old.claim if request.verb == pb.GROUP_VERB_CLAIM else self._old.reread
+        return await again(request, readable)
+
+    def _change(self, request: pb.GroupRequest) -> int:
+        """Make a change that needs no records, and return how many things it has changed."""
+        pending = self.pending
+        match request.verb:
+            case pb.GROUP_VERB_ACKNOWLEDGE:
+                return sum(pending.close(id_from(each), "acknowledged") for each in request.ids)
+            case pb.GROUP_VERB_ADD_HOLDER:
+                if is_new := request.holder not in pending.holders:
+                    pending.see(request.holder, self._now().wall_ms)
+                return int(is_new)
+            case pb.GROUP_VERB_DELETE_HOLDER:
+                return pending.delete_holder(request.holder)
+            case pb.GROUP_VERB_GIVE_BACK:
+                for each in (ids := self.new.taken_by(request)):
+                    pending.release(each)
+                return len(ids)
+            case pb.GROUP_VERB_SET_ID:
+                self._intake.stop_readers()
+                self._queue.restart_at({(self.topic_id, 0): request.offset})
+                self._intake.follow_topics()
+                self.start_after(id_from(request.first))
+                return 1
+        raise StreamlogError(Reason.INVALID_REQUEST, f"the verb {request.verb} is not known")
+
+    def start_after(self, id_: tuple[int, int]) -> None:
+        """Note that the queue restarts, and must deliver only the entries after this id."""
+        self._queue.head.group.after.CopyFrom(stored_id(id_))
+        self._queue.head.group.last_delivered.CopyFrom(stored_id(id_))
+
+    async def _readable(self) -> range:
+        """Return the stream's offsets, which reflect each append and trim that was answered."""
+        bounds = await self._topic_access.bounds((self.topic_id, 0))
+        self._commits.check_running()
+        self._intake.follow_bounds((self.topic_id, 0), bounds)
+        end = min(bounds.end, bounds.held_at) if bounds.HasField("held_at") else bounds.end
+        return range(bounds.start, end)
+
+    async def status(self, *, with_holders: bool = False) -> pb.GroupStatus:
+        """Describe the group as it is in memory."""
+        await self._readable()
+        pending, counts, now_ms = self.pending, self._queue.open.counts, self._now().wall_ms
+        unread = self._intake.unread()
+        lag = counts[READY] + counts[DELAYED] + unread
+        status = pb.GroupStatus(
+            group=self._queue.head.group,
+            holder_count=len(pending.holders),
+            pending=pending.count(),
+            lag=None if unread and self._intake.has_holes() else lag,
+            extremes=map(stored_id, pending.extremes()),
+        )
+        for name, each in sorted(pending.holders.items()) if with_holders else ():
+            status.holders.add(
+                name=name,
+                pending=pending.count(each.id),
+                idle_ms=max(0, now_ms - each.seen_at_ms),
+                inactive_ms=max(0, now_ms - each.active_at_ms) if each.active_at_ms else -1,
+            )
+        return status

@@ -1,0 +1,147 @@
+"""Delivers a group's entries for the first time, and lets its consumers wait for them.
+
+Waiting and taking are separate calls. A consumer that leaves while it waits has therefore taken
+nothing, and one that waits for several streams takes only what it returns.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+from replication.wakeup import Wakeup
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.queues.core.dispatcher import Dispatcher, Lease
+from streamlog.queues.core.pending import Id, Pending
+from streamlog.queues.core.state import READY
+from streamlog.queues.intake import Intake
+from streamlog.queues.receivers import Receiver
+from streamlog.queues.rows import numbered
+from streamlog.queues.stream_groups.pages import Page, id_from, stored_id
+from streamlog.queues.topic_access import TopicAccess
+from streamlog.queues.v1.stream_groups_pb2 import GroupRequest, GroupResponse
+from streamlog.queues.workers import Workers
+
+TURN_MS: Final = 50
+"""How long a woken consumer has to take the new entries before the next one is woken."""
+
+
+class _Waiter(Receiver):
+    """A waiting consumer. It counts against the queue's limit, but never joins the workers' line."""
+
+    def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
+        raise NotImplementedError
+
+
+class NewEntries:
+    """The entries of one group that no consumer has got yet. The caller commits the decisions."""
+
+    def __init__(
+        self,
+        dispatcher: Dispatcher,
+        pending: Pending,
+        workers: Workers,
+        intake: Intake,
+        topic_access: TopicAccess,
+    ) -> None:
+        self._queue, self._pending, self._workers = dispatcher, pending, workers
+        self._intake, self._topic_access = intake, topic_access
+        self._partition = dispatcher.head.group.topic_id, 0
+        self._line, self._changed, self._turn_ends_ms = asyncio.Lock(), Wakeup(), -inf
+        self.notify = self._changed.notify
+        """The queue calls this whenever there may be something to take."""
+        self.waiting = 0
+
+    async def wait(self, user: str) -> None:
+        """Wait until it is this caller's turn, and `take` has something to say."""
+        self.waiting += 1
+        try:
+            with self._workers.attached(_Waiter(), user, self.notify):
+                async with self._line:
+                    while (left_ms := self._wait_ms()) > 0:
+                        with suppress(TimeoutError):
+                            async with asyncio.timeout(left_ms / 1_000 if left_ms < inf else None):
+                                await self._changed.wait()
+                    self._turn_ends_ms = self._workers.moment().monotonic_ms + TURN_MS
+        finally:
+            self.waiting -= 1
+
+    def _wait_ms(self) -> float:
+        self._workers.commits.check_running()
+        self._check_not_stuck()
+        if not self._queue.open.has_offers():
+            return inf
+        due_ms = max(self._queue.next_delivery_ms, self._turn_ends_ms)
+        left_ms = due_ms - self._workers.moment().monotonic_ms
+        return max(1, left_ms) if left_ms > 0 else 0
+
+    def _check_not_stuck(self) -> None:
+        """Raise an error if the group cannot deliver, because it would otherwise look empty."""
+        queue = self._queue
+        if queue.held:
+            why = f"the group's queue {queue.head.name} delivers nothing, because {queue.held}"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        if queue.open.is_blocked() and self._intake.unread():
+            why = f"the group has reached its limit of {queue.open.limit:,} pending entries."
+            raise StreamlogError(Reason.INVALID_REQUEST, why + " Acknowledge some with XACK.")
+
+    def taken_by(self, request: GroupRequest) -> list[Id]:
+        """Return the entries that the holder got from earlier attempts of this call."""
+        pending = self._pending
+        ids = pending.ids(holder.id) if (holder := pending.holders.get(request.holder)) else ()
+        return [each for each in ids if pending.delivery(each).lease == request.call_id]
+
+    async def take(
+        self, request: GroupRequest, readable: range, check_current: Callable[[], None]
+    ) -> GroupResponse:
+        """Deliver the next entries. `check_current` raises if nobody waits for this attempt."""
+        queue, page = self._queue, Page(request.count)
+        if request.is_repeated and (ids := self.taken_by(request)):
+            found = await self._topic_access.records(list(map(self._pending.message, ids)))
+            for id_, parts in zip(ids, found, strict=True):
+                page.add(id_, parts[0].records[0] if parts else None)
+        while page.room and queue.next_delivery_ms <= self._workers.moment().monotonic_ms:
+            if queue.open.has_offers():
+                await self._take_from_first_row(request, readable, page, check_current)
+                continue
+            is_behind = min(queue.cursors.get(self._partition, (inf,))) < readable.stop
+            if not (is_behind and await self._intake.read_for(frozenset([self._partition]))):
+                break
+            await asyncio.sleep(0)
+        self._turn_ends_ms = -inf
+        self.notify()
+        if not page.response.entries:
+            self._check_not_stuck()
+        return page.response
+
+    async def _take_from_first_row(
+        self, request: GroupRequest, readable: range, page: Page, check_current: Callable[[], None]
+    ) -> None:
+        queue, held = self._queue, self._queue.open
+        first, length = next(held.offered_rows())
+        row = held.messages[first]
+        length = min(length, page.room_for(row.size_bytes))
+        (parts,) = await self._topic_access.records([row.part(0, length)])
+        check_current()
+        if held.messages.get(first) is not row or first not in held.by_phase[READY]:
+            return  # Another consumer was faster.
+        now, stored, group = self._workers.moment(), dict(numbered(parts)), queue.head.group
+        after, last, holder = id_from(group.after), id_from(group.last_delivered), 0
+        length = queue.throttle.room(length, now.monotonic_ms)
+        for index in range(length):
+            record, timestamp_ms = stored.get(index, (None, 0))
+            id_ = request.fixed_time_ms or max(1, timestamp_ms), row.offset + index
+            is_deleted = record is None or id_[1] < readable.start
+            if is_deleted or id_ <= after:
+                dropped = queue.drop_messages(range(first + index, first + index + 1))
+                queue.counted["deleted" if is_deleted else "filtered"] += dropped
+                continue
+            holder = holder or self._pending.see(request.holder, now.wall_ms, is_active=True)
+            self._pending.add(first + index, id_[0], holder, request.call_id, now.wall_ms)
+            page.add(id_, record)
+            last = max(last, id_)
+        group.last_delivered.CopyFrom(stored_id(last))
+        queue.throttle.delivered(length, now.monotonic_ms)

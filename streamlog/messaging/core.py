@@ -82,6 +82,7 @@ class Core:
         queues.service.check_unowned = self.hosts.check_unowned
         self.cluster, self.topic_access = cluster, queues.topic_access
         self.stream_writers = Writers(cluster, queues.topic_access, clock, tasks)
+        self.stream_groups = queues.stream_groups
         self.count_scheduled = queues.schedule_service.count
         self.consumers = Shares(CONSUMERS_MAX)
 

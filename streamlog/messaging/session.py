@@ -34,6 +34,8 @@ from streamlog.messaging.lists.queues import End
 from streamlog.messaging.live.routes import LiveSubscription
 from streamlog.messaging.live.subscriber import Subscriber
 from streamlog.messaging.streams.entries import FIRST_ID, LAST_ID, Entry, EntryId
+from streamlog.messaging.streams.group_reading import Claim, GroupReading
+from streamlog.messaging.streams.groups import Group, NoGroup, groups_of
 from streamlog.messaging.streams.reading import STREAMS_MAX, Cursor, Reading
 from streamlog.messaging.streams.stream import Stream, Trim
 from streamlog.messaging.streams.streams import Streams
@@ -51,6 +53,7 @@ __all__ = [
 __all__ += [
     "FIRST_ID", "LAST_ID", "STREAMS_MAX", "Cursor", "Entry", "EntryId", "Reading", "Stream", "Trim",
 ]  # fmt: skip
+__all__ += ["Claim", "Group", "GroupReading", "NoGroup", "groups_of"]
 
 STOPPING: Final = "the node is stopping"
 CLOSED_BY_OPERATOR: Final = "closed by an operator"

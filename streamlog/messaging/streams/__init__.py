@@ -8,4 +8,6 @@
 | `writers` | Appends entries in batches that all connections of a node share. |
 | `reading` | Collects the entries of one reply, and waits for new ones. |
 | `streams` | Gives a session its streams, under its permissions and quotas. |
+| `groups` | Manages and describes consumer groups, which are native queues. |
+| `group_reading` | Takes, claims and waits for the entries of consumer groups. |
 """

@@ -62,11 +62,11 @@ class Stream:
 
     def __init__(self, topic: Topic, access: TopicAccess) -> None:
         self.topic, self.partition, self._access = topic, (topic.topic_id, 0), access
-        self._has_times = topic.config.message_timestamp_type == "append"
+        self.has_times = topic.config.message_timestamp_type == "append"
 
     def id_of(self, offset: int, timestamp_ms: int) -> EntryId:
         """Return the id of the record with this offset and timestamp."""
-        return EntryId(max(timestamp_ms, NO_TIME) if self._has_times else NO_TIME, offset)
+        return EntryId(max(timestamp_ms, NO_TIME) if self.has_times else NO_TIME, offset)
 
     async def retrying(
         self, attempt: Callable[[], Awaitable[ResultT]], timeout_s: float | None = OPERATION_S
@@ -92,9 +92,9 @@ class Stream:
         time_ms, offset = lowest
         if time_ms < NO_TIME or bounds.start == bounds.end:
             return bounds.start
-        if time_ms > (TIMESTAMP_MS_MAX - 1 if self._has_times else NO_TIME):
+        if time_ms > (TIMESTAMP_MS_MAX - 1 if self.has_times else NO_TIME):
             return bounds.end
-        if self._has_times and not await self._is_beside_entry(lowest, bounds):
+        if self.has_times and not await self._is_beside_entry(lowest, bounds):
             first = await self._offset_at(time_ms)
             offset = first if offset <= first else min(offset, await self._offset_at(time_ms + 1))
         return max(bounds.start, min(offset, bounds.end))
@@ -175,7 +175,7 @@ class Stream:
 
     def check_trim(self, trim: Trim) -> None:
         """Refuse a trim by time if the ids have none, because it would remove every entry."""
-        if isinstance(trim.keep, EntryId) and trim.keep.time_ms > NO_TIME and not self._has_times:
+        if isinstance(trim.keep, EntryId) and trim.keep.time_ms > NO_TIME and not self.has_times:
             why = f"topic {self.topic.name} has producers' timestamps, so its ids are {NO_TIME}-OFFSET"
             raise StreamlogError(Reason.INVALID_REQUEST, f"{why}, and MINID cannot be a time")
 

@@ -50,6 +50,10 @@ class Streams:
         self._core, self._vhost, self._guard, self._flow = core, vhost, guard, flow
         self._audited: set[int] = set()
 
+    def topic_name(self, key: bytes) -> str:
+        """Return the name of a stream's topic, which need not exist."""
+        return topic_of(self._vhost, key)
+
     def exists(self, key: bytes) -> bool:
         """Return whether this node knows the key's topic, whatever the user may do with it."""
         return self._core.view.topic(topic_of(self._vhost, key)) is not None
@@ -73,7 +77,7 @@ class Streams:
     async def find(self, key: bytes, verb: str) -> Stream | None:
         """Check the permission for a verb, and return the stream if it exists."""
         topic = await self._topic(key, verb)
-        return topic and self._stream(topic)
+        return self._stream(topic) if topic else None
 
     async def _topic(self, key: bytes, verb: str) -> Topic | None:
         name, view = topic_of(self._vhost, key), self._core.view

@@ -405,6 +405,8 @@ MESSAGING_RIGHTS: Final[Mapping[str, Right]] = {
     "send to an MQTT topic": _mqtt_topic(Operation.WRITE),
     "take from an MQTT topic": _mqtt_topic(_READ),
     "take from a native queue": _group(_READ),
+    "look at a native queue": _group(_DESCRIBE),
+    "change a native queue": _group(_DELETE),
 }
 """The permission for each use of the messaging core, in any protocol.
 

@@ -18,6 +18,7 @@ from streamlog.messaging.session import (
     Reading,
     Stream,
     Trim,
+    groups_of,
 )
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
@@ -242,7 +243,7 @@ async def _describe(client: Client, words: list[bytes]) -> Reply:
         "max-deleted-entry-id": bytes(FIRST_ID),
         "entries-added": bounds.end,
         "recorded-first-entry-id": bytes(first[0].id if first else FIRST_ID),
-        "groups": 0,
+        "groups": len(await groups_of(client.session.core, client.session.guard, stream)),
         "first-entry": entry_reply(first[0]) if first else None,
         "last-entry": entry_reply(last[0]) if last else None,
     }

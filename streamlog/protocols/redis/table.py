@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.protocols.redis import batches, keys, lists, pubsub, server, streams
+from streamlog.protocols.redis import batches, groups, keys, lists, pubsub, server, streams
 from streamlog.protocols.redis.commands import Command, shown, wrong_arity
 from streamlog.protocols.redis.resp import RedisError
 
@@ -13,6 +13,7 @@ COMMANDS: Final[dict[str, Command]] = {
     **pubsub.COMMANDS,
     **keys.COMMANDS,
     **lists.COMMANDS,
+    **groups.COMMANDS,
     **server.COMMANDS,
     **streams.COMMANDS,
 }

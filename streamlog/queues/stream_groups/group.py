@@ -77,7 +77,7 @@ class Group:
         if request.verb == pb.GROUP_VERB_LIST_PENDING:
             return self._old.listed(request)
         if request.verb == pb.GROUP_VERB_DESCRIBE:
-            return pb.GroupResponse(groups=[await self.status(with_holders=request.count > 0)])
+            return pb.GroupResponse(groups=[await self.status(with_holders=True)])
         group = self._queue.head.group
         if request.is_repeated and request.call_id in (answered := list(group.answered_calls)):
             return pb.GroupResponse(count=group.answers[answered.index(request.call_id)])

@@ -1,0 +1,227 @@
+"""Gives a session the consumer groups of streams, under its user's permissions and quotas.
+
+A group is the native queue `TOPIC.GROUP` (`streamlog.queues.stream_groups`), and has the ACLs of
+that queue. Every coroutine waits through a failover, and raises StreamlogError or NoGroup.
+"""
+
+from __future__ import annotations
+
+import re
+from copy import deepcopy
+from hashlib import sha256
+from typing import Any, Final, NamedTuple
+
+from streamlog.messaging.core import Core
+from streamlog.messaging.guard import NATIVE_QUEUE, Guard
+from streamlog.messaging.streams.entries import NO_TIME, EntryId
+from streamlog.messaging.streams.stream import Stream
+from streamlog.messaging.streams.streams import Streams
+from streamlog.messaging.waiting import OPERATION_S
+from streamlog.model.access.rules import Usage
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import TOPIC
+from streamlog.queues.stream_groups.pages import PAGE_ENTRIES, id_from, stored_id
+from streamlog.queues.v1 import stream_groups_pb2 as pb
+from streamlog.queues.v1.owner_pb2 import Owner
+
+NAME_BYTES_MAX: Final = 255
+"""The longest name of a group or a consumer."""
+_READABLE_CHARACTERS: Final = 168
+"""A longer name of a queue is cut here, and a hash fills it up to the limit of 200."""
+_LOOKING: Final = (pb.GROUP_VERB_DESCRIBE, pb.GROUP_VERB_LIST_PENDING)
+_AUDITED: Final = {
+    pb.GROUP_VERB_CREATE: "CreateQueue",
+    pb.GROUP_VERB_DESTROY: "DeleteQueue",
+    pb.GROUP_VERB_SET_ID: "SeekQueue",
+    pb.GROUP_VERB_DELETE_HOLDER: "DeleteConsumer",
+}
+
+
+class NoGroup(Exception):
+    """A group does not exist."""
+
+    def __init__(self, key: bytes, name: bytes, *, has_stream: bool) -> None:
+        super().__init__(key, name)
+        self.key, self.name, self.has_stream = key, name, has_stream
+
+
+class PendingEntry(NamedTuple):
+    """An entry that was delivered and is not acknowledged yet."""
+
+    id: EntryId
+    consumer: bytes
+    idle_ms: int
+    deliveries: int
+
+
+def queue_of(topic: str, group: bytes) -> str:
+    """Return the name of a group's queue. Its last dot ends the topic, unless it is cut."""
+    doubled = group.replace(b"_", b"__")
+    escaped = re.sub(rb"[^\w-]", lambda found: b"_%02x" % found[0][0], doubled)
+    if len(name := f"{topic}.{escaped.decode()}") <= _READABLE_CHARACTERS:
+        return name
+    return name[:_READABLE_CHARACTERS] + sha256(name.encode()).hexdigest()[:32]
+
+
+async def groups_of(core: Core, guard: Guard, stream: Stream) -> list[pb.GroupStatus]:
+    """Describe those of a stream's groups that the user may describe."""
+    topic, prefix = stream.topic, f"{stream.topic.name}."[:_READABLE_CHARACTERS]
+    found = await stream.retrying(lambda: core.stream_groups.groups_of(topic.topic_id, prefix))
+    named = ((queue_of(topic.name, each.group.name), each) for each in found)
+    return [each for name, each in named if guard.may("look at", NATIVE_QUEUE, name)]
+
+
+class Group:
+    """A consumer group, which need not exist. An instance serves one command."""
+
+    def __init__(self, core: Core, streams: Streams, guard: Guard, key: bytes, name: bytes) -> None:
+        _check_name("group", name)
+        self._core, self._streams, self._guard = core, streams, guard
+        self.key, self._name, self._queue = key, name, queue_of(streams.topic_name(key), name)
+
+    def check(self, verb: pb.GroupVerb) -> None:
+        """Raise PERMISSION_DENIED unless the user may make such a request."""
+        use = "look at" if verb in _LOOKING else "take from"
+        self._guard.check(use, TOPIC, self._streams.topic_name(self.key))
+        self._guard.check("change" if verb in _AUDITED else use, NATIVE_QUEUE, self._queue)
+
+    async def create(self, after: EntryId | None, *, makes_stream: bool) -> bool:
+        """Create the group after an id, or else at the end. Return False if it exists."""
+        request = self.request(
+            pb.GROUP_VERB_CREATE, name=self._name, first=after and stored_id(after)
+        )
+        try:
+            return bool(await self._change(request))
+        except NoGroup:
+            if not makes_stream:
+                raise
+        await self._streams.create(self.key)
+        request.first.SetInParent()  # The end of a new stream lies before what others add now.
+        return bool(await self._change(request))
+
+    async def set_id(self, after: EntryId | None) -> None:
+        """Continue after an id, or else at the end. Pending entries stay pending."""
+        await self._change(self.request(pb.GROUP_VERB_SET_ID, first=after and stored_id(after)))
+
+    async def destroy(self) -> None:
+        """Delete the group."""
+        self.check(pb.GROUP_VERB_DESTROY)
+        await self.call(
+            self.request(pb.GROUP_VERB_LIST_PENDING)
+        )  # A repeated deletion cannot tell.
+        await self._change(self.request(pb.GROUP_VERB_DESTROY))
+
+    async def add_consumer(self, name: bytes) -> int:
+        """Return 1 if the consumer is new, and otherwise 0."""
+        return (await self.call(self.request(pb.GROUP_VERB_ADD_HOLDER, holder=name))).count
+
+    async def delete_consumer(self, name: bytes) -> int:
+        """Delete a consumer with its pending entries, and return their number."""
+        return await self._change(self.request(pb.GROUP_VERB_DELETE_HOLDER, holder=name))
+
+    async def acknowledge(self, ids: list[EntryId]) -> int:
+        """Finish with entries, and return how many of them were pending."""
+        count = 0
+        for at in range(0, len(ids), PAGE_ENTRIES):
+            page = map(stored_id, ids[at : at + PAGE_ENTRIES])
+            count += (await self.call(self.request(pb.GROUP_VERB_ACKNOWLEDGE, ids=page))).count
+        return count
+
+    async def describe(self) -> pb.GroupStatus:
+        """Describe the group and its consumers."""
+        return (await self.call(self.request(pb.GROUP_VERB_DESCRIBE))).groups[0]
+
+    async def pending(
+        self, ids: tuple[EntryId, EntryId], count: int, consumer: bytes | None, idle_ms_min: int
+    ) -> list[PendingEntry]:
+        """Return up to `count` pending entries between two ids, which are both included."""
+        request = self.request(pb.GROUP_VERB_LIST_PENDING, holder=consumer, idle_ms_min=idle_ms_min)
+        request.first.CopyFrom(stored_id(ids[0]))
+        request.last.CopyFrom(stored_id(ids[1]))
+        found: list[PendingEntry] = []
+        while True:
+            request.count = min(count - len(found), PAGE_ENTRIES + 1)
+            page = await self.call(request)
+            found += (
+                PendingEntry(EntryId(*id_from(each.id)), each.holder, each.idle_ms, each.deliveries)
+                for each in page.entries
+            )
+            if not (page.is_full and page.HasField("next")):
+                return found
+            request.first.CopyFrom(page.next)
+
+    def request(self, verb: pb.GroupVerb, **fields: Any) -> pb.GroupRequest:
+        """Return a request with a new call id."""
+        _check_name("consumer", fields.get("holder") or b"")
+        call_id = self._core.random.getrandbits(64)
+        return pb.GroupRequest(verb=verb, queue=self._queue, call_id=call_id, **fields)
+
+    async def call(self, request: pb.GroupRequest) -> pb.GroupResponse:
+        """Check the permissions, and repeat a request until the group's coordinator answers it."""
+        self.check(request.verb)
+        while stream := await self._streams.find(self.key, "look at"):
+            try:
+                return await self._call(stream, deepcopy(request))
+            except StreamlogError as error:
+                if error.reason is Reason.UNKNOWN_QUEUE and request.verb == pb.GROUP_VERB_DESTROY:
+                    return pb.GroupResponse()
+                if error.reason is Reason.UNKNOWN_QUEUE:
+                    break
+                if not self._core.topic_access.is_deleted(stream.topic.topic_id):
+                    raise
+        raise NoGroup(self.key, self._name, has_stream=stream is not None)
+
+    async def _call(self, stream: Stream, request: pb.GroupRequest) -> pb.GroupResponse:
+        caller = Owner(user=self._guard.user)
+        request.topic_id = stream.topic.topic_id
+        request.fixed_time_ms = 0 if stream.has_times else NO_TIME
+        if request.verb in (pb.GROUP_VERB_CREATE, pb.GROUP_VERB_SET_ID):
+            caller.given_roles.extend(self._guard.roles)
+            await _add_position(stream, request)
+
+        async def attempt() -> pb.GroupResponse:
+            try:
+                return await self._core.stream_groups.call(request, caller)
+            finally:
+                request.is_repeated = True
+
+        waits = request.verb == pb.GROUP_VERB_WAIT
+        return await stream.retrying(attempt, None if waits else OPERATION_S)
+
+    async def _change(self, request: pb.GroupRequest) -> int:
+        """Make a call that counts against the quota of changes, and audit it."""
+        self.check(request.verb)
+        await self._guard.wait(Usage.CHANGE, 1)
+        fields, outcome = {"queue": self._queue}, "CANCELLED"
+        if request.HasField("holder"):
+            fields["consumer"] = request.holder.decode(errors="backslashreplace")
+        try:
+            count = (await self.call(request)).count
+            exists = request.verb == pb.GROUP_VERB_CREATE and not count
+            outcome = Reason.QUEUE_EXISTS.name if exists else "OK"
+        except NoGroup:
+            outcome = ""
+            raise
+        except StreamlogError as error:
+            outcome = error.reason.name
+            raise
+        finally:
+            if outcome:
+                self._guard.audit(_AUDITED[request.verb], fields, outcome)
+        return count
+
+
+async def _add_position(stream: Stream, request: pb.GroupRequest) -> None:
+    """Add the offset that follows the request's id, which is by default that of the last entry."""
+    bounds = await stream.bounds()
+    if request.HasField("first"):
+        request.offset = await stream.offset_from(EntryId(*id_from(request.first)).plus(1), bounds)
+    else:
+        request.offset = bounds.end
+        request.first.CopyFrom(stored_id(await stream.last_id(bounds)))
+
+
+def _check_name(what: str, name: bytes) -> None:
+    if len(name) > NAME_BYTES_MAX:
+        why = f"the name of the {what} has {len(name):,} bytes, and the limit is {NAME_BYTES_MAX}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)

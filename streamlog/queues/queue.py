@@ -236,10 +236,11 @@ class Queue:
 
     def description(self) -> pb.QueueDescription:
         """Describe the queue as it is in memory."""
-        waiting = len(self.workers.receivers.waiting) + (
-            self.group.new.waiting if self.group else 0
-        )
-        return self._status.description(self._now(), waiting)
+        described = self._status.description(self._now(), len(self.workers.receivers.waiting))
+        if self.group:
+            described.status.waiting_receivers += self.group.new.waiting
+            described.status.problems.extend(self.group.problems())
+        return described
 
     async def catch_up(self) -> None:
         """Read what is readable now, as far as there is room, for at most CATCH_UP_S."""

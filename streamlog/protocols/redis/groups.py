@@ -252,7 +252,7 @@ async def _pending(client: Client, words: list[bytes]) -> Reply:
     group, rest, idle_ms = _group(client, *words[:2]), words[2:], 0
     if not rest:
         status = await group.describe()
-        holders = [[each.name, str(each.pending)] for each in status.holders if each.pending]
+        holders = [(each.name, b"%d" % each.pending) for each in status.holders if each.pending]
         if not holders:
             return [0, None, None, NULL_ARRAY]
         return [status.pending, *map(_id, status.extremes), holders]

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.queue import QueueConfig
+from streamlog.model.text import duration_text
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.core.dispatcher import Dispatcher, allows_runs
 from streamlog.queues.core.pending import Pending
@@ -21,6 +23,8 @@ from streamlog.v1.queue_service_pb2 import QueueDefinition
 
 ANSWERS_KEPT: Final = 64
 """The group stores its last answers that were counts, for calls that are repeated."""
+ABANDONED_MS: Final = 3_600_000
+"""The queue reports a problem when its first pending entry has been idle for this long."""
 _DELIVERING: Final = (pb.GROUP_VERB_TAKE, pb.GROUP_VERB_REREAD, pb.GROUP_VERB_CLAIM)
 
 
@@ -53,6 +57,17 @@ class Group:
                 " bindings, order, priority.levels and dead.letter.topic cannot be changed"
             )
             raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+    def problems(self) -> Iterator[str]:
+        """Report an abandoned entry, because nothing delivers it again by itself."""
+        for id_ in self.pending.extremes()[:1]:
+            delivery = self.pending.delivery(id_)
+            if (idle_ms := self._now().wall_ms - delivery.until_ms) >= ABANDONED_MS:
+                name = self.pending.names[delivery.holder].decode(errors="backslashreplace")
+                yield (
+                    f"the Redis consumer {name!r} has not acknowledged entry {id_[0]}-{id_[1]} for"
+                    f" {duration_text(idle_ms)}, so another should claim it with XAUTOCLAIM"
+                )
 
     async def answer(self, request: pb.GroupRequest) -> tuple[pb.GroupResponse, bool]:
         """Return a response that shows only committed decisions, and whether it took a commit.

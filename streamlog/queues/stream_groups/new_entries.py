@@ -130,6 +130,8 @@ class NewEntries:
             return  # Another consumer was faster.
         now, stored, group = self._workers.moment(), dict(numbered(parts)), queue.head.group
         after, last, holder = id_from(group.after), id_from(group.last_delivered), 0
+        if request.fixed_time_ms not in (0, after[0]):  # No entry could ever reach that time.
+            after = 0, 0
         length = queue.throttle.room(length, now.monotonic_ms)
         for index in range(length):
             record, timestamp_ms = stored.get(index, (None, 0))

@@ -55,6 +55,8 @@ from streamlog.messaging.hub import (
 from streamlog.messaging.hub import (
     sessions as hub_sessions,
 )
+from streamlog.messaging.lists import lists
+from streamlog.messaging.lists import queues as list_queues
 from streamlog.messaging.live import relay as live_relay
 from streamlog.messaging.live import routes as live_routes
 from streamlog.messaging.live import subscriber as live_subscriber
@@ -96,6 +98,7 @@ from streamlog.protocols.native import access as access_service
 from streamlog.protocols.native.log import fetch
 from streamlog.protocols.native.records import subscribe
 from streamlog.protocols.redis import connection as redis_connection
+from streamlog.protocols.redis import lists as redis_lists
 from streamlog.protocols.redis import resp as redis_resp
 from streamlog.protocols.stomp import connection as stomp_connection
 from streamlog.protocols.stomp import frames as stomp_frames
@@ -301,6 +304,11 @@ CONSTANTS = {
     "Open transactions per STOMP": stomp_sending.TRANSACTIONS_MAX,
     "Temporary queues per STOMP": stomp_subscriptions.TEMPORARY_MAX,
     "Pending receipts per STOMP": stomp_connection.RECEIPTS_MAX,
+    "Elements of one push or pop": list_queues.ELEMENTS_MAX,
+    "Size of the elements of one push or pop": redis_resp.AFTER_LOGIN.argument_bytes,
+    "Oldest elements that LRANGE can read": lists.VISIBLE_MAX,
+    "Keys of one BLPOP, BRPOP, DEL, UNLINK or EXISTS": redis_lists.KEYS_MAX,
+    "Pops whose replies wait for a client that does not read": redis_lists.UNREAD_POPS_MAX,
     "Size of an argument of a Redis command": redis_resp.AFTER_LOGIN.argument_bytes,
     "Size of a Redis command": redis_resp.COMMAND_BYTES_MAX,
     "Arguments of a Redis command": redis_resp.ARGUMENTS_MAX,

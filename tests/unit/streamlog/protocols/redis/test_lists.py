@@ -185,3 +185,11 @@ def test_quotas_slow_a_user_down(world, quota):
     for _ in range(6):
         client.pipeline(f"RPUSH q {'x' * 10_000}", "LPOP q")
     assert 3 < world.scheduler.now - began < 8
+
+
+def test_a_deleted_key_can_change_its_type(world):
+    client = world.redis()
+    client.pipeline("XADD s * n 1", "RPUSH q a")
+    check(client, "XADD q * n 1 -> -WRONGTYPE \n DEL s q -> 2 \n RPUSH s a -> 1")
+    client.ask("XADD q * n 1")
+    check(client, "TYPE s -> list \n TYPE q -> stream \n RPUSH q a -> -WRONGTYPE")

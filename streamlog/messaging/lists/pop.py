@@ -144,10 +144,6 @@ class Pop:
         if not missing:
             await self._inbox.news
             return
-        core, get = self._queues.core, self._queues.get
-        created = core.mirror.changes.until(lambda: any(map(get, missing)))
-        watch = core.tasks.start(created, "wait for a list to be created")
-        try:
-            await asyncio.wait([watch, self._inbox.news], return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            watch.cancel()
+        changes, news = self._queues.core.mirror.changes, self._inbox.news
+        news.add_done_callback(lambda _: changes.notify_soon())
+        await changes.until(lambda: news.done() or any(map(self._queues.get, missing)))

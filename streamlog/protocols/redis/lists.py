@@ -21,6 +21,14 @@ from streamlog.protocols.redis.resp import NO_REPLY, NULL_ARRAY, RedisError, Rep
 
 KEYS_MAX: Final = 100
 UNREAD_POPS_MAX: Final = 1_000
+REFUSED: Final = (
+    *("lmove", "blmove", "rpoplpush", "brpoplpush", "lmpop", "blmpop"),
+    *("lrem", "ltrim", "lindex", "lpos", "lset", "linsert"),
+)
+WHY_REFUSED: Final = (
+    "because a list is only a queue here. Use RPUSH with LPOP or BLPOP. For jobs that must survive"
+    " their worker, use a stream with XREADGROUP and XACK."
+)
 _NOT_POSITIVE: Final = "ERR value is out of range, must be positive"
 
 

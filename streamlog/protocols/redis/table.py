@@ -30,6 +30,8 @@ def find(words: list[bytes]) -> tuple[str, list[bytes]]:
             raise RedisError(f"ERR unknown subcommand '{shown(words[1])}'. {hint}.")
     elif first in _CONTAINERS and first not in COMMANDS:
         raise wrong_arity(first)
+    elif first in lists.REFUSED:
+        raise RedisError(f"ERR {first.upper()} is not supported, {lists.WHY_REFUSED}")
     elif first not in COMMANDS or "|" in first:
         raise RedisError(
             f"ERR unknown command '{shown(words[0])}', streamlog is not a key-value store. It serves"

@@ -36,6 +36,7 @@ def test_replies(world):
         LRANGE q 0 -5 -> []
         RPOP q -> -ERR lists are first in, first out
         LPUSH q z -> -ERR lists are first in, first out
+        LREM q 1 a -> -ERR LREM is not supported, because a list
         LPOP q -> a
         LPOP q 0 -> []
         LLEN q -> 3

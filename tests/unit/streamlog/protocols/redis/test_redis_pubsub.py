@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.support.simulated.redis_world import CLOSED, command
+from streamlog.model.access.entries import Quota
+from tests.support.simulated.redis_world import CLOSED
 
 
 @pytest.mark.parametrize("world", [3], indirect=True)
@@ -28,14 +29,11 @@ def test_channels_and_patterns_cover_the_cluster(world):
 
 
 def test_messages_wait_for_the_confirmation_of_their_subscription(world):
-    reader, sender = world.redis(), world.redis()
-    other = world.connect()
-    other.queue()
-    other.bind("amq.topic", "queue", "q", "0")  # It spreads the messages over time.
-    sender.write((command("PUBLISH 0 m") + command("PING")) * 80)
-    kinds = [each[0] for each in reader.send("SUBSCRIBE", *range(600)).take()]
-    assert (promised := sender.take().count(1))
-    assert kinds[: 600 + promised] == ["subscribe"] * 600 + ["message"] * promised
+    reader, sender = world.redis(world.user("ann", "READ mqtt_topic #")), world.redis()
+    world.alter(Quota("ann", calls_per_second=2))
+    assert reader.send("SUBSCRIBE", *range(30)).take() == [], "the quota delays the confirmation"
+    assert sender.ask("PUBLISH 0 m") == 1
+    assert [reader.next()[0] for _ in range(31)] == ["subscribe"] * 30 + ["message"]
 
 
 @pytest.mark.parametrize(("asked", "last"), [("UNSUBSCRIBE", "unsubscribe"), ("PING", "pong")])

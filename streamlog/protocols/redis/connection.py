@@ -188,7 +188,8 @@ class RedisConnection(Connection[RedisError]):
             if not timeout.expired():
                 raise
         finally:
-            watching.cancel()
+            if watching is not None:
+                watching.cancel()
 
     async def _watch(self) -> None:
         if not await self._stream.fill(BLOCKED_INPUT_BYTES):

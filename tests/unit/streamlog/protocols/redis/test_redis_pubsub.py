@@ -94,3 +94,8 @@ def test_connections_outlive_any_other_node(world, dead):
     assert reader.ask("SUBSCRIBE b") == ["subscribe", "b", 2]
     assert sender.pipeline("PUBLISH a 1", "PUBLISH b 2") == [1, 1]
     assert reader.take() == [["message", "a", "1"], ["message", "b", "2"]]
+
+
+def test_the_acl_of_a_channel_with_a_colon_names_its_virtual_host(world):
+    ann = world.redis(world.user("ann", "WRITE mqtt_topic default:news:eu"))
+    assert ann.ask("PUBLISH news:eu m") == 0

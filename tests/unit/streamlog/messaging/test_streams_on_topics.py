@@ -12,6 +12,7 @@ from streamlog.messaging.streams.entries import FIELDS_HEADER, fields_of, record
 from streamlog.messaging.streams.names import key_of, topic_of
 from streamlog.messaging.streams.stream import Stream
 from streamlog.storage.segments.log_state import TRIMS_MAX
+from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 from streamlog.storage.segments.segment_log import TRIM_SEGMENTS_MAX
 from streamlog.v1.record_pb2 import Record
 from tests.support.simulated.compacted_world import CompactedWorld
@@ -147,3 +148,48 @@ def test_small_trims_of_a_long_stream_leave_nothing_behind(keep):
     assert len(log.state.orders) == TRIMS_MAX
     world.restart()
     assert len(world.redis().ask("XRANGE c - +")) == 199
+
+
+def test_a_queue_that_was_drained_slowly_frees_its_records(keep):
+    world = keep(RedisWorld())
+    client, core = world.connect(), world.parts(1).messaging.core
+    client.queue()
+    for _ in range(TRIM_SEGMENTS_MAX + 4):
+        client.publish(b"early")
+    for _ in range(TRIM_SEGMENTS_MAX + 2):
+        client.publish(b"late")
+        client.get(auto_ack=True)
+        world.run(6)
+    client.drain()
+    world.run(20)
+    log = world.parts(1).data.partitions.find(core.view.topic("mq.default.q").topic_id, 0).log
+    assert {each.max_timestamp_ms for each in log.segment_log.segments} == {NO_TIMESTAMP}
+
+
+def test_replicas_need_not_agree_on_their_segments_and_old_trims(keep, monkeypatch):
+    """One replica misses trims, and catches up with the unlimited rules of an earlier release."""
+    world = keep(Compacted(PLAIN, nodes=3, leader_return_ms=0))
+    first, late = world.leader(), world.follower()
+    client, pair = world.redis(node=first), ["XADD c MAXLEN 41 * a b"] * 2
+    monkeypatch.setattr("streamlog.storage.segments.log_state.TRIMS_MAX", 4)
+    for turn in range(35):
+        client.pipeline(*pair)
+        if turn == 20:
+            world.stop(late)
+    entries = client.ask("XRANGE c - +")
+    monkeypatch.undo()
+    monkeypatch.setattr("streamlog.storage.segments.segment_log.TRIM_SEGMENTS_MAX", 1_000)
+    world.start(late)
+    world.run(7)
+    assert len(world.replica(late).log.orders) > len(world.replica(first).log.orders)
+    world.at(first, world.replica(first).group.transfer_leadership(late))
+    assert world.redis(node=late).ask("XRANGE c - +") == entries
+
+
+def test_append_time_continues_after_a_transaction_without_records(keep):
+    world = keep(Transactional({"message.timestamp.type": "append"}))
+    producer = world.producer(own_epochs=False)
+    producer.add("c")
+    producer.abort()
+    world.restart()
+    assert world.redis().ask("XADD c * a b").endswith("-0")

@@ -370,3 +370,15 @@ def test_a_receipt_is_valid_only_unchanged_and_for_its_topic():
     for each in damaged:
         with pytest.raises(ValueError, match="not the receipt"):
             Receipt.decode(each)
+
+
+def test_trimmed_records_are_erased_from_a_segment_that_no_trim_has_closed(monkeypatch):
+    monkeypatch.setattr("streamlog.storage.segments.segment_log.TRIM_SEGMENTS_MAX", 0)
+    with silence():
+        world = World(1, [[1]])
+        world.complete(world.admin.trim({(TOPIC, 0): 8}))
+        world.run(3)
+        assert world.records() == []
+        assert any("journal" not in path for _, path in world.holders())
+        world.until(world.erase())
+        world.dispose()

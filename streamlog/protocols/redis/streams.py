@@ -217,6 +217,8 @@ async def _read(client: Client, words: list[bytes]) -> Reply:
             async with client.blocking(block_ms / 1_000):
                 while not found:
                     found = await reading.advance(await reading.until_changed(cursors), count)
+            # The timeout may have interrupted a read, whose entries the client's next $ would skip.
+            found = found or await reading.advance(cursors, count)
     pairs = [(key, list(map(entry_reply, entries))) for key, entries in found]
     return NULL_ARRAY if not pairs else dict(pairs) if client.version == 3 else pairs
 

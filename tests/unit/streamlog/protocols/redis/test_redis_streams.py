@@ -1,5 +1,7 @@
 """The commands on streams, with whole nodes in virtual time."""
 
+import asyncio
+
 import pytest
 
 from streamlog.messaging.streams import reading
@@ -204,3 +206,11 @@ def test_quotas_slow_a_user_down(world, quota):
         client.pipeline("XADD s * a " + "x" * 10_000, "XREAD STREAMS s +")
     assert 3 < world.scheduler.now - began < 7
     assert world.parts(1).messaging.core.view.topic("s").creator == "alice"
+
+
+def test_a_read_that_times_out_returns_what_was_added_until_then(world, monkeypatch):
+    """A reader may be slow to find a new leader, and its next `$` would skip the entry."""
+    monkeypatch.setattr(reading.Reading, "_watch", lambda *_: asyncio.sleep(60))
+    reader = world.redis().send("XREAD BLOCK 2000 STREAMS s $")
+    assert reader.take(0.1) == []
+    assert add(world.redis(), 1) == ids(reader.next()[0][1])

@@ -52,7 +52,12 @@ def test_ranges_agree_with_a_comparison_of_ids(world):
 
 def test_trims_are_shared_and_take_effect_before_the_reply(world, monkeypatch):
     client, trims, trim = world.redis(), [], TopicAccess.trim_now
-    monkeypatch.setattr(TopicAccess, "trim_now", lambda *a: (trims.append(a), trim(*a))[1])
+
+    def counted(*arguments):
+        trims.append(arguments)
+        return trim(*arguments)
+
+    monkeypatch.setattr(TopicAccess, "trim_now", counted)
     world.on(1, world.parts(1).messaging.core.topic_access.trim_holds.hold, 1)  # As a backup does.
     began, added = world.scheduler.now, add(client, 150, "MAXLEN 10")
     assert ids(client.ask("XRANGE s - +")) == added[-10:]

@@ -59,6 +59,7 @@ class GroupReading:
         found: list[Entry] = []
         while self._has_room:
             request = self._request(group, pb.GROUP_VERB_TAKE, count - len(found))
+            request.has_entries = bool(self._taken)
             self._taken.append((group, request))
             if not (page := await self._read(group, request, found)).entries:
                 self._taken.pop()

@@ -113,7 +113,7 @@ class NewEntries:
             await asyncio.sleep(0)
         self._turn_ends_ms = -inf
         self.notify()
-        if not page.response.entries:
+        if not (page.response.entries or request.has_entries):
             self._check_not_stuck()
         return page.response
 

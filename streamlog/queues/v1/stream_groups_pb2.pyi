@@ -40,7 +40,7 @@ GROUP_VERB_LIST_PENDING: GroupVerb
 GROUP_VERB_DESCRIBE: GroupVerb
 
 class GroupRequest(_message.Message):
-    __slots__ = ("verb", "queue", "topic_id", "name", "call_id", "is_repeated", "holder", "count", "first", "last", "ids", "offset", "fixed_time_ms", "idle_ms_min", "ids_only", "idle_ms", "deliveries")
+    __slots__ = ("verb", "queue", "topic_id", "name", "call_id", "is_repeated", "holder", "count", "first", "last", "ids", "offset", "fixed_time_ms", "idle_ms_min", "ids_only", "idle_ms", "deliveries", "has_entries")
     VERB_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +58,7 @@ class GroupRequest(_message.Message):
     IDS_ONLY_FIELD_NUMBER: _ClassVar[int]
     IDLE_MS_FIELD_NUMBER: _ClassVar[int]
     DELIVERIES_FIELD_NUMBER: _ClassVar[int]
+    HAS_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     verb: GroupVerb
     queue: str
     topic_id: int
@@ -75,7 +76,8 @@ class GroupRequest(_message.Message):
     ids_only: bool
     idle_ms: int
     deliveries: int
-    def __init__(self, verb: _Optional[_Union[GroupVerb, str]] = ..., queue: _Optional[str] = ..., topic_id: _Optional[int] = ..., name: _Optional[bytes] = ..., call_id: _Optional[int] = ..., is_repeated: bool = ..., holder: _Optional[bytes] = ..., count: _Optional[int] = ..., first: _Optional[_Union[_queues_pb2.StreamId, _Mapping]] = ..., last: _Optional[_Union[_queues_pb2.StreamId, _Mapping]] = ..., ids: _Optional[_Iterable[_Union[_queues_pb2.StreamId, _Mapping]]] = ..., offset: _Optional[int] = ..., fixed_time_ms: _Optional[int] = ..., idle_ms_min: _Optional[int] = ..., ids_only: bool = ..., idle_ms: _Optional[int] = ..., deliveries: _Optional[int] = ...) -> None: ...
+    has_entries: bool
+    def __init__(self, verb: _Optional[_Union[GroupVerb, str]] = ..., queue: _Optional[str] = ..., topic_id: _Optional[int] = ..., name: _Optional[bytes] = ..., call_id: _Optional[int] = ..., is_repeated: bool = ..., holder: _Optional[bytes] = ..., count: _Optional[int] = ..., first: _Optional[_Union[_queues_pb2.StreamId, _Mapping]] = ..., last: _Optional[_Union[_queues_pb2.StreamId, _Mapping]] = ..., ids: _Optional[_Iterable[_Union[_queues_pb2.StreamId, _Mapping]]] = ..., offset: _Optional[int] = ..., fixed_time_ms: _Optional[int] = ..., idle_ms_min: _Optional[int] = ..., ids_only: bool = ..., idle_ms: _Optional[int] = ..., deliveries: _Optional[int] = ..., has_entries: bool = ...) -> None: ...
 
 class GroupEntry(_message.Message):
     __slots__ = ("id", "record", "holder", "idle_ms", "deliveries")

@@ -10,6 +10,7 @@ from streamlog.messaging.streams.groups import queue_of
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.core import pending
 from streamlog.queues.core.definition import check_queue_name
+from streamlog.queues.stream_groups.pages import PAGE_ENTRIES
 from tests.support.simulated.backup_world import BackupWorld
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.queue_world import values
@@ -172,6 +173,12 @@ def test_a_full_group_says_so_instead_of_looking_empty(world, redis):
     assert "has reached max.open" in status(world).problems[0]  # The doctor reports this.
     redis.ask(f"XACK s g {taken[0]}")
     assert read(redis) == added
+
+
+def test_a_read_that_fills_the_group_with_a_whole_page_succeeds(world, redis):
+    alter(world, {"max.open": str(PAGE_ENTRIES)})
+    world.send(*[b"x"] * (PAGE_ENTRIES + 1), topic="s")
+    assert len(read(redis)) == PAGE_ENTRIES
 
 
 def test_a_new_consumer_replaces_only_one_that_holds_nothing(redis, monkeypatch):

@@ -61,7 +61,9 @@ from streamlog.messaging.live import relay as live_relay
 from streamlog.messaging.live import routes as live_routes
 from streamlog.messaging.live import subscriber as live_subscriber
 from streamlog.messaging.streams import entries as stream_entries
+from streamlog.messaging.streams import groups as stream_groups
 from streamlog.messaging.streams import reading as stream_reading
+from streamlog.messaging.streams.group_reading import GROUP_REPLY_BYTES
 from streamlog.messaging.streams.stream import COUNTED_RECORDS_MAX
 from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule, subjects
 from streamlog.model.access import checks as access_checks
@@ -106,8 +108,10 @@ from streamlog.protocols.stomp import sending as stomp_sending
 from streamlog.protocols.stomp import subscriptions as stomp_subscriptions
 from streamlog.queues import allowance
 from streamlog.queues.core import definition, dispatcher, state
+from streamlog.queues.core.pending import HOLDERS_MAX
 from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule import service as schedule_service
+from streamlog.queues.stream_groups import calls as group_calls
 from streamlog.queues.workers import RECEIVERS_MAX
 from streamlog.registry import service as registry_service
 from streamlog.registry import validation
@@ -320,6 +324,10 @@ CONSTANTS = {
     "Input behind a blocked command": redis_connection.BLOCKED_INPUT_BYTES,
     "Fields of a stream's entry": stream_entries.FIELDS_MAX,
     "Size of a reply to XRANGE or XREAD": stream_reading.REPLY_BYTES_MAX,
+    "Pending entries of a stream's group": group_calls.PENDING_MAX,
+    "Consumers of a stream's group": HOLDERS_MAX,
+    "Bytes in the name of a stream's group": stream_groups.NAME_BYTES_MAX,
+    "Size of a reply to XREADGROUP": GROUP_REPLY_BYTES,
     "Streams in one XREAD": stream_reading.STREAMS_MAX,
     "Counted entries of a stream with gaps": COUNTED_RECORDS_MAX,
     "Subscriptions to channels and patterns per node": live_routes.SUBSCRIPTIONS_MAX,

@@ -28,6 +28,7 @@ LONG_FOLDERS = {
     "pairs",
     "pubsub",
     "queues",
+    "redis",
     "sqs",
     "stomp",
 }

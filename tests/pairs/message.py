@@ -10,8 +10,8 @@ KEY = "pairs.kitchen"
 class Message(NamedTuple):
     key: str
     body: bytes
-    content_type: str
-    correlation_id: str
+    content_type: str | None
+    correlation_id: str | None
     headers: dict[str, str]
 
     @property
@@ -25,8 +25,11 @@ class Message(NamedTuple):
     @classmethod
     def of_record(cls, key, body, pairs):
         headers = {name: value.decode() for name, value in pairs if name != "streamlog.original"}
-        standard = headers["streamlog.content_type"], headers["streamlog.correlation_id"]
+        standard = headers.get("streamlog.content_type"), headers.get("streamlog.correlation_id")
         return cls(key.decode(), body, *standard, headers)
+
+    def without_properties(self):
+        return Message(self.key, self.body, None, None, {})
 
     def without_metadata(self):
         """Leave out the headers in which a protocol records its own details."""

@@ -51,4 +51,7 @@ def test_streamlog_carries_a_message_between_every_pair_of_protocols(ends):
         body, headers = f"21 °C from {sender}".encode(), {"unit": "°C", "Floor": "2"}
         send(message := Message(KEY, body, "text/plain", "request-7", headers))
         for receiver, received in for_all_protocols(received_by).items():
-            assert received == message, f"from {sender} to {receiver}"
+            sends = getattr(PROTOCOLS[sender], "SENDS_PROPERTIES", True)
+            receives = getattr(PROTOCOLS[receiver], "RECEIVES_PROPERTIES", True)
+            expected = message if sends and receives else message.without_properties()
+            assert received == expected, f"from {sender} to {receiver}"

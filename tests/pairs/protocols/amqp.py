@@ -21,7 +21,9 @@ def connect(cluster, client):
 
     def receive():
         method, got, body = next(channel.consume("pairs", auto_ack=True, inactivity_timeout=WAIT_S))
-        return Message(method.routing_key, body, got.content_type, got.correlation_id, got.headers)
+        return Message(
+            method.routing_key, body, got.content_type, got.correlation_id, got.headers or {}
+        )
 
     with pika.BlockingConnection(pika.URLParameters(cluster.amqp_urls[2])) as connection:
         channel: Any = connection.channel()

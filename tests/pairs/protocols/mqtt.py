@@ -22,8 +22,9 @@ def connect(cluster, client):
         )
 
     def receive():
-        got = (message := device.receive()).properties
-        properties = got.ContentType, got.CorrelationData.decode(), dict(got.UserProperty)
+        got = vars((message := device.receive()).properties)
+        request = got["CorrelationData"].decode() if "CorrelationData" in got else None
+        properties = got.get("ContentType"), request, dict(got.get("UserProperty", ()))
         return Message(
             message.topic.translate(str.maketrans("/.", "./")), message.payload, *properties
         )

@@ -26,7 +26,7 @@ def connect(cluster, client):
         aws.delete_message(QueueUrl=destination, ReceiptHandle=got["ReceiptHandle"])
         pairs = [
             (k, v.get("BinaryValue") or v["StringValue"].encode())
-            for k, v in got["MessageAttributes"].items()
+            for k, v in got.get("MessageAttributes", {}).items()
         ]
         return Message.of_record(
             got["Attributes"]["MessageGroupId"].encode(), got["Body"].encode(), pairs

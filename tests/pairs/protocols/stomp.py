@@ -21,7 +21,8 @@ def connect(cluster, client):
         headers = (got := script.receive()).headers
         for name in ("subscription", "message-id", "redelivered", "content-length"):
             headers.pop(name, None)
-        key, kind, request = map(headers.pop, ("destination", "content-type", "correlation-id"))
+        key = headers.pop("destination")
+        kind, request = headers.pop("content-type", None), headers.pop("correlation-id", None)
         return Message(key.removeprefix("/topic/"), got.body, kind, request, headers)
 
     with closing(StompClient(cluster.listeners["stomp"][1])) as script:

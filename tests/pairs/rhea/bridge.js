@@ -10,7 +10,7 @@ const receiver = connection.open_receiver({ source: { address: key, capabilities
 receiver.on("receiver_open", () => console.log("ready"));
 receiver.on("message", ({ message: got }) => {
   const body = String(got.body.content ?? got.body);
-  const properties = [got.content_type, String(got.correlation_id), got.application_properties];
+  const properties = [got.content_type, got.correlation_id?.toString(), got.application_properties ?? {}];
   console.log(JSON.stringify([got.to, body, ...properties]));
 });
 readline.createInterface({ input: process.stdin }).on("line", (line) => {

@@ -1,7 +1,7 @@
-"""Measure streamlog beside Kafka, NATS JetStream, RabbitMQ and Mosquitto on this machine.
+"""Measure streamlog beside Kafka, NATS JetStream, RabbitMQ, Mosquitto and Redis on this machine.
 
-Each system except Mosquitto has three nodes on loopback and a replication factor of 3. The systems
-take turns, and each figure is the median of several rounds.
+Each system except Mosquitto and Redis has three nodes on loopback and a replication factor of 3.
+The systems take turns, and each figure is the median of several rounds.
 Everything that was written is read back and counted.
 """
 
@@ -28,6 +28,7 @@ SIDES = {
     "mosquitto": suite.MOSQUITTO,
     "nats": suite.NATS,
     "rabbitmq": suite.RABBITMQ,
+    "redis": suite.REDIS,
 }
 
 
@@ -92,6 +93,7 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     add("--queues", action="store_true", help="Run the workloads of queues.")
     add("--amqp", action="store_true", help="Run the workloads of AMQP clients.")
     add("--mqtt", action="store_true", help="Run the workloads of MQTT clients.")
+    add("--redis", action="store_true", help="Run the workload of Redis clients.")
     add("--cleaner", action="store_true", help="Run the workloads of the cleaner.")
     add("--transactions", action="store_true", help="Run the workloads of transactions.")
     add("--rounds", type=int, default=ROUNDS, help="Run this many rounds (default %(default)s).")
@@ -108,6 +110,8 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
         arguments.workloads += suite.AMQP
     if arguments.mqtt:
         arguments.workloads += suite.MQTT
+    if arguments.redis:
+        arguments.workloads += suite.REDIS_CLIENTS
     if arguments.cleaner:
         arguments.workloads += suite.CLEANER
     if arguments.transactions:

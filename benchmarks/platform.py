@@ -19,7 +19,7 @@ POLL_S_A_PARTITION = 25e-6
 
 
 class Platform(System):
-    """This cluster's nodes have their default settings, and listeners for Kafka, AMQP and MQTT."""
+    """This cluster's nodes have their default settings, and a listener for each measured protocol."""
 
     name = "streamlog"
     clients = "platform"
@@ -35,13 +35,14 @@ class Platform(System):
             nodes,
             secure=self.secure,
             kafka=True,
-            protocols=["amqp", "mqtt"],
+            protocols=["amqp", "mqtt", "redis"],
             defaults=self.defaults,
         )
         self.bootstrap = self._cluster.bootstrap
         self.kafka_bootstrap = self._cluster.kafka_bootstrap
         self.amqp_addresses = list(self._cluster.amqp.values())
         self.mqtt_addresses = list(self._cluster.listeners["mqtt"].values())
+        self.redis_addresses = list(self._cluster.listeners["redis"].values())
         self.variables = self._cluster.client_environment
 
     def admin(self) -> Admin:

@@ -11,6 +11,7 @@ from benchmarks import (
     mqtt,
     queue_features,
     queues,
+    redis,
     transactions,
     workloads,
 )
@@ -21,6 +22,7 @@ from benchmarks.peers.kafka import KafkaWithShareGroups
 from benchmarks.peers.mosquitto import Mosquitto
 from benchmarks.peers.nats import Nats
 from benchmarks.peers.rabbitmq import RabbitMq, RabbitMqWithMqtt
+from benchmarks.peers.redis import Redis
 from benchmarks.platform import Platform
 from benchmarks.report import Goal, Line
 from benchmarks.rounds import Side, Workload
@@ -30,6 +32,7 @@ STREAMLOG, KAFKA, NATS, RABBITMQ = (
 )
 KAFKA_FSYNC = Side("Kafka with fsync", KafkaWithShareGroups, {"flush.messages": "1"})
 MOSQUITTO, RABBITMQ_MQTT = (Side(kind.name, kind) for kind in (Mosquitto, RabbitMqWithMqtt))
+REDIS = Side(Redis.name, Redis)
 P99 = Line("  p99 [ms]", "p99_ms")
 
 
@@ -436,6 +439,13 @@ MQTT = {
         needs_new_cluster=True,
     ),
 }
+REDIS_CLIENTS = {
+    "redis-streams": Workload(
+        redis.streams,
+        [Line(f"XADD from {redis.CLIENTS} clients [entries/s]", "records_per_s"), *_cpu()],
+        (STREAMLOG, REDIS),
+    ),
+}
 TABLES = {
     "Kafka's clients on both sides": KAFKA_CLIENTS,
     "Transactions": TRANSACTIONS,
@@ -443,6 +453,7 @@ TABLES = {
     "Queues": QUEUES,
     "AMQP clients on both sides": AMQP,
     "MQTT clients on both sides": MQTT,
+    "Redis clients on both sides": REDIS_CLIENTS,
     "The cleaner": CLEANER,
     "Other workloads": OTHERS,
 }

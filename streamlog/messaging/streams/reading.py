@@ -28,6 +28,8 @@ ITEM_BYTES: Final = 100
 HOLD_STEP_BYTES: Final = 256 << 10
 STREAMS_MAX: Final = 1_000
 """The most streams that one command reads."""
+LATE_MS: Final = 20
+"""If a stream's end is known only after this time, as in an election, "end" is found by the clock."""
 
 
 @dataclass(slots=True)
@@ -49,6 +51,7 @@ class Reading:
     ) -> None:
         self._core, self._streams, self._guard, self._hold = core, streams, guard, hold
         self.held_bytes = self._size_bytes = self._entries = 0
+        self._arrived_ms = core.clock.wall_ms()
 
     async def entries(
         self, stream: Stream, bounds: Bounds, count: int, *, backwards: bool = False
@@ -96,6 +99,9 @@ class Reading:
             cursor.searched = 0
         try:
             bounds = await stream.bounds()
+            is_late = self._core.clock.wall_ms() > self._arrived_ms + LATE_MS
+            if after == "end" and is_late and stream.has_times:
+                after = EntryId(self._arrived_ms + 1, 0).plus(-1)
             if after == "last":
                 found = await self.entries(stream, bounds, 1, backwards=True)
             elif after != "end":

@@ -219,3 +219,17 @@ def test_a_read_that_times_out_returns_what_was_added_until_then(world, monkeypa
     reader = world.redis().send("XREAD BLOCK 2000 STREAMS s $")
     assert reader.take(0.1) == []
     assert add(world.redis(), 1) == ids(reader.next()[0][1])
+
+
+def test_the_end_is_that_of_the_arrival_even_if_the_leader_answers_late(world, monkeypatch):
+    async def refuse(*_):
+        await asyncio.sleep(0)
+        raise unavailable("the leader is being elected")
+
+    writer, reader = world.redis(), world.redis()
+    add(writer, 1)
+    with monkeypatch.context() as patch:
+        patch.setattr(TopicAccess, "_read", refuse)
+        assert reader.send("XREAD BLOCK 1000 STREAMS s $").take(0.1) == []
+        entry = [writer.ask("XADD s * c d"), ["c", "d"]]
+    assert reader.next() == [["s", [entry]]]

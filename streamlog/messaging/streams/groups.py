@@ -7,6 +7,7 @@ that queue. Every coroutine waits through a failover, and raises StreamlogError 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from copy import deepcopy
 from hashlib import sha256
 from typing import Any, Final, NamedTuple
@@ -87,6 +88,9 @@ class Group:
 
     async def create(self, after: EntryId | None, *, makes_stream: bool) -> bool:
         """Create the group after an id, or else at the end. Return False if it exists."""
+        with suppress(NoGroup):  # Workers ask at every start, and need not be allowed to create it.
+            await self.call(self.request(pb.GROUP_VERB_LIST_PENDING))
+            return False
         request = self.request(
             pb.GROUP_VERB_CREATE, name=self._name, first=after and stored_id(after)
         )

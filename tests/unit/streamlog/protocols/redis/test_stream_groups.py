@@ -226,7 +226,7 @@ def test_each_command_needs_its_permissions_and_changes_are_audited(world):
     looking = ["XPENDING s g", "XINFO CONSUMERS s g"]
     taking = ["XREADGROUP GROUP g a STREAMS s >", "XACK s g 1", "XCLAIM s g a 0 1"]
     changing = ["XGROUP SETID s g 0", "XGROUP DELCONSUMER s g a", "XGROUP DESTROY s g"]
-    changing += ["XGROUP CREATE s g 0"]
+    changing += ["XGROUP CREATE s h 0"]
     for name, grants, allowed in [
         ("a", ["READ topic s"], []),
         ("b", ["DESCRIBE topic s", "READ group s.g", "DELETE group s.g"], looking),
@@ -239,11 +239,12 @@ def test_each_command_needs_its_permissions_and_changes_are_audited(world):
     methods = [each["method"].rpartition("/")[2] for each in world.events("change")[-4:]]
     assert methods == ["SeekQueue", "DeleteConsumer", "DeleteQueue", "CreateQueue"]
     world.alter(remove=[acl("d", "READ topic s")])
-    assert "delivers nothing" in world.redis().ask(taking[0])  # Its owner may no longer read.
+    assert "delivers nothing" in world.redis().ask("XREADGROUP GROUP h a STREAMS s >")
 
 
 def test_a_blocked_reader_gets_nothing_after_its_permission_is_revoked(world, redis):
     reader = world.redis(world.user("bob", "READ topic s", "READ group s.g"))
+    assert reader.ask("XGROUP CREATE s g $ MKSTREAM").startswith("-BUSYGROUP")
     assert reader.send(BLOCKED.format("bob")).take() == []
     world.alter(remove=[acl("bob", "READ group s.g")])
     added = add(redis)

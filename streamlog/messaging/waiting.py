@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
+from replication.tasks import TaskOwner
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.partitions.leader_calls import unavailable
 
 OPERATION_S: Final = 60.0
 """How long a client's operation is retried. Clients of message brokers do not retry by themselves."""
 PAUSES_S: Final = (0.005, 0.5)
 """The first and the longest pause between attempts."""
 
+ItemT = TypeVar("ItemT")
 ResultT = TypeVar("ResultT")
 
 
@@ -52,6 +55,21 @@ class Changes:
                     finally:
                         del self._waiting[woken]
         return bool(is_met())
+
+
+async def first_done(
+    owner: TaskOwner, watch: Callable[[ItemT], Coroutine[Any, Any, None]], items: Sequence[ItemT]
+) -> list[ItemT]:
+    """Watch all items at once, and return those whose wait ends first. Raises StreamlogError."""
+    started = [owner.start(watch(each), "wait for one of several") for each in items]
+    if not (tasks := [task for task in started if task is not None]):
+        raise unavailable("the node is stopping")
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
+    return [item for item, task in zip(items, tasks, strict=True) if task in done]
 
 
 def is_temporary(error: StreamlogError) -> bool:

@@ -16,9 +16,9 @@ from streamlog.messaging.guard import Guard
 from streamlog.messaging.streams.entries import FIRST_ID, LAST_ID, Entry, EntryId, fields_of
 from streamlog.messaging.streams.groups import Group, NoGroup
 from streamlog.messaging.streams.reading import HOLD_STEP_BYTES, ITEM_BYTES
+from streamlog.messaging.waiting import first_done
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import StreamlogError
-from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.stream_groups.pages import PAGE_ENTRIES, id_from, stored_id
 from streamlog.queues.v1 import stream_groups_pb2 as pb
 
@@ -128,15 +128,7 @@ class GroupReading:
 
     async def until_changed(self, groups: Sequence[Group]) -> list[Group]:
         """Wait until some of the groups may have new entries or an error, and return those."""
-        started = [self._core.tasks.start(_watch(each), "watch a group") for each in groups]
-        if not (tasks := [task for task in started if task is not None]):
-            raise unavailable("the node is stopping")
-        try:
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for task in tasks:
-                task.cancel()
-        return [group for group, task in zip(groups, tasks, strict=True) if task in done]
+        return await first_done(self._core.tasks, _watch, groups)
 
     def give_back(self) -> asyncio.Task[None] | None:
         """Start to return the new entries to their groups, because the client will not get them."""

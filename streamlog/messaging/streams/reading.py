@@ -5,7 +5,6 @@ Invariant: a reply has all entries that were asked for, or the read fails.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -16,9 +15,9 @@ from streamlog.messaging.guard import Guard
 from streamlog.messaging.streams.entries import FIRST_ID, Entry, EntryId, fields_of
 from streamlog.messaging.streams.stream import Bounds, Stream
 from streamlog.messaging.streams.streams import Streams
+from streamlog.messaging.waiting import first_done
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.leader_calls import unavailable
 from streamlog.v1.record_pb2 import Record
 
 REPLY_BYTES_MAX: Final = 32 << 20
@@ -115,15 +114,7 @@ class Reading:
 
     async def until_changed(self, cursors: Sequence[Cursor]) -> list[Cursor]:
         """Wait until some of the cursors may have entries, and return those."""
-        started = [self._core.tasks.start(self._watch(each), "watch a stream") for each in cursors]
-        if not (tasks := [task for task in started if task is not None]):
-            raise unavailable("the node is stopping")
-        try:
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for task in tasks:
-                task.cancel()
-        return [cursor for cursor, task in zip(cursors, tasks, strict=True) if task in done]
+        return await first_done(self._core.tasks, self._watch, cursors)
 
     async def _watch(self, cursor: Cursor) -> None:
         if cursor.stream is not None:

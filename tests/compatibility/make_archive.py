@@ -42,6 +42,7 @@ from tests.compatibility.stored_devices import fill_devices
 from tests.compatibility.stored_history import COMPACTED, fill_compacted
 from tests.compatibility.stored_messaging import fill_messaging
 from tests.compatibility.stored_queue import DEAD_LETTERS, fill_queue
+from tests.compatibility.stored_redis import fill_redis
 from tests.compatibility.stored_transactions import (
     TRANSACTIONAL,
     fill_transactions,
@@ -89,6 +90,7 @@ TOPICS: Final[dict[str, tuple[int, dict[str, str]]]] = {
     "deleted": (1, {}),
     "kafka": (1, SMALL_SEGMENTS),
 }
+PROTOCOLS: Final = ["mqtt", "redis"]
 PASSWORD: Final = "of an archive"
 BASE_MS: Final = 1_700_000_000_000
 Contents = dict[str, Any]
@@ -99,7 +101,7 @@ async def contents(bootstrap: str) -> Contents:
     topics: dict[str, Any] = {}
     async with Admin(bootstrap, policy=PATIENT) as admin:
         for listed in await admin.list_topics():
-            if listed.name.startswith(("__", "mq.")):  # Stored queues trim their own topics.
+            if listed.name.startswith(("__", "mq.", "redis.")):  # Their own clients check these.
                 continue
             topic = await admin.describe_topic(listed.name)
             count = len(topic.partitions)
@@ -370,7 +372,7 @@ def commit_as_kafka(cluster: LocalCluster, upto: int) -> None:
 async def make(directory: Path) -> Contents:
     """Write `stopped` and `killed` into the directory; returns what is in them."""
     work = directory / "work"
-    cluster = LocalCluster(work, nodes=3, kafka=True, amqp=True, protocols=["mqtt"])
+    cluster = LocalCluster(work, nodes=3, kafka=True, amqp=True, protocols=PROTOCOLS)
     found: Contents = {}
     writer = Writer(cluster.bootstrap)
     try:
@@ -378,6 +380,7 @@ async def make(directory: Path) -> Contents:
         keys = {"early": await add_user(cluster.bootstrap, "early")}
         fill_messaging(cluster)
         found["packet_ids"] = fill_devices(cluster)
+        found["entry_ids"] = fill_redis(cluster)
         await fill(writer, cluster.bootstrap)
         await fill_transactions(cluster)
         committed = await _read(cluster.bootstrap, TRANSACTIONAL, 0)

@@ -9,11 +9,12 @@ import pytest
 
 from streamlog.cli.backup.session import repository_at
 from streamlog.tools.local_cluster import LocalCluster
-from tests.compatibility.make_archive import SETTINGS, contents, scheduled
+from tests.compatibility.make_archive import PROTOCOLS, SETTINGS, contents, scheduled
 from tests.compatibility.stored_devices import check_restored_devices
 from tests.compatibility.stored_history import COMPACTED
 from tests.compatibility.stored_messaging import check_messaging
 from tests.compatibility.stored_queue import check_queue
+from tests.compatibility.stored_redis import check_redis
 from tests.compatibility.stored_transactions import check_transactions
 from tests.support.processes.cli_shell import Shell
 
@@ -40,8 +41,8 @@ async def cluster_in(directory, **listeners):
 
 async def test_a_stored_backup_is_restored_whole(stored, tmp_path):
     listed = json.loads((tmp_path / "contents.json").read_text())
-    amqp, mqtt = "has_messaging" in listed, ["mqtt"] * ("packet_ids" in listed)
-    async with cluster_in(tmp_path / "new", amqp=amqp, protocols=mqtt) as (cluster, shell):
+    amqp, others = "has_messaging" in listed, PROTOCOLS * ("packet_ids" in listed)
+    async with cluster_in(tmp_path / "new", amqp=amqp, protocols=others) as (cluster, shell):
         shell.ok("backup", "restore", str(tmp_path / "backup"))
         found = await contents(cluster.bootstrap)
         for name, topic in found["topics"].items():
@@ -53,7 +54,9 @@ async def test_a_stored_backup_is_restored_whole(stored, tmp_path):
         await check_transactions(cluster)
         if amqp:
             check_messaging(cluster)
-        if mqtt:
+        if "entry_ids" in listed:
+            check_redis(cluster, listed["entry_ids"])
+        if "packet_ids" in listed:
             check_restored_devices(cluster)
 
 

@@ -14,6 +14,7 @@ from streamlog.client import Admin, Security
 from streamlog.tools.local_cluster import LocalCluster
 from tests.compatibility.make_archive import (
     PASSWORD,
+    PROTOCOLS,
     SETTINGS,
     Writer,
     as_json,
@@ -26,6 +27,7 @@ from tests.compatibility.stored_devices import check_devices
 from tests.compatibility.stored_history import COMPACTED, check_compacted
 from tests.compatibility.stored_messaging import check_messaging
 from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
+from tests.compatibility.stored_redis import check_redis
 from tests.compatibility.stored_transactions import TRANSACTIONAL, check_transactions
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
@@ -70,7 +72,7 @@ async def test_stored_data_opens_whole(
         nodes=3,
         kafka="kafka" in stored["topics"],
         amqp="has_messaging" in listed,
-        protocols=["mqtt"] * ("packet_ids" in listed),
+        protocols=PROTOCOLS * ("packet_ids" in listed),
     )
     try:
         await cluster.start()
@@ -83,6 +85,8 @@ async def test_stored_data_opens_whole(
             check_messaging(cluster)
         if "packet_ids" in listed:
             check_devices(cluster, listed["packet_ids"])
+        if "entry_ids" in listed:
+            check_redis(cluster, listed["entry_ids"])
         if DEAD_LETTERS in stored["topics"]:
             await check_queue(cluster.bootstrap)
         if stored["topics"].pop(COMPACTED, None):

@@ -8,9 +8,26 @@ from typing import TypeAlias
 
 from replication.wakeup import Wakeup
 from streamlog.messaging.session import LiveSubscription, Message, Session
+from streamlog.model.errors import StreamlogError
 
 Send: TypeAlias = Callable[[LiveSubscription, Message], bool]
 """Writes a message with `Output.add_shared`, and returns that method's result."""
+
+
+class OnlyPublishing:
+    """The listener of a channel without consumers. It reports the numbers of refused messages."""
+
+    def __init__(self, refused: Callable[[range, StreamlogError], None]) -> None:
+        self._refused = refused
+
+    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+        if refusal is not None:
+            self._refused(numbers, refusal)
+
+    def deliver(self, *_: object, **__: object) -> None:
+        """Do nothing, because the channel has no consumers."""
+
+    cancelled = failed = deliver
 
 
 class LiveDeliveries:

@@ -10,12 +10,12 @@ from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
-from streamlog.model.messaging.arguments import DELAY_HEADER, TTL_MS_MAX
+from streamlog.model.messaging.arguments import TTL_MS_MAX
 from streamlog.model.messaging.envelope import OWN_HEADERS_MAX, TEXT_BYTES_MAX, Envelope
 from streamlog.model.messaging.mqtt_topics import key_of_topic, topic_of_key
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.model.messaging.values import Table, as_text, to_bytes
-from streamlog.model.settings.queue import PRIORITY_HEADER
+from streamlog.protocols.messaging.headers import harmless_name
 from streamlog.protocols.messaging.replies import (
     TOPIC_REPLY,
     correlation_data,
@@ -30,7 +30,6 @@ QUEUE_REPLY: Final = "$reply/"
 ORIGINAL: Final = b"mqtt:"
 CORRELATION_HEADER: Final = "x-correlation-id"
 """Holds correlation data that is too long for a correlation id, as in RabbitMQ."""
-_RESERVED: Final = ("", "CC", "BCC", DELAY_HEADER, PRIORITY_HEADER)
 _FORWARDED: Final = ("payload_format", "content_type", "response_topic", "correlation_data", "user")
 
 
@@ -55,7 +54,7 @@ def envelope_of(client_id: str, flags: int, topic: str, given: Properties) -> En
 
 def _map_properties(envelope: Envelope, given: Properties) -> None:
     properties = envelope.properties
-    headers: Table = {_header_name(name): value for name, value in given.get("user", ())}
+    headers: Table = {harmless_name(name, "mqtt"): value for name, value in given.get("user", ())}
     if (expiry_s := given.get("message_expiry")) is not None:
         properties["expiration"] = str(min(1_000 * expiry_s, TTL_MS_MAX))
     if (content_type := given.get("content_type")) is not None and _is_short(content_type):
@@ -107,11 +106,3 @@ def _check_topic(topic: str) -> None:
 
 def _is_short(text: str) -> bool:
     return len(text.encode()) <= TEXT_BYTES_MAX
-
-
-def _header_name(name: str) -> str:
-    """Rename a user property that the cluster would act on, or that cannot be a header's name."""
-    is_reserved = name in _RESERVED or name.startswith("streamlog.")
-    if is_reserved or not (name.isprintable() and _is_short(name)):
-        return f"x-mqtt-{quote(name)}"[:TEXT_BYTES_MAX]
-    return name

@@ -17,7 +17,7 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.globs import glob_matcher
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
-from streamlog.protocols.messaging.live import LiveDeliveries
+from streamlog.protocols.messaging.live import LiveDeliveries, OnlyPublishing
 from streamlog.protocols.redis.commands import Client, Command, Later, text, wrong_arity
 from streamlog.protocols.redis.resp import NO_REPLY, RedisError, Reply, encode
 
@@ -95,23 +95,12 @@ async def _unsubscribe(kind: str, client: Client, names: list[bytes]) -> Reply:
     return NO_REPLY
 
 
-class _Refusals(dict[int, StreamlogError]):
-    """The listener of a channel that only publishes. It holds refusals by the message's number."""
-
-    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        if refusal is not None:
-            self.update(dict.fromkeys(numbers, refusal))
-
-    def deliver(self, *_: object, **__: object) -> None:
-        """Do nothing, because the channel has no consumers."""
-
-    cancelled = failed = deliver
-
-
 class _Publishing:
     def __init__(self, client: Client) -> None:
-        self._refusals, self._live = _Refusals(), client.state(Subscriptions).live
-        self._publisher = client.session.channel(self._refusals).publisher
+        refusals: dict[int, StreamlogError] = {}
+        listener = OnlyPublishing(lambda numbers, why: refusals.update(dict.fromkeys(numbers, why)))
+        self._refusals, self._live = refusals, client.state(Subscriptions).live
+        self._publisher = client.session.channel(listener).publisher
         self._name: bytes | None = None
         self._envelope = Envelope()
         """The previous envelope is reused, which saves routing it again."""

@@ -386,6 +386,11 @@ class Service:
     or "" if the method is public, and otherwise raises CallFailed. The result is used only for the
     listener's limits. Handlers do their own access checks.
     """
+    before_tls: Callable[[str], bytes] | None = None
+    """Returns the greeting that the TCP listener of this name sends before its TLS handshake.
+
+    Anybody can read or alter the greeting. Listeners without TLS or with WebSocket do not send it.
+    """
 
 
 class ClientStream(Protocol):

@@ -102,7 +102,10 @@ class TcpListener(Acceptor):
             return
         if not self._protocol.has_tls:
             await self._open(accepted, host, None)
-        elif (first := await self._first_byte(accepted)) == TLS_HANDSHAKE:
+            return
+        if (greeting := self._services[0].before_tls) and not self._websocket:
+            await self._loop.sock_sendall(accepted, greeting(self._listener.name))
+        if (first := await self._first_byte(accepted)) == TLS_HANDSHAKE:
             await self._open_with_tls(accepted, host, deadline)
         elif first:
             self.refused(host, f"it speaks clear text: {self._tls_advice()}")

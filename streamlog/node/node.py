@@ -49,6 +49,7 @@ from streamlog.model.settings.address import (
     GRPC,
     KAFKA,
     MQTT,
+    NATS,
     REDIS,
     STOMP,
     ListenerConfig,
@@ -376,6 +377,7 @@ class Node:
         from streamlog.protocols.messaging.connection import SWEEP_MS
         from streamlog.protocols.messaging.resources import Resources
         from streamlog.protocols.mqtt import connection as mqtt
+        from streamlog.protocols.nats import connection as nats
         from streamlog.protocols.redis import connection as redis
         from streamlog.protocols.stomp import connection as stomp
 
@@ -388,6 +390,7 @@ class Node:
             (MQTT, mqtt.service),
             (STOMP, stomp.service),
             (REDIS, redis.service),
+            (NATS, nats.service),
         ):
             if listeners := [each for each in self.settings.now.listeners if each.api == api]:
                 connections = Connections(self.settings, parts.clock, parts.access.logins.is_queued)

@@ -7,6 +7,7 @@
 - `mqtt` is MQTT, the protocol of devices.
 - `stomp` is STOMP, the text protocol of browsers and scripts.
 - `redis` is the messaging part of Redis: pub/sub, lists and streams.
+- `nats` is core NATS, without JetStream.
 - `messaging` has what the protocols of message brokers share.
 - `connections` and `byte_streams` serve all protocols that run directly on TCP.
 

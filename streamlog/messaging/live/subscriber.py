@@ -94,6 +94,21 @@ class Subscriber:
         groups = {each.group for each in routes if each.group}
         return len(groups) + sum([each.subscribers for each in routes if not each.group])
 
+    def has_receivers(self, key: str) -> bool:
+        """Return whether any live subscription would get this connection's message with this key."""
+        routes = self._core.mirror.topology.live_routes(self._vhost, key)
+        left_out = len(self.matching(key)) if self.not_from else 0
+        return sum([each.subscribers for each in routes]) > left_out
+
+    def matching(self, key: str) -> list[LiveSubscription]:
+        """Return this connection's settled subscriptions that match a key."""
+        found: list[LiveSubscription] = []
+        for entry in self._core.mirror.topology.live_routes(self._vhost, key):
+            if route := self._routes.by_number.get(entry.number):
+                fewer, more = sorted((route.subscriptions, self.subscriptions), key=len)
+                found += [each for each in fewer if each in more]
+        return found
+
     async def counts(self, kind: str) -> dict[str, int]:
         """Return the cluster's number of subscriptions of one kind, by the keys that the user may read."""
         index, found = (await self._core.current()).live.get(self._vhost), dict[str, int]()
@@ -127,6 +142,12 @@ class Subscriber:
         self._core.destinations.counters["delivered"] += 1
         return delivery
 
+    def count_received(self, subscription: LiveSubscription) -> None:
+        """Count a message, and end the subscription if that was its last."""
+        subscription.received += 1
+        if subscription.received >= subscription.messages_max:
+            self.unsubscribe(subscription)
+
     # The core calls the remaining methods.
 
     def offer(self, subscription: LiveSubscription, message: Message) -> bool:
@@ -145,9 +166,7 @@ class Subscriber:
             return False
         self._inbox.append((subscription, message))
         self._count(message, 1)
-        subscription.received += 1
-        if subscription.received >= subscription.messages_max:
-            self.unsubscribe(subscription)
+        self.count_received(subscription)
         if len(self._inbox) == 1:
             self._ready()
         return True

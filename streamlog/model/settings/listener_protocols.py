@@ -85,6 +85,7 @@ APIS: Final = (
         ),
     ),
     Api("redis", "Redis clients", 6379),
+    Api("nats", "NATS clients", 4222),
 )
 PROTOCOLS: Final = {
     protocol.name: protocol

@@ -1,0 +1,185 @@
+"""Runs the connection of a NATS client, and provides the service of the NATS listeners.
+
+Invariant: a PONG is sent only when every node knows the earlier subscriptions, and every earlier
+message is either stored in its bound topics and queues or was answered with an error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from replication.ports import ByteStream, Service
+from streamlog.messaging.session import Session
+from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
+from streamlog.model.messaging.names import DEFAULT_VHOST, NAME_BYTES_MAX
+from streamlog.model.settings.address import host_of
+from streamlog.model.settings.listener_protocols import PROTOCOLS
+from streamlog.protocols.connections import Connections
+from streamlog.protocols.messaging.connection import Connection
+from streamlog.protocols.messaging.errors import HangUp, TooManyConnections
+from streamlog.protocols.messaging.resources import Resources
+from streamlog.protocols.messaging.service import service_of
+from streamlog.protocols.nats import wire
+from streamlog.protocols.nats.pubsub import PubSub
+from streamlog.protocols.nats.wire import NatsError, Operation, Options
+
+SERVICE: Final = "Nats"
+NATS_VERSION: Final = "2.9.10"
+"""The release of nats-server whose behaviour is followed. Clients choose their features by it."""
+PING_MS: Final = 120_000
+PINGS_MAX: Final = 2
+"""A silent client gets a PING every PING_MS, and is disconnected if it ignores this many."""
+WORK_PER_TURN: Final = 64 << 10
+"""A connection yields after this many bytes, and each operation counts as OPERATION_WORK more."""
+OPERATION_WORK: Final = 256
+
+_LOG = logging.getLogger(__name__)
+
+
+def service(resources: Resources, connections: Connections) -> Service:
+    """Return the service for a node's NATS listeners."""
+    plain = service_of(SERVICE, partial(NatsConnection, resources), resources, connections)
+    return replace(plain, before_tls=partial(_info, resources))
+
+
+def _info(resources: Resources, listener_name: str, **more: object) -> bytes:
+    config = resources.settings.now
+    listener = next(each for each in config.listeners if each.name == listener_name)
+    protocol, name = PROTOCOLS[listener.protocol], f"streamlog-{config.node_id}"
+    fields = {
+        "server_id": name,
+        "server_name": name,
+        "version": NATS_VERSION,
+        "proto": 1,
+        "go": "",
+        "host": host_of(listener.advertised),
+        "port": int(listener.advertised.rpartition(":")[2]),
+        "headers": True,
+        "max_payload": wire.PAYLOAD_BYTES_MAX,
+        # Without this, some clients do not send the credentials that they have.
+        "auth_required": config.authentication in ("optional", "required"),
+        "tls_required": protocol.has_tls,
+        "tls_verify": protocol.is_mutual,
+    }
+    given = {name: value for name, value in (fields | more).items() if value is not False}
+    return f"INFO {json.dumps(given, separators=(',', ':'))}\r\n".encode()
+
+
+class NatsConnection(Connection[NatsError]):
+    """One NATS connection."""
+
+    def __init__(self, resources: Resources, stream: ByteStream) -> None:
+        super().__init__(SERVICE, stream, resources)
+        self.must_log_in = self._login.session.must_log_in
+        self._options, self._pings, self._urls = Options(), 0, list[str]()
+        self._pubsub: PubSub | None = None
+
+    async def _serve(self) -> None:
+        buffer, work, name = self._stream.buffer, 0, self.call.listener
+        listener = next(e for e in self._resources.settings.now.listeners if e.name == name)
+        if not PROTOCOLS[listener.protocol].has_tls:  # Otherwise it came before the handshake.
+            self._output.add(_info(self._resources, name))
+        while self._end is None:
+            while (operation := wire.peek(buffer)) is None:
+                if not await self._fill(len(buffer) + 1):
+                    return
+            if self._pubsub is None:
+                self._pubsub = await self._connect(operation)
+            elif operation.name == b"CONNECT":
+                raise NatsError(wire.UNKNOWN, "CONNECT must be the first operation")
+            if len(buffer) < operation.end:
+                await self._fill_frame(operation.end)
+            await self._handle(self._pubsub, operation)
+            del buffer[: operation.end]
+            if (work := work + operation.end + OPERATION_WORK) >= WORK_PER_TURN:
+                work = 0
+                await asyncio.sleep(0)
+
+    async def _connect(self, first: Operation) -> PubSub:
+        if first.name == b"CONNECT":
+            self._options = Options.of(*first.arguments)
+        options, self.must_log_in = self._options, True
+        name = options.name[:NAME_BYTES_MAX]
+        vhost, _, user = options.user.rpartition(":")
+        await self._login.start(user, options.password or options.auth_token or None, name)
+        client = f"{options.lang} {options.version}".strip()[:NAME_BYTES_MAX]
+        details = {"protocol": "NATS", "name": name, "client": client}
+        session = await self._open_session(vhost or DEFAULT_VHOST, details)
+        return PubSub(session, self._output, options, self.end)
+
+    async def _handle(self, pubsub: PubSub, operation: Operation) -> None:
+        name, arguments = operation.name, operation.arguments
+        if name == b"HPUB" and not self._options.headers:
+            raise NatsError(wire.UNKNOWN, "HPUB needs the option headers in CONNECT")
+        payload = operation.payload(self._stream.buffer) if name.endswith(b"PUB") else ()
+        try:
+            if payload:
+                await pubsub.until_may_publish()
+                self._require_session()
+                pubsub.publish(*arguments, *payload)
+            elif name == b"SUB":
+                await pubsub.subscribe(*arguments)
+            elif name == b"UNSUB":
+                await pubsub.unsubscribe(*arguments)
+            elif name == b"PING":
+                await pubsub.flush()
+                self._pong()
+        except NatsError as error:
+            self._resources.refused(self.method, error.code.name)
+            self._send_refusal(error)
+        else:
+            if self._options.verbose and name not in (b"PING", b"PONG", b"+OK"):
+                self._output.add(b"+OK\r\n")
+
+    def _require_session(self) -> Session:
+        """Raise HangUp if the connection was ended during a wait."""
+        if self._end is not None or self._session is None:
+            raise HangUp
+        return self._session
+
+    def _pong(self) -> None:
+        """Answer a PING, and then list the cluster's nodes if the client does not know them."""
+        view, listener = self._require_session().core.view, self.call.listener
+        self._output.add(b"PONG\r\n")
+        urls = [url for each in view.nodes() for name, url in each.listeners if name == listener]
+        if self._options.protocol and len(urls) > 1 and urls != self._urls:
+            self._urls = urls
+            self._output.add(_info(self._resources, listener, connect_urls=urls))
+
+    # The base class calls these methods.
+
+    def _release(self) -> None:
+        self._pubsub = None
+
+    def _refusal_of(self, error: StreamlogError) -> NatsError:
+        text = ""
+        if error.reason.info.code == UNAUTHENTICATED:
+            text = "User Authentication Revoked" if self._pubsub else "Authorization Violation"
+        elif isinstance(error, TooManyConnections):
+            text = "maximum account active connections exceeded"
+        elif error.reason is Reason.PERMISSION_DENIED:
+            return NatsError(f"Permissions Violation: {error.message}", code=error.reason)
+        elif self._pubsub is None or error.reason is Reason.RESOURCE_RESERVED:
+            return NatsError(error.message, code=error.reason)
+        return NatsError(text, error.message, error.reason)
+
+    def _send_refusal(self, refusal: NatsError) -> None:
+        self._output.add(refusal.line)
+
+    def _check_silence(self, client_ms: float, node_ms: float) -> None:
+        before, self._pings = self._pings, int(client_ms // PING_MS)
+        if self._pings > PINGS_MAX:
+            self.end(NatsError("Stale Connection"))
+        elif self._pings > before:
+            self._output.add(b"PING\r\n")
+
+    def log_closed(self, reason: str) -> None:
+        _LOG.warning(
+            "nats_connection_closed",
+            extra={"listener": self.call.listener, "peer": self.call.peer, "reason": reason},
+        )

@@ -1,0 +1,125 @@
+"""Decodes the operations of NATS clients, and defines the errors that they get.
+
+An operation is a line of words. After PUB and HPUB, a payload and another line end follow.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from streamlog.model.errors import Reason
+from streamlog.protocols.messaging.errors import Refusal
+
+LINE_BYTES_MAX: Final = 4 << 10
+CONNECT_BYTES_MAX: Final = 16 << 10
+"""CONNECT may be longer than other lines, because it can hold a JWT."""
+PAYLOAD_BYTES_MAX: Final = 1 << 20
+UNKNOWN: Final = "Unknown Protocol Operation"
+
+_WORD, _NUMBER = rb"[ \t]++([^ \t\r]++)", rb"[ \t]++([0-9]{1,18})"
+_NAME: Final = re.compile(rb"[A-Za-z+]*")
+_ARGUMENTS: Final = {
+    name: re.compile(pattern + rb"[ \t]*+\r?")
+    for name, pattern in {
+        b"PUB": b"%b(?:%b)?()%b" % (_WORD, _WORD, _NUMBER),
+        b"HPUB": b"%b(?:%b)?%b%b" % (_WORD, _WORD, _NUMBER, _NUMBER),
+        b"SUB": b"%b(?:%b)?%b" % (_WORD, _WORD, _WORD),
+        b"UNSUB": b"%b(?:%b|[ \t]++-[0-9]+)?" % (_WORD, _NUMBER),
+        **dict.fromkeys((b"CONNECT", b"PING", b"PONG", b"+OK"), b"(.*)"),
+    }.items()
+}
+
+
+class NatsError(Refusal):
+    """An error of which the client gets only `text`, because clients compare it with known ones.
+
+    Most clients never reconnect after an unknown error. So an error without a text is only logged.
+    """
+
+    def __init__(self, text: str, detail: str = "", code: Reason = Reason.INVALID_REQUEST) -> None:
+        super().__init__(": ".join(filter(None, (text, detail))))
+        self.code = code
+        self.line = f"-ERR '{' '.join(text.split())}'\r\n".encode(errors="replace") if text else b""
+
+
+class Operation(NamedTuple):
+    """An operation, whose payload may not have arrived yet."""
+
+    name: bytes
+    arguments: tuple[bytes, ...]
+    """An optional argument that was left out is empty."""
+    headers_at: int
+    body_at: int
+    end: int
+
+    def payload(self, buffer: bytearray) -> tuple[bytes, bytes]:
+        """Return the headers and the body, once the buffer reaches to `end`. Raises NatsError."""
+        if not buffer.startswith(b"\r\n", stop := self.end - 2):
+            raise NatsError(UNKNOWN, "a payload does not have the size that was announced")
+        return bytes(buffer[self.headers_at : self.body_at]), bytes(buffer[self.body_at : stop])
+
+
+def peek(buffer: bytearray) -> Operation | None:
+    """Return the first operation, or None if its line is incomplete. Raises NatsError."""
+    limit = CONNECT_BYTES_MAX if buffer.startswith((b"C", b"c")) else LINE_BYTES_MAX
+    if not (end := buffer.find(b"\n", 0, limit) + 1):
+        if len(buffer) >= limit:
+            raise NatsError("maximum control line exceeded", f"the limit is {limit:,} bytes")
+        return None
+    line = bytes(buffer[: end - 1])
+    name = start[0].upper() if (start := _NAME.match(line)) else b""
+    if name not in _ARGUMENTS:
+        raise NatsError(UNKNOWN, f"a line begins with {name[:10].decode()!r}")
+    if (found := _ARGUMENTS[name].fullmatch(line, len(name))) is None:
+        raise NatsError(UNKNOWN, f"the arguments of {name.decode()} are malformed")
+    arguments = found.groups(b"")
+    if not name.endswith(b"PUB"):
+        return Operation(name, arguments, end, end, end)
+    header_bytes, size = int(arguments[2] or 0), int(arguments[3])
+    if size > PAYLOAD_BYTES_MAX:
+        why = f"the message has {size:,} bytes, and the limit is {PAYLOAD_BYTES_MAX:,}"
+        raise NatsError("Maximum Payload Violation", why)
+    if header_bytes > size:
+        raise NatsError(UNKNOWN, "the headers are larger than the whole message")
+    return Operation(name, arguments[:2], end, end + header_bytes, end + size + 2)
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The options of CONNECT. The defaults also apply to a client that sends none."""
+
+    verbose: bool = True
+    pedantic: bool = True
+    echo: bool = True
+    headers: bool = False
+    no_responders: bool = False
+    protocol: int = 0
+    name: str = ""
+    lang: str = ""
+    version: str = ""
+    user: str = ""
+    password: str = field(default="", repr=False)
+    auth_token: str = field(default="", repr=False)
+
+    @classmethod
+    def of(cls, data: bytes) -> Options:
+        """Decode the argument of CONNECT, and ignore unknown options. Raises NatsError."""
+        try:
+            given = {**json.loads(data)}
+        except (ValueError, TypeError, RecursionError):
+            raise NatsError(UNKNOWN, "CONNECT needs a JSON object") from None
+        known: dict[str, Any] = {}
+        for name, option in cls.__dataclass_fields__.items():
+            if (value := given.get("pass" if name == "password" else name)) is None:
+                continue
+            if type(value) is not type(option.default):
+                raise NatsError(UNKNOWN, f"the option {name} must have the type {option.type}")
+            known[name] = value.encode(errors="replace").decode() if type(value) is str else value
+        if (options := cls(**known)).protocol not in (0, 1):
+            raise NatsError("invalid client protocol")
+        if options.no_responders and not options.headers:
+            raise NatsError("no responders requires headers support")
+        return options

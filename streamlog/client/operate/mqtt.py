@@ -10,7 +10,7 @@ from streamlog.client.operate.mqtt_views import MqttBinding, MqttSession, MqttUs
 from streamlog.client.operate.views import view
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import EXCHANGE, TOPIC
-from streamlog.model.messaging.mqtt_topics import filter_of_pattern, pattern_of_filter, why_mistaken
+from streamlog.model.messaging.mqtt_topics import filter_of_pattern, intended_key, pattern_of_filter
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.v1 import mqtt_service_pb2 as pb
 
@@ -209,8 +209,9 @@ def _absent(message: Any, *fields: str) -> dict[str, None]:
 
 
 def _check_filter(text: str) -> None:
-    if why_mistaken(TOPIC_EXCHANGE, meant := filter_of_pattern(text)):
-        raise ValueError(f"{text!r} is written as a binding key; the MQTT filter is {meant!r}")
+    if (meant := filter_of_pattern(intended_key(filter_of_pattern(text)))) != text:
+        form = "a NATS subject" if text.endswith(">") else "a binding key"
+        raise ValueError(f"{text!r} is written as {form}; the MQTT filter is {meant!r}")
     try:
         pattern_of_filter(text)
     except StreamlogError as error:

@@ -48,11 +48,23 @@ def filter_of_pattern(pattern: str) -> str:
     return pattern.translate(_SWAPPED)
 
 
+def intended_key(key: str) -> str:
+    """Translate a binding key that has the wildcards of MQTT or NATS. Return others unchanged."""
+    if key.endswith("/>"):
+        key = key.replace("/", ".").replace("+", "*")
+    if key.rpartition(".")[2] == ">":
+        return key.removesuffix(">") + "*.#"  # Unlike #, > needs at least one word.
+    is_filter = "/" in key and not {"+", "#"}.isdisjoint(key.split("/"))
+    return key.translate(_SWAPPED) if is_filter else key
+
+
 def why_mistaken(exchange: str, key: str) -> str:
-    """Explain the mistake if a binding key is written as an MQTT filter, or else return ""."""
-    if exchange != TOPIC_EXCHANGE or "/" not in key or {"+", "#"}.isdisjoint(key.split("/")):
+    """Explain the mistake if a binding key has the wildcards of MQTT or NATS, or else return ""."""
+    if exchange != TOPIC_EXCHANGE or (meant := intended_key(key)) == key:
         return ""
-    return (
-        f"the key {key!r} is an MQTT filter, whose wildcards do not work in a binding key;"
-        f" the equivalent key is {key.translate(_SWAPPED)!r}"
+    mistake = (
+        "ends in the NATS wildcard >, which does"
+        if key.endswith(">")
+        else "is an MQTT filter, whose wildcards do"
     )
+    return f"the key {key!r} {mistake} not work in a binding key; the equivalent key is {meant!r}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from streamlog.model.messaging.mqtt_topics import filter_of_pattern
+from streamlog.model.messaging.mqtt_topics import filter_of_pattern, intended_key
 from streamlog.model.text import counted, duration_text, size_text
 from streamlog.tools.doctor.checks.queues import UNATTENDED_MS
 from streamlog.tools.doctor.facts import Facts
@@ -101,7 +101,7 @@ def bound_topic_missing(facts: Facts) -> Iterator[Symptom]:
 
 
 def binding_key_mistaken(facts: Facts) -> Iterator[Symptom]:
-    """Find the binding keys and record keys that are written with MQTT's slashes."""
+    """Find the binding keys and record keys that are written with MQTT's slashes or NATS's `>`."""
     for each in facts.messaging.topic_bindings:
         if not (why := each.problems.get("mistaken_key")):
             continue
@@ -113,9 +113,10 @@ def binding_key_mistaken(facts: Facts) -> Iterator[Symptom]:
             )
         else:
             to = {"to_topic": each.destination, "vhost": each.vhost}
+            meant = filter_of_pattern(intended_key(each.key))
             yield Symptom(
                 problem,
-                f"Delete the binding with the command below. Then run {command('mqtt bind', each.key, **to)}",
+                f"Delete the binding with the command below. Then run {command('mqtt bind', meant, **to)}",
                 command("mqtt unbind", filter_of_pattern(each.key), **to),
             )
 

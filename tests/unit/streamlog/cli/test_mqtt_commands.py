@@ -50,6 +50,24 @@ def test_a_filter_in_place_of_a_binding_key_is_pointed_out(world):
     world.finds()
 
 
+@pytest.mark.parametrize("key", ["a.*.>", "a/+/>"])
+def test_the_wildcard_of_nats_in_a_binding_key_is_pointed_out(world, key):
+    create = f"messaging binding create amq.topic --to-topic t --key '{key}'"
+    assert "'a.*.*.#'" in world.refusal(create)
+    assert "'a/+/+/#'" in world.refusal(f"mqtt bind '{key}' --to-topic t")
+    client = world.connect()
+    client.bind("amq.topic", "topic", "t", key)
+    (found,) = world.finds("binding_key_mistaken")
+    bind = "streamlog mqtt bind 'a/+/+/#' --to-topic t"
+    assert bind in str(astuple(found))
+    world.type(found.command)
+    world.type(bind)
+    world.type("streamlog mqtt bind 'a/<b>' --to-topic dlq")
+    world.finds()
+    routed = [client.send(b"m", exchange="amq.topic", key=each) for each in ("a.b", "a.b.c.d")]
+    assert routed == [False, True]
+
+
 @pytest.mark.long
 def test_records_that_miss_subscribers_for_their_slashes_are_reported(world, monkeypatch):
     monkeypatch.setattr("streamlog.messaging.forwarding.MISTAKE_S", 30)

@@ -19,8 +19,9 @@ from streamlog.access.audit import Audit
 from streamlog.access.authenticator import Identity
 from streamlog.access.quotas import Quotas
 from streamlog.cluster.view import ClusterView
-from streamlog.model.access.entries import ANY, USER, resource_text
+from streamlog.model.access.entries import ANY, USER, ResourceType, resource_text
 from streamlog.model.access.rules import Right, Rule, Usage
+from streamlog.model.access.topic_filters import other_spelling
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.redaction import redacted_start
 
@@ -142,6 +143,8 @@ class UserPermit(Permit):
         self._audit.refusal("access_denied", self._call, principal, f"{denied} {what}")
         if isinstance(resource, int):
             name, what = "", f"the topic with the id {resource}"
+        elif right.resource_type is ResourceType.MQTT_TOPIC:
+            what += other_spelling(name)
         because = ", which its pattern may match" if right.is_pattern else ""
         return StreamlogError(
             Reason.PERMISSION_DENIED,

@@ -73,7 +73,8 @@ MqttTopics = Annotated[
         "--mqtt-topic",
         metavar="FILTER",
         help="An MQTT topic filter such as 'sensors/{user}/#', in which {user} is each user's own"
-        " name; may be repeated. Write VHOST:FILTER for a virtual host other than '/'.",
+        " name; may be repeated. Write VHOST:FILTER for a virtual host other than '/'. It also"
+        " covers NATS subjects, Redis channels and JMS topics: write a.b as a/b.",
     ),
 ]
 Cluster = Annotated[

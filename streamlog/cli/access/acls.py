@@ -31,7 +31,7 @@ from streamlog.cli.options import DryRun
 from streamlog.cli.output import Output, OutputOption, note, show
 from streamlog.cli.target import Target
 from streamlog.model.access.entries import ANY, Acl, ResourceType, principal_of
-from streamlog.model.access.topic_filters import OWN_LEVEL, levels_of, overlaps
+from streamlog.model.access.topic_filters import OWN_LEVEL, intended_name, levels_of, overlaps
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.model.text import nearest
@@ -82,6 +82,11 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
 
 def _note_doubtful_filter(name: str) -> None:
     """Point out a valid filter that probably does not mean what its author intends."""
+    if (meant := intended_name(name)) != name:
+        note(
+            f"in {name!r}, dots and > are ordinary characters; for a NATS subject, a Redis channel"
+            f" or a JMS topic, write {meant!r}"
+        )
     if name.endswith("/"):
         note(f"{name!r} does not match the topics below it; for those, write '{name}#'")
     if name.startswith("default/"):

@@ -13,7 +13,7 @@ from itertools import takewhile, zip_longest
 from typing import Final
 
 from streamlog.model.access.entries import ANY, Acl
-from streamlog.model.messaging.mqtt_topics import topic_of_key
+from streamlog.model.messaging.mqtt_topics import filter_of_pattern, topic_of_key
 from streamlog.model.messaging.names import NAME_BYTES_MAX, exchange_resource
 
 OWN_LEVEL: Final = "{user}"
@@ -21,7 +21,7 @@ OWN_LEVEL: Final = "{user}"
 FORM: Final = (
     f"an MQTT topic filter of at most {NAME_BYTES_MAX} bytes, such as sensors/{OWN_LEVEL}/# or"
     f" VHOST:sensors/+/state, in which +, a final # and {OWN_LEVEL} are whole levels and the only"
-    " placeholders"
+    " placeholders; write the subject, channel or routing key a.*.c as a/+/c"
 )
 _DEFAULT: Final = "default"
 _VHOST: Final = re.compile("([a-zA-Z0-9_-]{1,62}):")
@@ -63,6 +63,21 @@ def name_of_pattern(vhost: str, pattern: str) -> str:
     before = list(takewhile("#".__ne__, words))
     levels = ["+" if word == "*" else word and topic_of_key(word) for word in before]
     return _name(vhost, "/".join(levels + ["#"] * (before != words)) or topic_of_key(""))
+
+
+def other_spelling(name: str) -> str:
+    """Return a remark that tells the users of other protocols what an MQTT topic is to them."""
+    key = filter_of_pattern("/".join(levels_of(name)[1:]))  # It is its own inverse.
+    return f" (the subject, channel, JMS topic or routing key {key!r})"
+
+
+def intended_name(name: str) -> str:
+    """Translate a name that looks like a NATS subject or a routing key. Return others unchanged."""
+    text = "/".join(levels_of(name)[1:])
+    levels = text.split("/" if "/" in text else ".")
+    if levels[-1] == ">":
+        levels[-1] = "#"
+    return name if name == ANY else name.removesuffix(text) + "/".join(levels)
 
 
 def _name(vhost: str, text: str) -> str:

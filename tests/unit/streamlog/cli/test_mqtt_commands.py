@@ -118,6 +118,10 @@ def test_acls_on_filters_are_listed_checked_and_kept_in_a_cluster_file(world, tm
     assert len(world.json("acl list Role:devices --mqtt-topic sensors/d1/t")) == 1
     assert world.json("acl list Role:devices --mqtt-topic lamps") == []
     assert "write 'a/#'" in world.type("streamlog acl deny d1 --producer --mqtt-topic a/")
+    deny = "acl deny d1 --producer --mqtt-topic"
+    assert "write 'shop:a/b/#'" in world.type(f"streamlog {deny} 'shop:a.b.>'")
+    assert "NATS" not in world.type(f"streamlog {deny} lamp/v1.5 --mqtt-topic '*'")
+    assert "a.*.c as a/+/c" in world.refusal(f"{deny} 'a.*'")
 
 
 def listed(world, line, field):

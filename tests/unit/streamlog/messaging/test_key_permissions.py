@@ -78,6 +78,8 @@ def test_a_device_publishes_and_binds_only_its_own_keys(world, client):
     assert send("sensors.d10.t") == DENIED
     assert send("sensors.d1", CC=["x"]) == send("sensors.d1", BCC=["y"]) == DENIED
     assert len(world.events("access_denied")) == 3
+    with pytest.raises(StreamlogError, match=r"MQTT topic 'a/b' \(the subject, .* 'a\.b'\)"):
+        device.send(b"m", exchange="amq.topic", key="a.b")
     assert device.bind("amq.topic", "queue", "q", "sensors.d1.*")
     assert reason_of(device.bind, "amq.topic", "queue", "q", "sensors.*.t") == DENIED
     world.alter(remove=[acl("d1", OWN)])

@@ -52,7 +52,8 @@ class Connection(ABC, Generic[RefusalT]):
         self._running: asyncio.Timeout | None = None
         """A timeout that `end` expires, to interrupt `run` wherever it is waiting."""
         self._is_reading = False
-        self._received_bytes = self._written_bytes = self._unread_bytes = 0
+        self._received_bytes = -1  # The client's silence begins at the first sweep.
+        self._written_bytes = self._unread_bytes = 0
         self._received_ms = self._written_ms = 0.0
         """The times of the sweeps that last saw these counts change."""
         self._behind_since_ms: float | None = None

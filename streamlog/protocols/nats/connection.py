@@ -153,6 +153,12 @@ class NatsConnection(Connection[NatsError]):
 
     # The base class calls these methods.
 
+    def close(self, why: StreamlogError) -> None:
+        if self.must_log_in and why.reason is Reason.AUTHENTICATION_REQUIRED:
+            self.end(NatsError("Authentication Timeout", why.message, why.reason))
+        else:
+            super().close(why)
+
     def _release(self) -> None:
         self._pubsub = None
 

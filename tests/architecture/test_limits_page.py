@@ -99,6 +99,9 @@ from streamlog.protocols.mqtt import requests as mqtt_requests
 from streamlog.protocols.native import access as access_service
 from streamlog.protocols.native.log import fetch
 from streamlog.protocols.native.records import subscribe
+from streamlog.protocols.nats import connection as nats_connection
+from streamlog.protocols.nats import pubsub as nats_pubsub
+from streamlog.protocols.nats import wire as nats_wire
 from streamlog.protocols.redis import connection as redis_connection
 from streamlog.protocols.redis import lists as redis_lists
 from streamlog.protocols.redis import resp as redis_resp
@@ -308,6 +311,11 @@ CONSTANTS = {
     "Open transactions per STOMP": stomp_sending.TRANSACTIONS_MAX,
     "Temporary queues per STOMP": stomp_subscriptions.TEMPORARY_MAX,
     "Pending receipts per STOMP": stomp_connection.RECEIPTS_MAX,
+    "Size of a NATS message": nats_wire.PAYLOAD_BYTES_MAX,
+    "Size of a NATS control line": nats_wire.LINE_BYTES_MAX,
+    "Size of a NATS CONNECT": nats_wire.CONNECT_BYTES_MAX,
+    "Bytes in the id of a NATS subscription": nats_pubsub.SID_BYTES_MAX,
+    "Unanswered pings to a silent NATS client": nats_connection.PINGS_MAX,
     "Elements of one push or pop": list_queues.ELEMENTS_MAX,
     "Size of the elements of one push or pop": redis_resp.AFTER_LOGIN.argument_bytes,
     "Oldest elements that LRANGE can read": lists.VISIBLE_MAX,

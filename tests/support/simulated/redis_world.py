@@ -41,9 +41,12 @@ def parse(data, at):
 class RedisConnection:
     """Strings arrive as text, errors as text that begins with "-", and RESP3's pushes as tuples."""
 
+    api = "redis"
+
     def __init__(self, world, node):
-        (address,) = (n.advertised for n in world.node(node).config.listeners if n.name == "redis")
-        self._world, self.stream = world, world.network.connect(address).stream("/Redis/Connection")
+        (address,) = (n.advertised for n in world.node(node).config.listeners if n.name == self.api)
+        self._world, method = world, f"/{self.api.title()}/Connection"
+        self.stream = world.network.connect(address).stream(method)
         self.replies, self.received, self.may_read = [], bytearray(), asyncio.Event()
         self.may_read.set()
         self.reader = world.loop.create_task(self._read())
@@ -55,9 +58,12 @@ class RedisConnection:
                 self.received += piece
                 with suppress(ValueError):
                     while True:
-                        reply, at = parse(self.received, at)
+                        reply, at = self.parse(at)
                         self.replies.append(reply)
         return CLOSED
+
+    def parse(self, at):
+        return parse(self.received, at)
 
     def write(self, *pieces):
         with suppress(CallFailed):
@@ -93,9 +99,12 @@ class RedisConnection:
 
 
 class RedisWorld(MessagingWorld):
+    connection = RedisConnection
+
     def configured(self, number, config):
+        api = self.connection.api
         address = f"{host_of(config.advertised or config.bind)}:6380"
-        listeners = *config.listeners, ListenerConfig("redis", "redis-tls", address, address)
+        listeners = *config.listeners, ListenerConfig(api, f"{api}-tls", address, address)
         return replace(config, listeners=listeners, tls_cert_file="c", tls_key_file="k")
 
     def socket(self, node=1):
@@ -103,7 +112,7 @@ class RedisWorld(MessagingWorld):
 
         async def opening():
             await asyncio.sleep(0)
-            return RedisConnection(self, node)
+            return self.connection(self, node)
 
         return self.complete(opening())
 

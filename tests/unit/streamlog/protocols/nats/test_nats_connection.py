@@ -1,0 +1,135 @@
+"""Tests what NATS clients see of permissions, storage, failures and other protocols."""
+
+import gc
+import json
+import weakref
+
+import pytest
+
+from jepsen_like.sim.ports.scheduler import silence
+from streamlog.model.access.entries import Quota, User
+from tests.support.simulated.nats_world import NatsWorld, pub
+from tests.support.simulated.redis_world import CLOSED
+
+NO_RESPONDERS = "HMSG r 1 16 16\r\nNATS/1.0 503\r\n\r\n"
+
+
+@pytest.fixture
+def world(request):
+    with silence():
+        world = NatsWorld(nodes=getattr(request, "param", 1))
+        yield world
+        world.dispose()
+
+
+def test_operations_take_effect_in_their_order(world):
+    client = world.nats()
+    client.do("SUB a 1")
+    got = client.do(pub("a", "x"), "SUB a 2", "UNSUB 1", "SUB b 3", pub("b", "y"), "UNSUB 3")
+    assert got == ["MSG a 1 1\r\nx", "MSG b 3 1\r\ny"]
+
+
+def test_a_hash_is_no_wildcard(world):
+    sent = map(pub, ("a", "a.b.c", "a.#", "a.#.c"))
+    assert world.nats().do("SUB a.#.> 1", "SUB # 2", *sent) == ["MSG a.#.c 1 0\r\n"]
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+def test_a_pong_waits_for_subscriptions_through_a_failover(world):
+    reader, sender = world.nats(node=2, protocol=1), world.nats(node=3)
+    assert len(json.loads(reader.next().removeprefix("INFO"))["connect_urls"]) == 3
+    world.kill(1)
+    reader.do("SUB a 1")
+    assert all(each.live.is_settled for each in world.parts(2).messaging.sessions.values())
+    sender.do(pub("a"))
+    assert reader.take() == ["MSG a 1 0\r\n"]
+    world.kill(3)
+    assert reader.next() == CLOSED, "an error would keep the client from reconnecting"
+
+
+def test_a_pong_never_hides_a_refusal(world):
+    other, client = world.connect(), world.nats()
+    other.queue(max_length=1, overflow="reject-publish")
+    other.bind("amq.topic", "queue", "q", "a")
+    assert client.do(pub("a", "kept")) == []
+    error, end = client.do(pub("a", "refused"))
+    assert (error[:24], end, other.drain()) == ("-ERR 'Message Not Stored", CLOSED, [b"kept"])
+
+
+def test_a_pong_follows_the_messages_that_wait_for_a_quota(world):
+    reader = world.nats(world.user("ann", "READ mqtt_topic #"))
+    world.alter(Quota("ann", fetch_bytes_per_second=50_000))
+    reader.do("SUB a 1")
+    world.nats().do(*[pub("a", "m" * 50_000)] * 8)
+    assert len(reader.do("UNSUB 1")) == 8
+
+
+def test_only_those_who_could_answer_are_responders(world):
+    other, client = world.connect(), world.nats(echo=False)
+    world.topic("kept")
+    other.bind("amq.topic", "topic", "kept", "a")
+    assert client.do("SUB r 1", "SUB a 2", pub("a r")) == [NO_RESPONDERS]
+    other.queue()
+    other.bind("amq.topic", "queue", "q", "a")
+    assert client.do(pub("a r")) == []
+    assert "JetStream" in client.do(pub("$JS.API.INFO r"))[0]
+    assert client.do("UNSUB 1 3", pub("b r"), pub("b r")) == [NO_RESPONDERS]
+
+
+def test_a_request_from_a_queues_client_is_answered(world):
+    other, client = world.connect(), world.nats()
+    other.queue("my replies.")
+    client.do("SUB a 1")
+    other.publish(b"", key="a", exchange="amq.topic", reply_to="my replies.", correlation_id="7")
+    line, _, headers = client.next().partition("\r\n")
+    headers = headers[:-2] + "CC: x\r\nn: 1\r\nn: 2\r\n\r\n"
+    client.do(f"HPUB {line.split()[3]} {len(headers)} {len(headers)}\r\n{headers}")
+    reply = other.get("my replies.").envelope
+    assert reply.properties["correlation_id"] == "7"
+    assert reply.headers == {"x-nats-CC": "x", "n": "2"}
+
+
+def test_a_violation_leaves_the_connection_open_until_its_user_is_removed(world):
+    world.connect().queue()
+    ann = world.nats(world.user("ann", "READ mqtt_topic a/#", "WRITE mqtt_topic a/b"))
+    assert ann.do("SUB > g 1", "SUB a.> 1", pub("a.c"), pub("$reply.q"), pub("a.b")) == [
+        """-ERR 'Permissions Violation for Subscription to ">" using queue "g"'""",
+        """-ERR 'Permissions Violation for Publish to "a.c"'""",
+        """-ERR 'Permissions Violation for Publish to "$reply.q"'""",
+        "MSG a.b 1 0\r\n",
+    ]
+    assert world.events("access_denied")
+    assert "255 bytes" in ann.do(pub("a" * 256))[0]
+    world.alter(remove=[User("ann", ())])
+    assert ann.do() == ["-ERR 'User Authentication Revoked'", CLOSED]
+
+
+def test_nothing_works_without_a_login(world):
+    for line in "SUB a 1", "PUB a 9999", "CONNECT {}", 'CONNECT {"user":"admin","pass":"no"}':
+        assert world.socket().do(line) == ["-ERR 'Authorization Violation'", CLOSED]
+    assert world.socket().next() == "-ERR 'Authentication Timeout'"
+
+
+def test_only_a_client_that_ignores_pings_is_stale(world, monkeypatch):
+    monkeypatch.setattr("streamlog.protocols.nats.connection.PING_MS", 2_000)
+    silent, alive = world.nats(), world.nats()
+    for _ in range(5):
+        assert alive.next() == "PING"
+        alive.write(b"PONG\r\n")
+    assert silent.do() == ["PING", "PING", "-ERR 'Stale Connection'", CLOSED]
+
+
+def test_ended_subscriptions_and_connections_are_freed(world):
+    client = world.nats()
+    client.do("SUB a 1", "UNSUB 1 1", "SUB r 2", "UNSUB 2 1", "SUB c 3", pub("a"), pub("b r"))
+    (session,) = world.parts(1).messaging.sessions.values()
+    assert list(session._on_end.__self__._pubsub._by_sid) == [b"3"]
+    freed = weakref.ref(session._on_end.__self__)
+    del session
+    gc.disable()
+    try:
+        client.leave()
+        world.run(2)
+        assert freed() is None
+    finally:
+        gc.enable()

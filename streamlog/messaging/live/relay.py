@@ -25,6 +25,7 @@ from streamlog.messaging.v1.rows_pb2 import MessageRow
 from streamlog.messaging.wires import Respond, Wires
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import LiveRoute
+from streamlog.model.messaging.envelope import opened
 from streamlog.model.messaging.values import to_text
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.v1.record_pb2 import Record
@@ -87,16 +88,26 @@ class Relay:
                 steps += 1
                 if route.node in self._unreachable:
                     lost += not route.group
-                elif route.group:
-                    groups.setdefault(route.group, []).append(route)
-                else:
+                elif not route.group:
                     copies.append((index, [route]))
+                elif not self._is_only_echo(route, data):
+                    groups.setdefault(route.group, []).append(route)
             copies += [(index, sorted(each, key=self._lot)) for each in groups.values()]
             if steps >= TURN_STEPS:
                 lost += await self._send(records, copies)
                 copies, steps = [], 0
                 await asyncio.sleep(0)
         return lost + await self._send(records, copies)
+
+    def _is_only_echo(self, entry: LiveRoute, record: bytes) -> bool:
+        """Return whether a route has only the publisher, which does not want its own messages.
+
+        Trying such a route first would let later messages overtake this one.
+        """
+        if (route := self.routes.by_number.get(entry.number)) is None:
+            return False
+        ids = (each.recipient.not_from for each in route.subscriptions)
+        return all(each and each == opened(record)[0].properties.get("client_id") for each in ids)
 
     def _lot(self, route: LiveRoute) -> float:
         """Return the highest of as many random numbers as the route has subscribers."""

@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol
 
 from replication.ports import Random
 from replication.tasks import TaskOwner
+from streamlog.messaging.catalog.live_index import LiveIndex
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.hub.uplink import Message
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DECLARE, ACTION_DELETE
@@ -36,6 +37,7 @@ class Recipient(Protocol):
     """A connection's subscriber, as the rest of the node sees it."""
 
     user: str
+    not_from: str
     waiting_bytes: int
 
     def offer(self, subscription: LiveSubscription, message: Message) -> bool: ...
@@ -49,6 +51,7 @@ class Route:
 
     entry: LiveRoute
     subscriptions: OrderedDict[LiveSubscription, None] = field(default_factory=OrderedDict)
+    is_unannounced: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -72,6 +75,8 @@ class Routes:
         self._by_terms: dict[tuple[object, ...], Route] = {}
         self.subscriptions, self._weights = Shares(SUBSCRIPTIONS_MAX), Shares(ROUTES_MAX)
         self._changed: dict[Route, None] = {}
+        self.unannounced = LiveIndex()
+        """The routes of all virtual hosts whose first subscription the catalog may not have yet."""
         self.edits = self.settled = 0
         """The number of changes so far, and the number of those that every node knows of."""
         self.progress = Changes()
@@ -88,6 +93,9 @@ class Routes:
             self._weights.take(to.user, _weight(entry))
             route = Route(entry._replace(number=self._random.getrandbits(64)))
             self._by_terms[entry[:5]] = self.by_number[route.entry.number] = route
+        if not (route.subscriptions or route.is_unannounced):
+            route.is_unannounced = True
+            self.unannounced.add(route.entry)
         route.subscriptions[subscription := LiveSubscription(to, route)] = None
         self.subscriptions.take(to.user)
         self._announce_soon(route)
@@ -118,6 +126,9 @@ class Routes:
         action = ACTION_DECLARE if entry.subscribers else ACTION_DELETE
         with suppress(StreamlogError):  # The virtual host was deleted, which ends its sessions.
             await retrying(partial(self._mirror.execute, action, entry), None)
+        if route.is_unannounced and (entry.subscribers or not route.subscriptions):
+            route.is_unannounced = False
+            self.unannounced.remove(route.entry)
         if not entry.subscribers and route not in self._changed:
             del self._by_terms[entry[:5]], self.by_number[entry.number]
             self._weights.give(entry.owner, _weight(entry))

@@ -88,6 +88,12 @@ class Subscriber:
         await self._guard.wait(Usage.CALL)
         await self._routes.progress.until(lambda: self._routes.settled >= edit)
 
+    async def until_routable(self, key: str) -> None:
+        """Wait until a message with this key would find the new subscriptions on this node."""
+        new, edit = self._routes.unannounced, self._routes.edits
+        if new.routes and any(each.vhost == self._vhost for each in new.match(key)):
+            await self._routes.progress.until(lambda: self._routes.settled >= edit)
+
     def receivers(self, key: str) -> int:
         """Return how many live subscriptions in the cluster would get a message with this key."""
         routes = self._core.mirror.topology.live_routes(self._vhost, key)

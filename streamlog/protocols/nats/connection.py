@@ -119,7 +119,7 @@ class NatsConnection(Connection[NatsError]):
         payload = operation.payload(self._stream.buffer) if name.endswith(b"PUB") else ()
         try:
             if payload:
-                await pubsub.until_may_publish()
+                await pubsub.until_may_publish(arguments[0])
                 self._require_session()
                 pubsub.publish(*arguments, *payload)
             elif name == b"SUB":

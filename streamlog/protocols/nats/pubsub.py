@@ -71,10 +71,11 @@ class PubSub:
             if subscription not in self._live.subscriptions:
                 del self._by_sid[sid]
 
-    async def until_may_publish(self) -> None:
+    async def until_may_publish(self, subject: bytes) -> None:
         """Wait for the earlier subscriptions, and for flow control."""
         if not self._live.is_settled:
             await self._live.until_settled()
+        await self._live.until_routable(messages.key_of(subject))
         if not self._session.flow.may_publish:
             await self._session.flow.until_may_publish()
 

@@ -47,6 +47,27 @@ def test_a_pong_waits_for_subscriptions_through_a_failover(world):
     assert reader.next() == CLOSED, "an error would keep the client from reconnecting"
 
 
+@pytest.mark.parametrize("world", [3], indirect=True)
+def test_a_message_waits_only_for_the_new_subscriptions_that_it_matches(world):
+    reader, sender = world.nats(node=2), world.nats(node=2)
+    routes = world.parts(2).messaging.core.relay.routes
+    world.kill(3)  # This delays the announcements, so the second one has to queue.
+    reader.write(b"SUB first 1\r\n").take(0.1)
+    reader.write(b"SUB a.* 2\r\nSUB gone 3\r\nUNSUB 3\r\n").take(0.1)
+    sender.do(pub("other"))
+    assert routes.unannounced.match("a.b")
+    sender.do(pub("a.b"))
+    assert (reader.do(), routes.unannounced.routes) == (["MSG a.b 2 0\r\n"], {})
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+def test_a_member_without_echo_does_not_reorder_its_groups_messages(world):
+    sender, reader = world.nats(echo=False), world.nats(node=2)
+    reader.do("SUB a g 1")
+    assert sender.do("SUB a g 1", *(pub("a", str(n)) for n in range(50))) == []
+    assert [int(each.split()[-1]) for each in reader.do()] == list(range(50))
+
+
 def test_a_pong_never_hides_a_refusal(world):
     other, client = world.connect(), world.nats()
     other.queue(max_length=1, overflow="reject-publish")

@@ -119,9 +119,10 @@ class NatsConnection(Connection[NatsError]):
         payload = operation.payload(self._stream.buffer) if name.endswith(b"PUB") else ()
         try:
             if payload:
-                await pubsub.until_may_publish(arguments[0])
+                subject, reply = arguments
+                await pubsub.until_may_publish(subject)
                 self._require_session()
-                pubsub.publish(*arguments, *payload)
+                pubsub.publish(subject, reply, *payload)
             elif name == b"SUB":
                 await pubsub.subscribe(*arguments)
             elif name == b"UNSUB":

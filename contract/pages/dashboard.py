@@ -92,12 +92,12 @@ GRAPHS: Final = {
     ),
     "Exchanges and their queues": (
         Panel(
-            "AMQP, MQTT, STOMP and Redis messages",
+            "AMQP, MQTT, STOMP, Redis and NATS messages",
             _rate("streamlog_messaging_messages_total", "outcome"),
             "{{outcome}}",
             "ops",
         ),
-        Panel("AMQP, MQTT, STOMP and Redis connections", "streamlog_messaging_connections"),
+        Panel("AMQP, MQTT, STOMP, Redis and NATS connections", "streamlog_messaging_connections"),
         Panel("Blocked connections", "streamlog_messaging_blocked_connections"),
         Panel("Channels", "streamlog_messaging_channels"),
         Panel("Consumers", "streamlog_messaging_consumers"),

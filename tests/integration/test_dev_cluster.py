@@ -339,7 +339,9 @@ def test_secured_pubsub_needs_the_key_and_a_hangup_still_stops_the_cluster(tmp_p
         "--protocols=all",
         "--secure",
     ) as process:
-        address = re.findall(r"api_endpoint=(\S+)", until_greeted(process))[0]
+        printed = until_greeted(process)
+        assert "NATS clients: tls://127.0.0.1:" in printed
+        address = re.findall(r"api_endpoint=(\S+)", printed)[0]
         login = bearer((data / "admin.token").read_text().strip())
         with channel_to(address, data / "certs/ca.crt") as channel:
             assert [status(channel), status(channel, metadata=login)] == ["UNAUTHENTICATED", "OK"]

@@ -234,6 +234,8 @@ def test_it(streamlog_cluster, kind):
     with socket.create_connection(streamlog_cluster.redis_url.removeprefix("redis://").split(":")) as cli:
         cli.sendall(b"PING\n")
         assert cli.recv(5) == b"+PONG"
+    with socket.create_connection(streamlog_cluster.nats_url.removeprefix("nats://").split(":")) as cli:
+        assert cli.recv(4) == b"INFO"
     url = f"{streamlog_cluster.amqp_url}?stack_timeout=100"
     with pika.BlockingConnection(pika.URLParameters(url)) as connection:
         channel = connection.channel()

@@ -75,7 +75,7 @@ the gateways have their own certificate, so that they cannot pose as a node.
 {{- toJson $certificates }}
 {{- end }}
 
-{{- /* These listeners advertise no addresses to clients, so each serves both inside and outside.
+{{- /* The clients of these listeners need no advertised addresses, so each serves both inside and outside.
 A listener's position decides its node port, so add new ones at the end. */}}
 {{- define "streamlog.messaging" -}}
 - {name: amqp, protocol: amqp-tls, port: 5671}
@@ -84,4 +84,5 @@ A listener's position decides its node port, so add new ones at the end. */}}
 - {name: stomp, protocol: stomp-tls, port: 61614}
 - {name: stomp-ws, protocol: stomp-wss, port: 15673}
 - {name: redis, protocol: redis-tls, port: 6380}
+- {name: nats, protocol: nats-tls, port: 4222}
 {{- end }}

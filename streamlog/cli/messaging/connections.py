@@ -29,7 +29,7 @@ CONSUMER_COLUMNS: Final = ("tag", "connection_id", "user", "prefetch", "unacknow
 async def list_connections(
     admin: Admin, vhost: AnyVhost = None, output: OutputOption = Output.TABLE
 ) -> None:
-    """List the AMQP, MQTT, STOMP and Redis connections, oldest first."""
+    """List the connections of messaging clients, oldest first."""
     listing = await admin.list_connections(vhost=vhost)
     found = sorted(listing.items, key=lambda each: each.opened_at_ms)
     columns = ["connection_id", "protocol", "vhost", "user", "address", "name", "client"]
@@ -84,7 +84,7 @@ async def list_consumers(
 
 CONNECTION = Group(
     "connection",
-    "List and close AMQP, MQTT, STOMP and Redis connections.",
+    "List and close the connections of messaging clients.",
     Command(
         "list",
         list_connections,

@@ -76,7 +76,7 @@ def dev(
             "then to the metrics endpoints, the Kafka listeners, the console, the schema "
             "registry, the AMQP listeners and those of --protocols. With the default port, AMQP "
             "begins at 5672 instead, MQTT at 1883 (8083 on WebSocket), STOMP at 61613 "
-            "(15674 on WebSocket), Redis at 6379, and Pub/Sub at 8085 "
+            "(15674 on WebSocket), Redis at 6379, NATS at 4222, and Pub/Sub at 8085 "
             "(8681 if MQTT has that port).",
         ),
     ] = PORT,

@@ -205,7 +205,7 @@ class NodeConfig:
     )
     loopback_passwords: bool = setting(
         BooleanSetting(False),
-        "Whether an AMQP, MQTT, STOMP or Redis listener on a loopback address accepts passwords without"
+        "Whether an AMQP, MQTT, STOMP, Redis or NATS listener on a loopback address accepts passwords without"
         " TLS. These clients send the password itself. Turn this on for applications or a TLS"
         " proxy on the node's own machine.",
     )

@@ -23,7 +23,16 @@ from streamlog.client.sync import Admin
 from streamlog.model.access.client_options import SECURITY_KEYS
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.internal_topics import MESSAGING, is_internal
-from streamlog.model.settings.address import AMQP, MQTT, MQTT_WS, REDIS, STOMP, STOMP_WS, port_of
+from streamlog.model.settings.address import (
+    AMQP,
+    MQTT,
+    MQTT_WS,
+    NATS,
+    REDIS,
+    STOMP,
+    STOMP_WS,
+    port_of,
+)
 from streamlog.model.settings.listener_protocols import APIS, MESSAGING_PORTS
 from streamlog.tools.local_cluster import HOST, START_TIMEOUT_S, LocalCluster, free_ports
 
@@ -65,6 +74,7 @@ class StreamlogCluster:
         stomp_address: The host and the port for STOMP clients.
         stomp_websocket_url: The URL for STOMP clients on WebSocket.
         redis_url: The URL for Redis clients.
+        nats_url: The URL for NATS clients.
         log_file: The file to which the node logs.
     """
 
@@ -79,6 +89,7 @@ class StreamlogCluster:
         self.stomp_address = (HOST, port_of(node.urls(STOMP)[NODE]))
         self.stomp_websocket_url = node.urls(STOMP_WS)[NODE]
         self.redis_url = node.urls(REDIS)[NODE]
+        self.nats_url = node.urls(NATS)[NODE]
         self.log_file = node.log_of(NODE)
 
     def reset(self) -> None:

@@ -8,6 +8,7 @@ import os
 import shutil
 import signal
 import subprocess
+import tempfile
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -55,6 +56,19 @@ def background(command, **options):
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
+
+
+def unpack_debian_packages(directory, *names):
+    """Unpack packages into a directory, unless it exists. Installing them would start servers."""
+    if directory.exists():
+        return
+    peer.require("apt-get", "Debian 12")
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=directory.parent) as scratch:
+        subprocess.run(["apt-get", "download", "-qq", *names], cwd=scratch, check=True)
+        for package in Path(scratch).glob("*.deb"):
+            subprocess.run(["dpkg", "-x", package, "files"], cwd=scratch, check=True)
+        Path(scratch, "files").rename(directory)
 
 
 def install_node_program(source, directory):

@@ -25,6 +25,7 @@ LONG_FOLDERS = {
     "integration",
     "jms",
     "mqtt",
+    "nats",
     "pairs",
     "pubsub",
     "queues",

@@ -316,9 +316,9 @@ fuzz: install
 	$(BIN)/python -m jepsen_like.fuzz $(if $(MINUTES),--minutes $(MINUTES)) \
 	  $(if $(TARGET),--target $(TARGET)) $(if $(SEED),--seed $(SEED))
 
-bench: install  ## Compare with Kafka, RabbitMQ and NATS: QUICK=1 (ten minutes), KAFKA=1, QUEUES=1, AMQP=1, MQTT=1, REDIS=1, CLEANER=1, TRANSACTIONS=1, SECURE=1, JSON=file.
+bench: install  ## Compare with Kafka, RabbitMQ and NATS: QUICK=1 (ten minutes), KAFKA=1, QUEUES=1, AMQP=1, MQTT=1, REDIS=1, NATS=1, CLEANER=1, TRANSACTIONS=1, SECURE=1, JSON=file.
 	$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(if $(SECURE),--secure) $(if $(KAFKA),--kafka) $(if $(QUEUES),--queues) \
-	  $(if $(AMQP),--amqp) $(if $(MQTT),--mqtt) $(if $(REDIS),--redis) $(if $(CLEANER),--cleaner) $(if $(TRANSACTIONS),--transactions) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(JSON),--json $(JSON))
+	  $(if $(AMQP),--amqp) $(if $(MQTT),--mqtt) $(if $(REDIS),--redis) $(if $(NATS),--nats) $(if $(CLEANER),--cleaner) $(if $(TRANSACTIONS),--transactions) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(JSON),--json $(JSON))
 
 bench-tiered: install  ## Read a tiered topic of GB=10 on nodes with DISK_GB=1. It needs root, or DISK_GB=0.
 	$(BIN)/python -m benchmarks.tiered --gb $(or $(GB),10) --disk-gb $(or $(DISK_GB),1)

@@ -94,6 +94,7 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     add("--amqp", action="store_true", help="Run the workloads of AMQP clients.")
     add("--mqtt", action="store_true", help="Run the workloads of MQTT clients.")
     add("--redis", action="store_true", help="Run the workload of Redis clients.")
+    add("--nats", action="store_true", help="Run the workload of NATS clients.")
     add("--cleaner", action="store_true", help="Run the workloads of the cleaner.")
     add("--transactions", action="store_true", help="Run the workloads of transactions.")
     add("--rounds", type=int, default=ROUNDS, help="Run this many rounds (default %(default)s).")
@@ -112,6 +113,8 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
         arguments.workloads += suite.MQTT
     if arguments.redis:
         arguments.workloads += suite.REDIS_CLIENTS
+    if arguments.nats:
+        arguments.workloads += suite.NATS_CLIENTS
     if arguments.cleaner:
         arguments.workloads += suite.CLEANER
     if arguments.transactions:

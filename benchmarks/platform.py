@@ -35,13 +35,14 @@ class Platform(System):
             nodes,
             secure=self.secure,
             kafka=True,
-            protocols=["amqp", "mqtt", "redis"],
+            protocols=["amqp", "mqtt", "nats", "redis"],
             defaults=self.defaults,
         )
         self.bootstrap = self._cluster.bootstrap
         self.kafka_bootstrap = self._cluster.kafka_bootstrap
         self.amqp_addresses = list(self._cluster.amqp.values())
         self.mqtt_addresses = list(self._cluster.listeners["mqtt"].values())
+        self.nats_addresses = list(self._cluster.listeners["nats"].values())
         self.redis_addresses = list(self._cluster.listeners["redis"].values())
         self.variables = self._cluster.client_environment
 

@@ -135,4 +135,5 @@ class Rounds:
 
     def _fail(self, text: str) -> None:
         print(text, file=sys.stderr)
-        self._results.failures.append(text)
+        if text not in self._results.failures:  # Two kinds of cluster may lack the same program.
+            self._results.failures.append(text)

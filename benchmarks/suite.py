@@ -9,6 +9,7 @@ from benchmarks import (
     compaction,
     kafka_clients,
     mqtt,
+    nats,
     queue_features,
     queues,
     redis,
@@ -20,7 +21,7 @@ from benchmarks.groups.kafka import CLASSIC, NEW, NEW_FASTEST, Variant
 from benchmarks.kafka_drivers import CONFLUENT, JAVA
 from benchmarks.peers.kafka import KafkaWithShareGroups
 from benchmarks.peers.mosquitto import Mosquitto
-from benchmarks.peers.nats import Nats
+from benchmarks.peers.nats import CoreNats, Nats
 from benchmarks.peers.rabbitmq import RabbitMq, RabbitMqWithMqtt
 from benchmarks.peers.redis import Redis
 from benchmarks.platform import Platform
@@ -446,6 +447,13 @@ REDIS_CLIENTS = {
         (STREAMLOG, REDIS),
     ),
 }
+NATS_CLIENTS = {
+    "nats-requests": Workload(
+        nats.requests,
+        [Line("request and reply, p50 [ms]", "p50_ms"), P99, *_cpu()],
+        (STREAMLOG, Side(CoreNats.name, CoreNats)),
+    ),
+}
 TABLES = {
     "Kafka's clients on both sides": KAFKA_CLIENTS,
     "Transactions": TRANSACTIONS,
@@ -454,6 +462,7 @@ TABLES = {
     "AMQP clients on both sides": AMQP,
     "MQTT clients on both sides": MQTT,
     "Redis clients on both sides": REDIS_CLIENTS,
+    "NATS clients on both sides": NATS_CLIENTS,
     "The cleaner": CLEANER,
     "Other workloads": OTHERS,
 }

@@ -40,6 +40,8 @@ class System(ABC):
     """These are the nodes' addresses for AMQP clients, if the system serves them."""
     mqtt_addresses: list[str]
     """These are the nodes' addresses for MQTT clients, if the system serves them."""
+    nats_addresses: list[str]
+    """These are the nodes' addresses for NATS clients, if the system serves them."""
     redis_addresses: list[str]
     """These are the nodes' addresses for Redis clients, if the system serves them."""
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from pathlib import Path
 
 import nats
 import nats.errors
@@ -75,3 +76,13 @@ class Nats(Peer):
             raise error  # by default it is logged, and tried again for minutes
 
         return await nats.connect(self._addresses[1], allow_reconnect=False, error_cb=fail)
+
+
+class CoreNats(Nats):
+    """This cluster serves workloads that store nothing, so JetStream is not warmed up."""
+
+    clients = ""
+
+    def __init__(self, directory: Path, nodes: int) -> None:
+        super().__init__(directory, nodes)
+        self.nats_addresses = list(self._addresses.values())

@@ -6,6 +6,7 @@ through failovers, and raise StreamlogError.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -27,9 +28,16 @@ from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import is_temporary, retrying
 from streamlog.model.access.entries import ANY
 from streamlog.model.access.rules import Usage
+from streamlog.model.cluster_version import STREAMS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
-from streamlog.model.messaging.arguments import arguments_text, exchange_options, queue_options
+from streamlog.model.messaging.arguments import (
+    ENTITY_ARGUMENTS,
+    argument,
+    arguments_text,
+    exchange_options,
+    queue_options,
+)
 from streamlog.model.messaging.entries import (
     EXCHANGE,
     QUEUE,
@@ -156,7 +164,11 @@ class Definitions:
 
     async def create_queue(self, queue: Queue, uses: Sequence[_Use] = ()) -> QueueCounts:
         """Create a queue whose name and permissions have been checked. Adapters do not call this."""
-        mirror = self.core.mirror
+        mirror, given = self.core.mirror, json.loads(queue.arguments)
+        if queue[:2] not in mirror.topology.queues:
+            for name, allowed in ENTITY_ARGUMENTS.items():
+                if argument(given, name, allowed) is not None:
+                    self.core.require_version(f"queues with the argument {name}", STREAMS)
 
         async def attempt() -> QueueCounts:
             if (known := mirror.topology.queues.get(queue[:2])) is None and not queue.node:

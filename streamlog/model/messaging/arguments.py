@@ -19,13 +19,21 @@ from streamlog.model.messaging.values import DEPTH_MAX, Table, plain
 ARGUMENTS_BYTES_MAX: Final = 16 << 10
 TTL_MS_MAX: Final = 315_360_000_000
 CONSUMER_TIMEOUT_MS: Final = 30 * 60_000
+LOCK_DURATION_MS: Final = 60_000
+LOCK_DURATION_MS_MAX: Final = 5 * 60_000
 QUORUM_DELIVERY_LIMIT: Final = 20
 EXCHANGE_TYPES: Final = ("direct", "fanout", "topic", "headers")
 DELAYED_TYPE: Final = "x-delayed-message"
 DELAY_HEADER: Final = "x-delay"
 
-_DURATIONS: Final = ("x-message-ttl", "x-expires", "x-consumer-timeout")
+_DURATIONS: Final = ("x-message-ttl", "x-expires", "x-consumer-timeout", "x-lock-duration")
 _Allowed = range | tuple[str, ...] | type
+ENTITY_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
+    "x-lock-duration": range(1, LOCK_DURATION_MS_MAX + 1),
+    "x-requires-session": bool,
+    "x-dead-letter-expired": bool,
+}
+"""The queue arguments for Service Bus. Before cluster version 16, they were stored unchecked."""
 _QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-queue-type": ("classic", "quorum"),
     "x-message-ttl": range(TTL_MS_MAX + 1),
@@ -39,6 +47,7 @@ _QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-single-active-consumer": bool,
     "x-delivery-limit": range(-1, 1 << 63),
     "x-consumer-timeout": range(1, 1 << 63),
+    **ENTITY_ARGUMENTS,
 }
 """The arguments of a queue, in the order of the fields of QueueOptions."""
 
@@ -59,6 +68,11 @@ class QueueOptions(NamedTuple):
     delivery_limit: int = -1
     """How often a message may be returned to the queue, or -1 for no limit."""
     consumer_timeout_ms: int = CONSUMER_TIMEOUT_MS
+    lock_duration_ms: int = LOCK_DURATION_MS
+    """How long a Service Bus client holds a message or a session before it must renew the lock."""
+    requires_session: bool = False
+    dead_letter_expired: bool = True
+    """Whether expired messages go to the dead-letter exchange. Otherwise they are dropped."""
 
     def by_argument(self) -> dict[str, object]:
         """Return the values by the names of their arguments."""
@@ -95,8 +109,13 @@ def _depth(value: object) -> int:
 
 @lru_cache(maxsize=256)
 def queue_options(arguments: str) -> QueueOptions:
-    """Return the meaning of a queue's arguments."""
+    """Return the meaning of a queue's arguments. Invalid ENTITY_ARGUMENTS have no effect."""
     given = json.loads(arguments)
+    for name, allowed in ENTITY_ARGUMENTS.items():
+        try:
+            argument(given, name, allowed)
+        except StreamlogError:
+            del given[name]
     limit = QUORUM_DELIVERY_LIMIT if given.get("x-queue-type") == "quorum" else -1
     defaults = QueueOptions(delivery_limit=limit).by_argument()
     options = QueueOptions._make(

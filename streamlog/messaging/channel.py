@@ -6,7 +6,7 @@ messages, and the channel's prefetch limits those of all its consumers together.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import takewhile
 from typing import Final, NamedTuple, Protocol
@@ -70,6 +70,13 @@ class Got(NamedTuple):
     messages_left: int
 
 
+class Position(NamedTuple):
+    """A message's place in its queue. Sequence numbers rise, but may have gaps."""
+
+    sequence_number: int
+    enqueued_at_ms: int
+
+
 class _Origin(NamedTuple):
     link: Link
     consumer: Subscription | None
@@ -91,6 +98,8 @@ class Subscription:
         """How many more messages the client has asked for, in a protocol where it asks."""
         self._untold = 0.0
         """The part of the window that was used since the credit was renewed."""
+        self.positions: Sequence[Position] = ()
+        """During `Listener.deliver`, the position of each record, if the consumer asked for them."""
         self.waiting: list[pb.Delivery] = []
         """The messages for which the channel's own prefetch has no room yet."""
 
@@ -173,6 +182,8 @@ class Channel:
         self.publisher = Publisher(session, flow, listener.confirmed)
         self.consumers: dict[Subscription, None] = {}
         self.unsettled: dict[int, tuple[bytes, _Origin]] = {}
+        self.on_settled: dict[int, Callable[[], None]] = {}
+        """The function that ends the lock of each locked delivery."""
         self.is_closed = False
         self._prefetch, self._delivered = UNSETTLED_MAX, 0
         self._unflushed: dict[Link, None] = {}
@@ -202,6 +213,7 @@ class Channel:
         *,
         auto_ack: bool = False,
         exclusive: bool = False,
+        has_positions: bool = False,
         arguments: Table | None = None,
         keeps_groups: bool = False,
     ) -> Subscription:
@@ -218,6 +230,8 @@ class Channel:
         told.keeps_groups = keeps_groups
         consumer = Subscription(self, core.destinations.link(queue), tag, told, auto_ack=auto_ack)
         consumer.timeout_ms, link = timeout_ms or consumer.timeout_ms, consumer.link
+        if has_positions:  # Its deliveries have locks instead of a timeout.
+            told.has_positions, consumer.timeout_ms = True, _UNLIMITED
         try:
             await link.subscribe(consumer)
             ends_unused = queue.auto_delete or link.options.expires_ms
@@ -279,6 +293,9 @@ class Channel:
             delivery = consumer.waiting[0]
             count = consumer.allowance if consumer.auto_ack else min(consumer.allowance, self.room)
             receipts, records = delivery.receipts[:count], delivery.records[:count]
+            if numbers := delivery.sequence_numbers:
+                consumer.positions = list(map(Position, numbers[:count], delivery.enqueued_at_ms))
+                del numbers[:count], delivery.enqueued_at_ms[:count]
             if len(receipts) == len(delivery.receipts):
                 consumer.waiting.pop(0)
             else:
@@ -358,6 +375,10 @@ class Channel:
     def settle(self, numbers: Iterable[int], outcome: Outcome) -> None:
         """Settle deliveries, whose numbers must be in `unsettled`. One call for many is cheaper."""
         was_limited = self.room < WINDOW_MESSAGES
+        if self.on_settled:
+            numbers = list(numbers)
+            for number in filter(self.on_settled.__contains__, numbers):
+                self.on_settled.pop(number)()
         by_origin: dict[_Origin, list[bytes]] = {}
         for receipt, origin in map(self.unsettled.pop, numbers):
             by_origin.setdefault(origin, []).append(receipt)

@@ -84,6 +84,7 @@ class Core:
         self.stream_writers = Writers(cluster, queues.topic_access, clock, tasks)
         self.stream_groups = queues.stream_groups
         self.count_scheduled = queues.schedule_service.count
+        self.cancel_scheduled = queues.schedule_service.cancel
         self.consumers = Shares(CONSUMERS_MAX)
 
     async def current(self) -> Topology:

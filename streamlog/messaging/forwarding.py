@@ -1,6 +1,7 @@
 """Publishes the messages that leave a queue: dead letters, a topic's records, and delayed messages.
 
 This work outlasts the call that set it up, so each batch needs the permissions of the queue's owner.
+The exception is a queue's own dead-letter queue, which counts as a part of that queue.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from streamlog.messaging.guard import (
 from streamlog.messaging.outlets import may_pass
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.arguments import DELAY_HEADER, queue_options
-from streamlog.model.messaging.deaths import TOO_LONG, dead_letter
+from streamlog.model.messaging.deaths import TOO_LONG, dead_letter, has_own_dead_letters
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Queue
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.mqtt_topics import key_of_topic
@@ -86,7 +87,33 @@ class Forwarder:
             again = await send_due(self._view, topology, self._destinations, current, due)
             await insist(Binding(queue.vhost, "", DELAY, queue.name), again)
             return
+        if not queue.forward_to and has_own_dead_letters(
+            queue.name, queue_options(queue.arguments)
+        ):
+            await self._keep_dead_letters(queue, letters, report)
+            return
         await asyncio.gather(*(insist(*each) for each in self._routed(queue, letters).items()))
+
+    async def _keep_dead_letters(
+        self,
+        queue: Queue,
+        letters: Sequence[tuple[Record, str]],
+        report: Callable[[StreamlogError], None],
+    ) -> None:
+        """Store letters in their queue's own dead-letter queue, and never give one up."""
+        options, now_ms, records = queue_options(queue.arguments), self._clock.wall_ms(), []
+        for record, reason in letters:
+            message, _ = dead_letter(Envelope.of(record), queue.name, options, reason, now_ms)
+            records.append(message.record(record.value))
+        to = Binding(queue.vhost, "", QUEUE, options.dead_letter_routing_key or "")
+        while records:
+            self._mirror.topology.require_queue(to.vhost, to.destination)
+            refusals = await self._destinations.store(to, records, queue.owner)
+            # A queue that is deleted meanwhile refuses nothing.
+            (await self._mirror.current()).require_queue(to.vhost, to.destination)
+            if records := [records[index] for index in sorted(refusals)]:
+                report(refusals[min(refusals)])
+                await asyncio.sleep(RETRY_S)
 
     def pass_on(self, queue: Queue, records: Sequence[Record]) -> None:
         """Try once to send the messages that a full queue has refused to its dead-letter exchange."""

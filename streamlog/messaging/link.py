@@ -72,6 +72,7 @@ class Link(Outlet):
         self._update: pb.Update | None = None
         self._credited: dict[int, None] = {}
         self._unconfirmed: list[pb.Update] = []
+        self._verdicts: dict[bytes, tuple[pb.Verdict, asyncio.Future[bool]]] = {}
 
     @property
     def is_idle(self) -> bool:
@@ -87,6 +88,7 @@ class Link(Outlet):
         """End the link for good, and cancel its consumers."""
         self.failure = error
         self._detach(error)
+        self._conclude(list(self._verdicts), is_committed=False)
         self._held.clear()
         self._unconfirmed.clear()
         self._update = None
@@ -125,6 +127,8 @@ class Link(Outlet):
         request = pb.CarryRequest(publish={"records": records})
         batch = request.publish
         batch.producer_id, batch.epoch = stamp[:2]
+        if self.options.overflow != "drop-head":
+            batch.joined.extend(self._joined)
 
         async def attempt() -> pb.CarryResponse:
             # A queue that refuses messages may take another part of a repeated batch. It must
@@ -176,13 +180,33 @@ class Link(Outlet):
     # Updates, which are gathered until the end of the event loop's turn.
 
     def settle(self, receipts: Sequence[bytes], outcome: Outcome) -> None:
-        """Settle delivered messages."""
+        """Settle delivered messages, except those that already have a verdict."""
+        if self._verdicts:
+            receipts = [each for each in receipts if each not in self._verdicts]
         if self.failure is None:
             update = self._next_update()
             update.number = update.number or next(self._node.ids)
             getattr(update, outcome).extend(receipts)
             for each in receipts:
                 self._held.pop(each, None)
+
+    def settle_if_held(self, verdict: pb.Verdict) -> asyncio.Future[bool]:
+        """Settle a message unless the host has taken it back. The future tells which happened."""
+        answer = self._loop.create_future()
+        if self.failure is None:
+            self._verdicts[verdict.receipt] = verdict, answer
+            update = self._next_update()
+            update.number = update.number or next(self._node.ids)
+            update.verdicts.append(verdict)
+        else:
+            answer.set_result(False)
+        return answer
+
+    def _conclude(self, receipts: Sequence[bytes], *, is_committed: bool) -> None:
+        for receipt in filter(self._verdicts.__contains__, receipts):
+            self._held.pop(receipt, None)
+            if not (answer := self._verdicts.pop(receipt)[1]).done():
+                answer.set_result(is_committed)
 
     def renew_credit(self, subscriber: Subscriber) -> None:
         """Have the host told how much a consumer accepts."""
@@ -247,8 +271,13 @@ class Link(Outlet):
             consumers=[each.told for each in self.subscribers.values()],
             held=list(self._held),
         )
+        if self._verdicts and not self._unconfirmed:
+            self._unconfirmed.append(pb.Update(number=next(self._node.ids)))
         for each in self._unconfirmed:
+            del each.verdicts[:]
             told.held.extend([*each.acknowledged, *each.requeued, *each.rejected, *each.unseen])
+        for verdict, _ in self._verdicts.values():  # A dead letter can outlast its update.
+            self._unconfirmed[0].verdicts.append(verdict)
         self._wire, self._id = wire, next(self._node.ids)
         wire.links[self._id] = self._receive
         wire.send(pb.CarryRequest(link=self._id, call=self._id, attach=told))
@@ -273,6 +302,9 @@ class Link(Outlet):
     def _receive(self, response: pb.CarryResponse) -> None:
         while self._unconfirmed and self._unconfirmed[0].number <= response.settled:
             self._unconfirmed.pop(0)
+        if self._verdicts:
+            self._conclude(response.committed, is_committed=True)
+            self._conclude(response.lost, is_committed=False)
         for delivery in response.deliveries:
             self._held |= dict.fromkeys(delivery.receipts)
         if response.call == self._id:

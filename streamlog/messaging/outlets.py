@@ -52,6 +52,10 @@ def may_pass(refusal: StreamlogError) -> bool:
     return bool(refusal.retry_after_ms) or refusal.reason in _PASSING
 
 
+class Whole(list[bytes]):
+    """A parcel of which a queue takes either all records or none."""
+
+
 class Epochs:
     """Issues the producer id and the rising epochs of one node's batches."""
 
@@ -83,6 +87,8 @@ class Outlet(ABC):
     def __init__(self, sending: Sending) -> None:
         (self._tasks, self._memory), self._is_sending = sending, False
         self._parcels: list[tuple[Sequence[bytes], Callable[[Refusals], None]]] = []
+        self._joined: list[int] = []
+        """The indexes at which the batch that is under way must not be divided."""
         self.stored_behind = 0
         """During a call of `done`, how many records of its batch a queue took after that parcel."""
 
@@ -115,10 +121,13 @@ class Outlet(ABC):
     async def _send(self) -> None:
         while self._parcels:
             batch, waiting, size_bytes = list[bytes](), [], 0
+            self._joined = []
             for records, done in self._parcels:
                 if len(batch) >= BATCH_RECORDS or size_bytes >= BATCH_BYTES:
                     break
                 waiting.append((range(len(batch), len(batch) + len(records)), done))
+                if isinstance(records, Whole):
+                    self._joined += waiting[-1][0][1:]
                 batch += records
                 size_bytes += sum(map(len, records))
             del self._parcels[: len(waiting)]
@@ -226,7 +235,10 @@ class TopicOutlet(Outlet):
 
 
 class DelayOutlet(Outlet):
-    """Schedules messages into the topic of the queue that feeds a delayed exchange."""
+    """Schedules messages into the topic of the queue that feeds a delayed exchange.
+
+    A record's id, if it has one, is the id by which it can be cancelled.
+    """
 
     def __init__(self, topic: str, sending: Sending, queues: Queues, random: Random) -> None:
         super().__init__(sending)
@@ -241,7 +253,7 @@ class DelayOutlet(Outlet):
             wait_ms = message.properties.get("delay_ms") or delay_ms(message.headers or {})
             request = ScheduleRequest(
                 topic=self._topic,
-                id=f"{self._random.getrandbits(96):x}",
+                id=record.record_id.decode() or f"{self._random.getrandbits(96):x}",
                 due=DueTime(delay_ms=min(wait_ms, 1 << 62)),
                 key=record.key or None,
                 value=record.value,

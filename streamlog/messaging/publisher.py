@@ -6,22 +6,26 @@ Consecutive messages with the same destinations form a *parcel*, which is sent a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import groupby
+from typing import Final
 
 from streamlog.messaging.catalog.router import COPIES_MAX, DELAY, route
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.flow import Flow
 from streamlog.messaging.guard import check_destination
-from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
+from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals, Whole
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import TTL_MS_MAX
 from streamlog.model.messaging.entries import Binding
 from streamlog.model.messaging.envelope import EXPIRED, Envelope
+
+ROUTING_STEP: Final = 100
+"""The most messages of a batch that are routed in one turn of the event loop."""
 
 
 @dataclass(slots=True)
@@ -87,6 +91,36 @@ class Publisher:
         parcel.size_bytes += len(data)
         self.published += 1
         return bool(self._destinations)
+
+    async def publish_together(self, messages: Sequence[tuple[Envelope, bytes]]) -> None:
+        """Send a batch under one number. Each queue stores all of its share, or none of it.
+
+        The caller limits the size of the batch. If this raises StreamlogError, nothing was sent.
+        """
+        shares, size_bytes, unroutable = dict[Binding, Whole](), 0, 0
+        for count, (message, body) in enumerate(messages, 1):
+            routes, data = self.destinations_of(message), self.prepared(message).record(body)
+            size_bytes, unroutable = size_bytes + len(data), unroutable + (not routes)
+            for to in routes:
+                check_destination(self._core.view, to)
+                shares.setdefault(Binding(to.vhost, "", *to[2:4]), Whole()).append(data)
+            if not count % ROUTING_STEP:
+                await asyncio.sleep(0)
+        self.send_now()
+        destinations, guard = self._core.destinations, self._session.guard
+        destinations.counters.update(published=len(messages), unroutable=unroutable)
+        guard.charge(Usage.PRODUCE, size_bytes)
+        self.published, self._unstored = self.published + 1, self._unstored + 1
+        parcel = _Parcel(self.published, [], [b""], waiting=len(shares) + 1)
+
+        def done(refusals: Refusals) -> None:
+            self._stored(parcel, refusals and {0: refusals[min(refusals)]})
+            destinations.changes.notify_soon()
+
+        for to, share in shares.items():
+            parcel.size_bytes += destinations.put(to, share, guard.user, done, self.connection)
+        self._flow.count_unstored(parcel.size_bytes)
+        self._loop.call_soon(done, dict[int, StreamlogError]())
 
     async def until_stored(self) -> None:
         """Wait until all messages so far are confirmed or refused."""

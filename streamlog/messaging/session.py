@@ -18,8 +18,9 @@ from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
 from replication.ports import Call
+from streamlog.messaging.browsing import browse
 from streamlog.messaging.bundle import Bundle
-from streamlog.messaging.channel import Channel, Got, Listener, Subscription
+from streamlog.messaging.channel import Channel, Got, Listener, Position, Subscription
 from streamlog.messaging.core import Core
 from streamlog.messaging.definitions import Definitions, QueueCounts
 from streamlog.messaging.endpoints import Endpoints, Interest
@@ -33,6 +34,8 @@ from streamlog.messaging.lists.pop import Pop
 from streamlog.messaging.lists.queues import End
 from streamlog.messaging.live.routes import LiveSubscription
 from streamlog.messaging.live.subscriber import Subscriber
+from streamlog.messaging.locks import Lock, Locks
+from streamlog.messaging.schedules import Schedules
 from streamlog.messaging.streams.entries import FIRST_ID, LAST_ID, Entry, EntryId
 from streamlog.messaging.streams.group_reading import Claim, GroupReading
 from streamlog.messaging.streams.groups import Group, NoGroup, groups_of
@@ -40,6 +43,7 @@ from streamlog.messaging.streams.reading import STREAMS_MAX, Cursor, Reading
 from streamlog.messaging.streams.stream import Stream, Trim
 from streamlog.messaging.streams.streams import Streams
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
+from streamlog.messaging.v1.links_pb2 import Browsed
 from streamlog.model.cluster_version import DEVICES, STREAMS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import EXACT, GLOB, WORDS, Queue
@@ -50,6 +54,7 @@ __all__ = [
     "Listener", "LiveSubscription", "Message", "Outcome", "Pop", "QueueCounts", "Session", "Sessions",
     "Subscriber", "Subscription", "Terms", "Will",
 ]  # fmt: skip
+__all__ += ["Browsed", "Lock", "Position", "Schedules", "browse"]
 __all__ += [
     "FIRST_ID", "LAST_ID", "STREAMS_MAX", "Cursor", "Entry", "EntryId", "Reading", "Stream", "Trim",
 ]  # fmt: skip
@@ -101,6 +106,7 @@ class Session(Definitions):
         self._lists: Lists | None = None
         self.live: Subscriber | None = None
         self._sessions, self.flow = sessions, Flow(core, self.guard, self._review_credit)
+        self.locks = Locks(core, self.guard)
         self.streams = Streams(core, vhost, self.guard, self.flow)
 
     def channel(self, listener: Listener) -> Channel:

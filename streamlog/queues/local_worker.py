@@ -9,15 +9,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from heapq import nsmallest
 from itertools import islice
 from typing import Final
 
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import DURATION_MS_MAX
 from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher, Lease
-from streamlog.queues.core.open_messages import Lessee
+from streamlog.queues.core.open_messages import NEW, Lessee
 from streamlog.queues.core.reservation import LOCAL_ID
-from streamlog.queues.core.state import DELAYED, LEASED, READY, Message
+from streamlog.queues.core.state import DELAYED, LEASED, READY, Delivery, Message
 from streamlog.queues.deliveries import Delivered
 from streamlog.queues.intake import Intake
 from streamlog.queues.receipts import leases_in
@@ -134,16 +135,40 @@ class LocalWorker(Receiver):
                 break
         return rows
 
-    async def leased(self, receipt: bytes) -> Delivered | None:
-        """Return a message again, unless its lease has ended."""
+    def unfinished(
+        self, at: PartitionId, start: int, count: int
+    ) -> list[tuple[Message, Delivery, tuple[int, ...]]]:
+        """Return the first `count` open or unread offsets from `start` on, in a queue of one partition.
+
+        An unread offset comes with the offset that each priority has reached.
+        """
+        held, cursor = self._queue.open, self._queue.cursors.get(at, (0,))
+        unread = range(max(start, min(cursor)), self._end(at))[:count]
+        found = {offset: (Message(*at, offset, 0, 0, 0, 0, 0, 1), NEW, cursor) for offset in unread}
+        rows = ((m.offset, id_) for id_, m in held.messages.items() if m.offset + m.length > start)
+        left = count
+        for offset, id_ in nsmallest(count, rows):
+            row = held.messages[id_]
+            for index in range(max(0, start - offset), row.length)[:left]:
+                found[offset + index] = row.part(index, 1), held.delivery(id_), ()
+                left -= 1
+        return [found[offset] for offset in sorted(found)[:count]]
+
+    def lease_of(self, receipt: bytes) -> Lease | None:
+        """Return the lease of one message, unless it has ended."""
         ((ids, number),), held = leases_in([receipt], self._queue.head.queue_id), self._queue.open
         if (row := held.row_of(ids.start)) is None:
             return None
         if (delivery := held.delivery(row)).phase != LEASED or delivery.lease != number:
             return None
-        message = held.messages[row].part(ids.start - row, 1)
-        await self._topic_access.records([message])  # A failure here keeps the lease.
-        found = await self._workers.deliveries.of([Lease(ids.start, message, delivery, True)])
+        return Lease(ids.start, held.messages[row].part(ids.start - row, 1), delivery, True)
+
+    async def leased(self, receipt: bytes) -> Delivered | None:
+        """Return a message again, unless its lease has ended."""
+        if (lease := self.lease_of(receipt)) is None:
+            return None
+        await self._topic_access.records([lease.message])  # A failure here keeps the lease.
+        found = await self._workers.deliveries.of([lease])
         return found[0] if found else None
 
     async def claim(self, receipts: Sequence[bytes]) -> None:

@@ -19,12 +19,13 @@ from replication.ports import Clock
 from replication.tasks import TaskOwner
 from streamlog.messaging.forwarding import FORWARDED, Forwarder
 from streamlog.messaging.hosts.store import Store, Taken
+from streamlog.messaging.hosts.verdicts import Verdicts
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
 from streamlog.model.messaging.deaths import DELIVERY_LIMIT, EXPIRED, REJECTED, TOO_LONG
 from streamlog.model.messaging.entries import Queue
-from streamlog.model.messaging.envelope import Envelope, expiration_ms
+from streamlog.model.messaging.envelope import Envelope, expiration_ms, group_id
 from streamlog.queues.core.dispatcher import RECEIVE_BYTES
 from streamlog.serving.error_mapping import to_proto
 from streamlog.v1.queue_service_pb2 import (
@@ -38,6 +39,8 @@ from streamlog.v1.record_pb2 import Record
 
 STEP: Final = 250
 """The most messages that are settled, expired, dropped or forwarded at a time."""
+SEARCH_STEP: Final = 1_000
+"""The most messages that one call searches for those of a message group."""
 RETRY_MS: Final = 1_000
 OVERFLOW_MAX: Final = 1_000
 """Publishers are slowed down while this many messages have yet to leave a limited queue."""
@@ -67,6 +70,7 @@ class Backlog:
         self._ready_bytes = self._counted = 0
         """The size and number of the ready bodies. They are kept only if their size is limited."""
         self._admission = asyncio.Lock()
+        self.verdicts = Verdicts(store)
         self.leaving: list[tuple[bytes, str]] = []
         """The receipt of each message that is to be forwarded, and the reason."""
         self.problem = ""
@@ -105,7 +109,9 @@ class Backlog:
                 break
             await asyncio.sleep(OVERFLOW_LOOK_MS / 1_000)
         async with self._admission:
-            count = self._admissible(records)
+            count, joined = self._admissible(records), set(batch.joined)
+            while count in joined:
+                count -= 1
             if count:
                 await self.store.append(records[:count], batch.producer_id, batch.epoch)
                 self._ready_bytes += sum([len(each.value) for each in records[:count]])
@@ -150,6 +156,22 @@ class Backlog:
             self._ready_bytes -= sum([len(each.record.value) for each in taken])
             self._counted -= len(taken)
         return taken
+
+    async def browse(self, page: pb.Browse) -> pb.CarryResponse:
+        """Show a page of messages. An expired one is shown only while a consumer has it."""
+        is_search, now_ms = page.HasField("group_id"), self._clock.wall_ms()
+        found, next_number = await self.store.browse(
+            page.first, SEARCH_STEP if is_search else max(page.count, STEP)
+        )
+        shown = [
+            each
+            for each in found
+            if not is_search or group_id(each.record) == page.group_id
+            if each.is_taken or self._expiry_ms(each.record, each.enqueued_at_ms) >= now_ms
+        ]
+        if len(shown) > page.count:
+            next_number = shown[page.count].sequence_number
+        return pb.CarryResponse(browsed=shown[: page.count], next_number=next_number)
 
     def _expiry_ms(self, record: Record, stored_at_ms: int) -> float:
         own_ms = expiration_ms(record)
@@ -237,7 +259,8 @@ class Backlog:
         if not receipts:
             return
         self._forwarder.counters[reason] += len(receipts)
-        if reason != FORWARDED and self._options.dead_letter_exchange is None:
+        is_dropped = reason == EXPIRED and not self._options.dead_letter_expired
+        if is_dropped or (reason != FORWARDED and self._options.dead_letter_exchange is None):
             self.store.settle(receipts, DISPOSITION_REJECT)
             return
         if not self.leaving:
@@ -260,11 +283,13 @@ class Backlog:
         for receipt, reason in self.leaving[:STEP]:
             count += 1
             if taken := await self.store.taken(receipt):
-                letters[receipt] = taken.record, reason
-                if (room := room - taken.record.ByteSize()) <= 0:
+                letters[receipt] = self.verdicts.letter_of(taken), reason
+                if (room := room - letters[receipt][0].ByteSize()) <= 0:
                     break
         await self._forwarder.forward(self._queue, list(letters.values()), self._report)
         self.store.settle(list(letters), DISPOSITION_ACK)
+        gone = [receipt for receipt, _ in self.leaving[:count]]
+        self.verdicts.answer(gone, lost=gone - letters.keys())
         del self.leaving[:count]
 
     def _report(self, error: StreamlogError) -> None:

@@ -48,6 +48,7 @@ class Consumer:
     messages_max: int = 0
     size_bytes: int = 0
     size_bytes_max: int = 0
+    has_positions: bool = False
     new_buckets: list[int] = field(default_factory=list)
     """The buckets of message groups that its node has yet to hear of."""
 
@@ -74,6 +75,7 @@ class Consumers:
             return False
         consumer = Consumer(attachment, told.id, told.priority, told.exclusive)
         attachment.consumers[told.id] = consumer
+        consumer.has_positions = told.has_positions
         if told.was_active and self._single_active and not any(c.messages for c in self.all):
             self.all = {consumer: None, **self.all}
         self.all[consumer] = None
@@ -141,11 +143,14 @@ def hand_over(
     for (redelivered, deliveries), group in groupby(
         messages, attrgetter("redelivered", "deliveries")
     ):
-        receipts, records, *_ = zip(*group, strict=True)
+        receipts, records, times_ms, _, _, numbers = zip(*group, strict=True)
         to.held |= dict.fromkeys(receipts)
         added = response.deliveries.add(
             consumer=consumer, receipts=receipts, records=records, redelivered=redelivered
         )
+        if consumer in to.consumers and to.consumers[consumer].has_positions:
+            added.sequence_numbers.extend(numbers)
+            added.enqueued_at_ms.extend(times_ms)
         added.failures, added.size_bytes = max(int(redelivered), deliveries - 1), added.ByteSize()
         size_bytes += added.size_bytes
     return size_bytes

@@ -255,6 +255,8 @@ class Host:
     async def _update(self, attachment: Attachment, update: pb.Update) -> None:
         if attachment not in self.attachments:
             return
+        if update.verdicts:
+            self._backlog.verdicts.admit(attachment, update)
         if self.groups and (update.cancelled or update.requeued or update.unseen):
             await self._return_parked()
         for consumer in filter(None, map(attachment.consumers.get, update.cancelled)):
@@ -276,6 +278,8 @@ class Host:
                 await self._backlog.settle(receipts, how)
                 for receipt in receipts:
                     attachment.held.pop(receipt, None)
+        if update.verdicts:
+            self._backlog.verdicts.answer([each.receipt for each in update.verdicts])
         attachment.settled = update.number
         if not attachment.is_confirming:
             self._confirm(attachment, pb.CarryRequest(), pb.CarryResponse())
@@ -350,6 +354,10 @@ class Host:
             self._end_if_unused()
             self._confirm(to, request, response)
             return None
+        if request.HasField("verify"):
+            response.ended.extend([r for r in request.verify.receipts if not store.is_taken(r)])
+            self._confirm(to, request, response)  # The commit proves that this is still the host.
+            return None
         self._check_usable(needs_counts=True)
         await store.catch_up()
         await self._deliver()
@@ -369,6 +377,8 @@ class Host:
         elif request.query == pb.QUERY_GET or request.take:
             hand_over(to, response, 0, await backlog.take(request.take or 1, self._clock.wall_ms()))
             self._check_store()
+        elif request.HasField("browse"):
+            response = await backlog.browse(request.browse)
         elif request.peek:
             response.bodies.extend([each.value for each, _ in await store.peek(request.peek)])
         self._used_ms, response.messages = self._clock.monotonic_ms(), self.ready

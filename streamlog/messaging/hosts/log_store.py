@@ -10,8 +10,11 @@ from itertools import repeat
 from typing import Final
 
 from streamlog.messaging.hosts.store import Store, Taken
+from streamlog.messaging.v1.links_pb2 import Browsed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
+from streamlog.queues.core.dispatcher import RECEIVE_BYTES
+from streamlog.queues.core.state import LEASED
 from streamlog.queues.deliveries import Delivered
 from streamlog.queues.local_worker import GRACE_MS
 from streamlog.queues.queue import Queue
@@ -117,6 +120,24 @@ class LogStore(Store):
     async def peek(self, count: int) -> list[tuple[Record, int]]:
         return [each for _, each in numbered(await self._worker.peek(count))]
 
+    async def browse(self, first: int, count: int) -> tuple[list[Browsed], int]:
+        found, room, number = list[Browsed](), RECEIVE_BYTES, 0
+        messages = self._worker.unfinished(self._own, first - 1, count) if self._own else []
+        for message, delivery, cursor in messages:  # Unread records may have any size.
+            number, is_taken = message.offset + 1, delivery.phase == LEASED
+            for _, (record, at_ms) in numbered((await self._topic_access.records([message]))[0]):
+                room -= record.ByteSize()
+                if not cursor or message.offset >= cursor[priority_of(record)]:
+                    shown = Browsed(record=record, sequence_number=number, enqueued_at_ms=at_ms)
+                    shown.failures, shown.is_taken = max(0, delivery.attempts - is_taken), is_taken
+                    found.append(shown)
+            if room <= 0:
+                break
+        return found, number + 1 if room <= 0 or len(messages) == count else 0
+
+    def is_taken(self, receipt: bytes) -> bool:
+        return self._worker.lease_of(receipt) is not None
+
     async def taken(self, receipt: bytes) -> Taken | None:
         found = await self._worker.leased(receipt)
         return found and next(iter(_one_by_one(found)))
@@ -188,4 +209,5 @@ class LogStore(Store):
 
 def _one_by_one(run: Delivered) -> Iterable[Taken]:
     history = repeat(run.deliveries), repeat(run.redelivered)
-    return map(Taken, run.receipts, run.records, run.timestamps_ms, *history)
+    numbers = range(run.offset + 1, run.offset + 1 + len(run.records))
+    return map(Taken, run.receipts, run.records, run.timestamps_ms, *history, numbers)

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from itertools import islice
+from heapq import nsmallest
+from itertools import chain, islice
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from sortedcontainers import SortedList
 
 from streamlog.messaging.hosts.store import Store, Taken
+from streamlog.messaging.v1.links_pb2 import Browsed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.shares import Shares
@@ -88,9 +91,30 @@ class MemoryStore(Store):
                 break
         return found
 
-    async def taken(self, receipt: bytes) -> Taken | None:
+    async def browse(self, first: int, count: int) -> tuple[list[Browsed], int]:
+        ready = (
+            self._ready
+            if self._max_priority
+            else islice(self._ready.irange(_Message(0, first, b"")), count)
+        )
+        later = (each for each in chain(self._taken.values(), ready) if each.id >= first)
+        found, room = list[Browsed](), RECEIVE_BYTES
+        for each in nsmallest(count, later, attrgetter("id")):
+            _, record, at_ms, *_ = _as_taken(each)
+            shown = Browsed(record=record, sequence_number=each.id, enqueued_at_ms=at_ms)
+            shown.failures, shown.is_taken = each.deliveries, each.id in self._taken
+            found.append(shown)
+            if (room := room - len(each.data)) <= 0:
+                break
+        return found, found[-1].sequence_number + 1 if found else 0
+
+    def is_taken(self, receipt: bytes) -> bool:
         _, id_, takes = _RECEIPT.unpack(receipt)
-        return _as_taken(each) if (each := self._taken.get(id_)) and each.takes == takes else None
+        return id_ in self._taken and self._taken[id_].takes == takes
+
+    async def taken(self, receipt: bytes) -> Taken | None:
+        _, id_, _ = _RECEIPT.unpack(receipt)
+        return _as_taken(self._taken[id_]) if self.is_taken(receipt) else None
 
     def settle(self, receipts: Sequence[bytes], how: pb.Disposition) -> None:
         is_ack, gone = how == pb.DISPOSITION_ACK, []
@@ -129,4 +153,6 @@ def _as_taken(message: _Message) -> Taken:
     record = Record.FromString(message.data)
     stored_at_ms = record.timestamp_delta_ms
     receipt = _RECEIPT.pack(*message[:2], message.takes)
-    return Taken(receipt, record, stored_at_ms, message.deliveries + 1, message.deliveries > 0)
+    return Taken(
+        receipt, record, stored_at_ms, message.deliveries + 1, message.deliveries > 0, message.id
+    )

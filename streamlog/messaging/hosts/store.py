@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from streamlog.messaging.v1.links_pb2 import Browsed
 from streamlog.v1.queue_service_pb2 import Disposition
 from streamlog.v1.record_pb2 import Record
 
@@ -19,6 +20,7 @@ class Taken(NamedTuple):
     deliveries: int
     """How often it has been delivered, including this time."""
     redelivered: bool
+    sequence_number: int
 
 
 class Store(ABC):
@@ -71,6 +73,17 @@ class Store(ABC):
     @abstractmethod
     async def peek(self, count: int) -> list[tuple[Record, int]]:
         """Return up to `count` of the next records, each with its time of arrival."""
+
+    @abstractmethod
+    async def browse(self, first: int, count: int) -> tuple[list[Browsed], int]:
+        """Return up to `count` ready or taken messages from a sequence number on, and about a mebibyte.
+
+        Also return the number at which to continue, or 0 if there are no more.
+        """
+
+    @abstractmethod
+    def is_taken(self, receipt: bytes) -> bool:
+        """Return whether a receipt is still valid."""
 
     @abstractmethod
     async def taken(self, receipt: bytes) -> Taken | None:

@@ -22,7 +22,7 @@ QUERY_PURGE: Query
 QUERY_FLUSH: Query
 
 class CarryRequest(_message.Message):
-    __slots__ = ("link", "call", "attach", "publish", "update", "consume", "seal", "query", "live", "take", "peek")
+    __slots__ = ("link", "call", "attach", "publish", "update", "consume", "seal", "query", "browse", "verify", "live", "take", "peek")
     LINK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     ATTACH_FIELD_NUMBER: _ClassVar[int]
@@ -31,6 +31,8 @@ class CarryRequest(_message.Message):
     CONSUME_FIELD_NUMBER: _ClassVar[int]
     SEAL_FIELD_NUMBER: _ClassVar[int]
     QUERY_FIELD_NUMBER: _ClassVar[int]
+    BROWSE_FIELD_NUMBER: _ClassVar[int]
+    VERIFY_FIELD_NUMBER: _ClassVar[int]
     LIVE_FIELD_NUMBER: _ClassVar[int]
     TAKE_FIELD_NUMBER: _ClassVar[int]
     PEEK_FIELD_NUMBER: _ClassVar[int]
@@ -42,10 +44,12 @@ class CarryRequest(_message.Message):
     consume: Consumer
     seal: Seal
     query: Query
+    browse: Browse
+    verify: Verify
     live: LiveBatch
     take: int
     peek: int
-    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., attach: _Optional[_Union[Attach, _Mapping]] = ..., publish: _Optional[_Union[Publish, _Mapping]] = ..., update: _Optional[_Union[Update, _Mapping]] = ..., consume: _Optional[_Union[Consumer, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., query: _Optional[_Union[Query, str]] = ..., live: _Optional[_Union[LiveBatch, _Mapping]] = ..., take: _Optional[int] = ..., peek: _Optional[int] = ...) -> None: ...
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., attach: _Optional[_Union[Attach, _Mapping]] = ..., publish: _Optional[_Union[Publish, _Mapping]] = ..., update: _Optional[_Union[Update, _Mapping]] = ..., consume: _Optional[_Union[Consumer, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., query: _Optional[_Union[Query, str]] = ..., browse: _Optional[_Union[Browse, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., live: _Optional[_Union[LiveBatch, _Mapping]] = ..., take: _Optional[int] = ..., peek: _Optional[int] = ...) -> None: ...
 
 class LiveBatch(_message.Message):
     __slots__ = ("records", "indexes", "routes")
@@ -74,30 +78,34 @@ class Attach(_message.Message):
     def __init__(self, vhost: _Optional[str] = ..., queue: _Optional[str] = ..., queue_id: _Optional[int] = ..., member: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., held: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Publish(_message.Message):
-    __slots__ = ("producer_id", "epoch", "records")
+    __slots__ = ("producer_id", "epoch", "records", "joined")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
+    JOINED_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     epoch: int
     records: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    joined: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ..., joined: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Consumer(_message.Message):
-    __slots__ = ("id", "priority", "exclusive", "was_active", "keeps_groups", "buckets")
+    __slots__ = ("id", "priority", "exclusive", "has_positions", "was_active", "keeps_groups", "buckets")
     ID_FIELD_NUMBER: _ClassVar[int]
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
+    HAS_POSITIONS_FIELD_NUMBER: _ClassVar[int]
     WAS_ACTIVE_FIELD_NUMBER: _ClassVar[int]
     KEEPS_GROUPS_FIELD_NUMBER: _ClassVar[int]
     BUCKETS_FIELD_NUMBER: _ClassVar[int]
     id: int
     priority: int
     exclusive: bool
+    has_positions: bool
     was_active: bool
     keeps_groups: bool
     buckets: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, id: _Optional[int] = ..., priority: _Optional[int] = ..., exclusive: bool = ..., was_active: bool = ..., keeps_groups: bool = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., priority: _Optional[int] = ..., exclusive: bool = ..., has_positions: bool = ..., was_active: bool = ..., keeps_groups: bool = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Credit(_message.Message):
     __slots__ = ("consumer", "messages", "size_bytes")
@@ -110,13 +118,14 @@ class Credit(_message.Message):
     def __init__(self, consumer: _Optional[int] = ..., messages: _Optional[int] = ..., size_bytes: _Optional[int] = ...) -> None: ...
 
 class Update(_message.Message):
-    __slots__ = ("cancelled", "credits", "acknowledged", "requeued", "rejected", "unseen", "number")
+    __slots__ = ("cancelled", "credits", "acknowledged", "requeued", "rejected", "unseen", "verdicts", "number")
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
     CREDITS_FIELD_NUMBER: _ClassVar[int]
     ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
     REQUEUED_FIELD_NUMBER: _ClassVar[int]
     REJECTED_FIELD_NUMBER: _ClassVar[int]
     UNSEEN_FIELD_NUMBER: _ClassVar[int]
+    VERDICTS_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     cancelled: _containers.RepeatedScalarFieldContainer[int]
     credits: _containers.RepeatedCompositeFieldContainer[Credit]
@@ -124,8 +133,49 @@ class Update(_message.Message):
     requeued: _containers.RepeatedScalarFieldContainer[bytes]
     rejected: _containers.RepeatedScalarFieldContainer[bytes]
     unseen: _containers.RepeatedScalarFieldContainer[bytes]
+    verdicts: _containers.RepeatedCompositeFieldContainer[Verdict]
     number: int
-    def __init__(self, cancelled: _Optional[_Iterable[int]] = ..., credits: _Optional[_Iterable[_Union[Credit, _Mapping]]] = ..., acknowledged: _Optional[_Iterable[bytes]] = ..., requeued: _Optional[_Iterable[bytes]] = ..., rejected: _Optional[_Iterable[bytes]] = ..., unseen: _Optional[_Iterable[bytes]] = ..., number: _Optional[int] = ...) -> None: ...
+    def __init__(self, cancelled: _Optional[_Iterable[int]] = ..., credits: _Optional[_Iterable[_Union[Credit, _Mapping]]] = ..., acknowledged: _Optional[_Iterable[bytes]] = ..., requeued: _Optional[_Iterable[bytes]] = ..., rejected: _Optional[_Iterable[bytes]] = ..., unseen: _Optional[_Iterable[bytes]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., number: _Optional[int] = ...) -> None: ...
+
+class Verdict(_message.Message):
+    __slots__ = ("receipt", "outcome", "headers")
+    RECEIPT_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    HEADERS_FIELD_NUMBER: _ClassVar[int]
+    receipt: bytes
+    outcome: str
+    headers: bytes
+    def __init__(self, receipt: _Optional[bytes] = ..., outcome: _Optional[str] = ..., headers: _Optional[bytes] = ...) -> None: ...
+
+class Verify(_message.Message):
+    __slots__ = ("receipts",)
+    RECEIPTS_FIELD_NUMBER: _ClassVar[int]
+    receipts: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, receipts: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class Browse(_message.Message):
+    __slots__ = ("first", "count", "group_id")
+    FIRST_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    first: int
+    count: int
+    group_id: bytes
+    def __init__(self, first: _Optional[int] = ..., count: _Optional[int] = ..., group_id: _Optional[bytes] = ...) -> None: ...
+
+class Browsed(_message.Message):
+    __slots__ = ("record", "sequence_number", "enqueued_at_ms", "failures", "is_taken")
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    ENQUEUED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    FAILURES_FIELD_NUMBER: _ClassVar[int]
+    IS_TAKEN_FIELD_NUMBER: _ClassVar[int]
+    record: _record_pb2.Record
+    sequence_number: int
+    enqueued_at_ms: int
+    failures: int
+    is_taken: bool
+    def __init__(self, record: _Optional[_Union[_record_pb2.Record, _Mapping]] = ..., sequence_number: _Optional[int] = ..., enqueued_at_ms: _Optional[int] = ..., failures: _Optional[int] = ..., is_taken: bool = ...) -> None: ...
 
 class Seal(_message.Message):
     __slots__ = ("if_unused", "if_empty")
@@ -136,13 +186,15 @@ class Seal(_message.Message):
     def __init__(self, if_unused: bool = ..., if_empty: bool = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("consumer", "receipts", "records", "redelivered", "size_bytes", "failures", "buckets")
+    __slots__ = ("consumer", "receipts", "records", "redelivered", "size_bytes", "failures", "sequence_numbers", "enqueued_at_ms", "buckets")
     CONSUMER_FIELD_NUMBER: _ClassVar[int]
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     REDELIVERED_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     FAILURES_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    ENQUEUED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     BUCKETS_FIELD_NUMBER: _ClassVar[int]
     consumer: int
     receipts: _containers.RepeatedScalarFieldContainer[bytes]
@@ -150,16 +202,23 @@ class Delivery(_message.Message):
     redelivered: bool
     size_bytes: int
     failures: int
+    sequence_numbers: _containers.RepeatedScalarFieldContainer[int]
+    enqueued_at_ms: _containers.RepeatedScalarFieldContainer[int]
     buckets: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, consumer: _Optional[int] = ..., receipts: _Optional[_Iterable[bytes]] = ..., records: _Optional[_Iterable[_Union[_record_pb2.Record, _Mapping]]] = ..., redelivered: bool = ..., size_bytes: _Optional[int] = ..., failures: _Optional[int] = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, consumer: _Optional[int] = ..., receipts: _Optional[_Iterable[bytes]] = ..., records: _Optional[_Iterable[_Union[_record_pb2.Record, _Mapping]]] = ..., redelivered: bool = ..., size_bytes: _Optional[int] = ..., failures: _Optional[int] = ..., sequence_numbers: _Optional[_Iterable[int]] = ..., enqueued_at_ms: _Optional[_Iterable[int]] = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CarryResponse(_message.Message):
-    __slots__ = ("link", "call", "error", "deliveries", "settled", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled", "missed", "length", "bodies")
+    __slots__ = ("link", "call", "error", "deliveries", "settled", "committed", "lost", "ended", "browsed", "next_number", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled", "missed", "length", "bodies")
     LINK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     SETTLED_FIELD_NUMBER: _ClassVar[int]
+    COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
+    ENDED_FIELD_NUMBER: _ClassVar[int]
+    BROWSED_FIELD_NUMBER: _ClassVar[int]
+    NEXT_NUMBER_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
     CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
@@ -174,6 +233,11 @@ class CarryResponse(_message.Message):
     error: _error_pb2.Error
     deliveries: _containers.RepeatedCompositeFieldContainer[Delivery]
     settled: int
+    committed: _containers.RepeatedScalarFieldContainer[bytes]
+    lost: _containers.RepeatedScalarFieldContainer[bytes]
+    ended: _containers.RepeatedScalarFieldContainer[bytes]
+    browsed: _containers.RepeatedCompositeFieldContainer[Browsed]
+    next_number: int
     messages: int
     consumers: int
     refusal: _error_pb2.Error
@@ -183,4 +247,4 @@ class CarryResponse(_message.Message):
     missed: _containers.RepeatedScalarFieldContainer[int]
     length: int
     bodies: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ..., missed: _Optional[_Iterable[int]] = ..., length: _Optional[int] = ..., bodies: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., committed: _Optional[_Iterable[bytes]] = ..., lost: _Optional[_Iterable[bytes]] = ..., ended: _Optional[_Iterable[bytes]] = ..., browsed: _Optional[_Iterable[_Union[Browsed, _Mapping]]] = ..., next_number: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ..., missed: _Optional[_Iterable[int]] = ..., length: _Optional[int] = ..., bodies: _Optional[_Iterable[bytes]] = ...) -> None: ...

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import takewhile
 from typing import Final
 
 from streamlog.model.messaging.arguments import QueueOptions
+from streamlog.model.messaging.entities import dead_letter_queue
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.values import Scalar, Table, plain
 
@@ -15,6 +17,27 @@ TOO_LONG: Final = "maxlen"
 DELIVERY_LIMIT: Final = "delivery_limit"
 DEATHS_MAX: Final = 100
 """The most pairs of a queue and a reason that `x-death` lists."""
+GIVEN_HEADER: Final = "x-death-given"
+"""It lists the names of the headers that a consumer added when it rejected the message."""
+
+
+def has_own_dead_letters(queue: str, options: QueueOptions) -> bool:
+    """Return whether a queue sends its dead letters to the queue that is named after it."""
+    to = options.dead_letter_exchange, options.dead_letter_routing_key
+    return to == ("", dead_letter_queue(queue))
+
+
+def with_given_headers(message: Envelope, given: Table) -> Envelope:
+    """Add the headers with which a consumer rejects a message."""
+    return replace(message, headers={**(message.headers or {}), **given, GIVEN_HEADER: list(given)})
+
+
+def given_headers(letter: Envelope) -> Table:
+    """Return the headers that a consumer added when it rejected the message."""
+    headers = letter.headers or {}
+    if not (letter.has_died and isinstance(listed := headers.get(GIVEN_HEADER), list)):
+        return {}
+    return {name: headers[name] for name in listed if isinstance(name, str) and name in headers}
 
 
 def dead_letter(

@@ -71,6 +71,15 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
         to = await self._partition_of(request.topic)
         await self._ask(to, "Schedule", request, pb.ScheduleResponse)
 
+    async def cancel(self, topic: str, id_: str) -> bool:
+        """Cancel a message with the node's own permissions, and return whether that came in time."""
+        to, request = (
+            await self._partition_of(topic),
+            pb.CancelScheduledRequest(topic=topic, id=id_),
+        )
+        response = await self._ask(to, "CancelScheduled", request, pb.CancelScheduledResponse)
+        return response.state == pb.SCHEDULE_STATE_CANCELLED
+
     async def count(self, topic: str) -> int:
         """Count a topic's pending messages without creating anything. Raises StreamlogError."""
         if not await self._coordinators.topic.existing():

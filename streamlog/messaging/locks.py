@@ -1,0 +1,144 @@
+"""Gives unsettled deliveries a token and a deadline, for protocols whose clients lock messages.
+
+A lock is a timer at the client's node, so it outlasts a failover of the queue's host. The host still
+checks each renewal and settlement, because it takes messages back from a node that it cannot reach.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, NamedTuple
+
+from streamlog.messaging.channel import Channel
+from streamlog.messaging.core import Core
+from streamlog.messaging.guard import Guard
+from streamlog.messaging.link import Link, Outcome
+from streamlog.messaging.v1 import links_pb2 as pb
+from streamlog.model.access.rules import Usage
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.deaths import has_own_dead_letters
+from streamlog.model.messaging.entities import dead_letter_queue
+from streamlog.model.messaging.entries import QUEUE
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.names import check_name
+from streamlog.model.messaging.values import Table
+
+GIVEN_HEADERS_BYTES_MAX: Final = 64 << 10
+"""The size of all headers that a consumer adds to a dead letter."""
+
+
+class Lock(NamedTuple):
+    """A lock's token of 16 bytes, and its end on the wall clock."""
+
+    token: bytes
+    until_ms: int
+
+
+@dataclass(slots=True)
+class _Held:
+    channel: Channel
+    number: int
+    link: Link
+    receipt: bytes
+    timer: asyncio.TimerHandle | None = None
+
+
+class Locks:
+    """The locks of one connection. A lock ends when its delivery is settled in any way."""
+
+    def __init__(self, core: Core, guard: Guard) -> None:
+        self._core, self._guard = core, guard
+        self._held: dict[bytes, _Held] = {}
+
+    def lock(self, channel: Channel, number: int, *, is_timed: bool = True) -> Lock:
+        """Lock an unsettled delivery. If the lock expires, the delivery counts as failed."""
+        receipt, origin = channel.unsettled[number]
+        token = self._core.random.getrandbits(128).to_bytes(16)
+        held = self._held[token] = _Held(channel, number, origin.link, receipt)
+        channel.on_settled[number] = partial(self._unlock, token)
+        return Lock(token, self._extend(held, is_timed=is_timed))
+
+    async def renew(self, tokens: Sequence[bytes]) -> list[int] | None:
+        """Restart locks and return their ends, or None if one is lost. Raises StreamlogError."""
+        await self._guard.wait(Usage.CALL, 1)
+        by_link: dict[Link, dict[bytes, bytes]] = {}
+        for token in tokens:
+            if (held := self._held.get(token)) is None:
+                return None
+            self._guard.check("take from", QUEUE, held.link.queue.name)
+            by_link.setdefault(held.link, {})[held.receipt] = token
+        self._restart(tokens)  # The host may be slow to answer during a failover.
+        for link, by_receipt in by_link.items():
+            for receipt in (await link.call(verify={"receipts": list(by_receipt)})).ended:
+                if held := self._held.get(by_receipt[receipt]):
+                    held.channel.settle([held.number], "unseen")
+        return self._restart(tokens) if all(map(self._held.get, tokens)) else None
+
+    def settle(
+        self, token: bytes, outcome: Outcome, headers: Table | None = None
+    ) -> asyncio.Future[bool]:
+        """Settle a locked message. A rejected one becomes a dead letter with these further headers.
+
+        Returns:
+            A future that gives True when the outcome is committed and any dead letter is stored, or
+            False if the lock is lost. It also gives False if the host's confirmation was lost in a
+            failure, because another consumer might have settled the message instead.
+
+        Raises:
+            StreamlogError: The settlement is not allowed. The message stays locked.
+        """
+        if (held := self._held.get(token)) is None:
+            lost = asyncio.get_running_loop().create_future()
+            lost.set_result(False)
+            return lost
+        self._guard.check("take from", QUEUE, held.link.queue.name)
+        verdict = pb.Verdict(receipt=held.receipt, outcome=outcome)
+        if outcome == "rejected":
+            self._require_dead_letter_queue(held.link)
+            verdict.headers = _encoded(headers) if headers else b""
+            self._guard.charge(Usage.FETCH, len(verdict.headers))
+        elif headers:
+            why = "the properties of a message can be modified only when it is dead-lettered"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        committed = held.link.settle_if_held(verdict)
+        held.channel.settle([held.number], outcome)
+        return committed
+
+    def _require_dead_letter_queue(self, link: Link) -> None:
+        vhost, name = link.queue[:2]
+        exists = (vhost, dead_letter_queue(name)) in self._core.mirror.topology.queues
+        if not (exists and has_own_dead_letters(name, link.options)):
+            why = f"the message cannot be dead-lettered, because {name!r} has no dead-letter queue"
+            raise StreamlogError(Reason.INVALID_REQUEST, f"{why} of its own")
+
+    def _restart(self, tokens: Sequence[bytes]) -> list[int]:
+        locks = [self._held[each] for each in tokens]
+        return [self._extend(each, is_timed=each.timer is not None) for each in locks]
+
+    def _extend(self, held: _Held, *, is_timed: bool) -> int:
+        duration_ms = held.link.options.lock_duration_ms
+        if held.timer is not None:
+            held.timer.cancel()
+        if is_timed:
+            expire = partial(held.channel.settle, [held.number], "requeued")
+            held.timer = asyncio.get_running_loop().call_later(duration_ms / 1_000, expire)
+        return self._core.clock.wall_ms() + duration_ms
+
+    def _unlock(self, token: bytes) -> None:
+        if timer := self._held.pop(token).timer:
+            timer.cancel()
+
+
+def _encoded(headers: Table) -> bytes:
+    for name in headers:
+        check_name("property", name)
+    if len(data := Envelope(headers=headers).record(b"")) > GIVEN_HEADERS_BYTES_MAX:
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            f"the dead letter's reason, description and properties have {len(data):,} bytes, and"
+            f" the limit is {GIVEN_HEADERS_BYTES_MAX:,}",
+        )
+    return data

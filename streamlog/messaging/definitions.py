@@ -6,7 +6,6 @@ through failovers, and raise StreamlogError.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -32,12 +31,12 @@ from streamlog.model.cluster_version import STREAMS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import (
-    ENTITY_ARGUMENTS,
-    argument,
     arguments_text,
+    check_entity_arguments,
     exchange_options,
     queue_options,
 )
+from streamlog.model.messaging.conditions import CORRELATION_FILTER, SQL_FILTER
 from streamlog.model.messaging.entries import (
     EXCHANGE,
     QUEUE,
@@ -164,11 +163,10 @@ class Definitions:
 
     async def create_queue(self, queue: Queue, uses: Sequence[_Use] = ()) -> QueueCounts:
         """Create a queue whose name and permissions have been checked. Adapters do not call this."""
-        mirror, given = self.core.mirror, json.loads(queue.arguments)
+        mirror = self.core.mirror
         if queue[:2] not in mirror.topology.queues:
-            for name, allowed in ENTITY_ARGUMENTS.items():
-                if argument(given, name, allowed) is not None:
-                    self.core.require_version(f"queues with the argument {name}", STREAMS)
+            for name in check_entity_arguments(queue.arguments, is_transient=bool(queue.node)):
+                self.core.require_version(f"queues with the argument {name}", STREAMS)
 
         async def attempt() -> QueueCounts:
             if (known := mirror.topology.queues.get(queue[:2])) is None and not queue.node:
@@ -258,6 +256,8 @@ class Definitions:
         A source or a destination with TOPIC_PREFIX names a topic.
         """
         entry, uses = await self._binding(source, kind, destination, key, arguments)
+        if (arguments or {}).keys() & {SQL_FILTER, CORRELATION_FILTER}:
+            self.core.require_version("the rules of Service Bus", STREAMS)
         await require_topics(self.core.view, [name for _, of, name in uses if of == TOPIC])
         is_new = key_of(entry) not in self.core.mirror.topology.entries
         if isinstance(entry, Queue):
@@ -276,6 +276,12 @@ class Definitions:
         entry, _ = await self._binding(source, kind, destination, key, arguments)
         known = self.core.mirror.topology.entries.get(key_of(entry), entry)
         return await self._change(catalog.ACTION_DELETE, known)
+
+    async def bindings(self, exchange: str, queue: str) -> list[Binding]:
+        """Return the bindings from an exchange to a queue that the caller may look at."""
+        await self.find(queue, "look at")
+        found = self.core.mirror.topology.bindings_to(self.vhost, queue)
+        return sorted(each for each in found if each.source == exchange)
 
     async def _binding(
         self, source: str, kind: str, destination: str, key: str, arguments: Table | None

@@ -23,9 +23,10 @@ from streamlog.model.messaging.arguments import (
     arguments_text,
     queue_options,
 )
+from streamlog.model.messaging.conditions import binding_condition
 from streamlog.model.messaging.entries import QUEUE, Binding, Queue
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.model.messaging.selectors import NO_LOCAL, SELECTOR, binding_condition
+from streamlog.model.messaging.selectors import NO_LOCAL, SELECTOR
 from streamlog.model.messaging.values import Table
 
 _SPECIAL: Final = re.compile(

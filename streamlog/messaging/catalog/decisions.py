@@ -19,6 +19,7 @@ from streamlog.model.messaging.arguments import (
     header_conditions,
     queue_options,
 )
+from streamlog.model.messaging.conditions import binding_condition
 from streamlog.model.messaging.entries import (
     EXCHANGE,
     KINDS,
@@ -34,7 +35,6 @@ from streamlog.model.messaging.entries import (
     key_of,
 )
 from streamlog.model.messaging.names import DEFAULT_VHOST, forwarder_name
-from streamlog.model.messaging.selectors import binding_condition
 from streamlog.model.shares import Shares
 
 ENTRIES_MAX: Final = 100_000

@@ -10,6 +10,7 @@ from streamlog.messaging.catalog.live_index import LiveIndex
 from streamlog.messaging.catalog.matchers import MATCHERS, Matcher
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import exchange_options
+from streamlog.model.messaging.conditions import binding_condition
 from streamlog.model.messaging.entries import (
     EXCHANGE,
     KINDS,
@@ -24,7 +25,6 @@ from streamlog.model.messaging.entries import (
 )
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.names import BUILT_IN, DEFAULT_VHOST
-from streamlog.model.messaging.selectors import binding_condition
 
 _ORDER: Final = list(KINDS)
 _Parent = tuple[str | int, ...]

@@ -127,6 +127,17 @@ def queue_options(arguments: str) -> QueueOptions:
     return options
 
 
+def check_entity_arguments(arguments: str, *, is_transient: bool) -> list[str]:
+    """Validate the ENTITY_ARGUMENTS of a new queue, and return the names of those that it has."""
+    given, options = json.loads(arguments), queue_options(arguments)
+    if options.requires_session and (
+        is_transient or options.max_priority or options.single_active_consumer
+    ):
+        why = "it needs a durable queue without x-max-priority and x-single-active-consumer"
+        raise StreamlogError(Reason.INVALID_REQUEST, f"invalid arg 'x-requires-session': {why}")
+    return [n for n, allowed in ENTITY_ARGUMENTS.items() if argument(given, n, allowed) is not None]
+
+
 @lru_cache(maxsize=256)
 def exchange_options(type_: str, arguments: str) -> tuple[str, str | None]:
     """Return the type by which an exchange matches messages, and its alternate exchange."""

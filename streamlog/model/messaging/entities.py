@@ -23,6 +23,10 @@ DEAD_LETTERS: Final = "/$deadletterqueue"
 DEFAULT_RULE: Final = "$Default"
 MAX_DELIVERY_COUNT: Final = 10
 """Azure's default for the number of deliveries after which a message is dead-lettered."""
+NAME_CHARACTERS_MAX: Final = 50
+"""The longest name of a subscription or a rule."""
+RULES_MAX: Final = 2_000
+"""The most rules of one subscription."""
 
 _ORIGIN: Final = re.compile(r"\A[a-z]+://[^/]*")
 

@@ -36,6 +36,7 @@ OWN_HEADERS_MAX: Final = 200
 TEXT_PROPERTIES: Final = (
     *("expiration", "group_id", "content_type", "content_encoding", "correlation_id", "reply_to"),
     *("message_id", "type", "user_id", "app_id", "cluster_id", "client_id"),
+    *("sb_to", "sb_reply_to", "sb_reply_to_group_id"),  # The rules of Service Bus test these.
 )
 NUMBER_PROPERTIES: Final = {
     "delivery_mode": 1 << 8,
@@ -76,6 +77,13 @@ class Envelope:
     Other protocols ignore them. Any producer can write them, so an adapter must validate them.
     """
     _encoded: bytes | None = field(default=None, init=False, repr=False, compare=False)
+    _folded: Table | None = field(default=None, init=False, repr=False, compare=False)
+
+    def lower_case_headers(self) -> Table:
+        """Return the headers by their names in lower case."""
+        if self._folded is None:
+            self._folded = {name.lower(): each for name, each in (self.headers or {}).items()}
+        return self._folded
 
     def record(self, body: bytes) -> bytes:
         """Return the serialized Record of the message with this body."""

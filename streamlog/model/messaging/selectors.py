@@ -8,7 +8,6 @@ Invariant: a compiled selector never raises, and never backtracks over a header'
 
 from __future__ import annotations
 
-import json
 import operator
 import re
 from collections.abc import Callable, Mapping
@@ -28,7 +27,7 @@ LIKE_STEPS_MAX: Final = 1 << 20
 """LIKE is unknown if the lengths of the value and of the pattern multiply to more than this."""
 
 Expression = Callable[[Envelope], Any]
-_TOKEN: Final = re.compile(
+TOKEN: Final = re.compile(
     r"""'(?:[^']|'')*+'|"(?:[^"]|"")*+"|0[xX][0-9a-fA-F]+[lL]?"""
     r"|(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]+)?[lLfFdD]?|[\w$]+|<>|<=|>=|\S"
 )
@@ -49,34 +48,36 @@ _COMPARISONS: Final = {
 }  # fmt: skip
 
 
-def binding_condition(arguments: str) -> Callable[[Envelope], bool] | None:
-    """Return what a binding of any exchange asks of a message besides its key, if it asks anything."""
-    if SELECTOR not in arguments and NO_LOCAL not in arguments:
-        return None
-    given = json.loads(arguments)
-    selects, excluded = compile_selector(str(given.get(SELECTOR, "TRUE"))), given.get(NO_LOCAL)
-    return lambda message: message.properties.get("client_id", "") != excluded and selects(message)
-
-
 def compile_selector(text: str) -> Callable[[Envelope], bool]:
     """Return the function that says whether a message is selected. Raises INVALID_REQUEST."""
-    if len(text) > SELECTOR_CHARACTERS_MAX:
-        why = f"it has {len(text):,} characters, and the limit is {SELECTOR_CHARACTERS_MAX:,}"
-        raise StreamlogError(Reason.INVALID_REQUEST, f"invalid selector: {why}")
-    parser = _Parser(text)
-    condition = parser.disjunction()
-    parser.expect("", "an operator or the end")
-    return lambda message: condition(message) is True
+    return Parser(text).compiled()
 
 
-class _Parser:
-    """Parses by recursive descent. Its methods go from the weakest operator to the strongest."""
+class Parser:
+    """Parses by recursive descent. Its methods go from the weakest operator to the strongest.
+
+    `sql_filters.py` overrides the parts in which the language of Service Bus differs.
+    """
+
+    noun, characters_max = "selector", SELECTOR_CHARACTERS_MAX
 
     def __init__(self, text: str) -> None:
+        if len(text) > self.characters_max:
+            why = f"it has {len(text):,} characters, and the limit is {self.characters_max:,}"
+            raise StreamlogError(Reason.INVALID_REQUEST, f"invalid {self.noun}: {why}")
         self._text, self._depth = text, 0
-        self._tokens: list[str] = ["", *reversed(_TOKEN.findall(text))]
+        self._tokens: list[str] = ["", *reversed(self._split(text))]
 
-    def disjunction(self) -> Expression:
+    def _split(self, text: str) -> list[str]:
+        return TOKEN.findall(text)
+
+    def compiled(self) -> Callable[[Envelope], bool]:
+        """Parse the whole text. Raises INVALID_REQUEST."""
+        condition = self._disjunction()
+        self._expect("", "an operator or the end")
+        return lambda message: condition(message) is True
+
+    def _disjunction(self) -> Expression:
         return self._chain(partial(self._chain, self._negation, {"AND": _and}), {"OR": _or})
 
     def _chain(
@@ -101,10 +102,10 @@ class _Parser:
         left = self._sum()
         if sign := self._take(*_COMPARISONS):
             right = self._sum()
-            return lambda message: _compare(sign, left(message), right(message))
+            return lambda message: compare(sign, left(message), right(message))
         if self._take("IS"):
             is_not = bool(self._take("NOT"))
-            self.expect("NULL")
+            self._expect("NULL")
             return lambda message: (left(message) is None) != is_not
         if not self._take("NOT"):
             return self._membership(left) or left
@@ -115,15 +116,15 @@ class _Parser:
     def _membership(self, left: Expression) -> Expression | None:
         if self._take("BETWEEN"):
             low = self._sum()
-            self.expect("AND")
+            self._expect("AND")
             high = self._sum()
-            return lambda m: _and(_compare(">=", v := left(m), low(m)), _compare("<=", v, high(m)))
+            return lambda m: _and(compare(">=", v := left(m), low(m)), compare("<=", v, high(m)))
         if self._take("IN"):
-            self.expect("(")
+            self._expect("(")
             texts = {self._string()}
             while self._take(","):
                 texts.add(self._string())
-            self.expect(")")
+            self._expect(")")
             return partial(_test_text, left, texts.__contains__)
         if self._take("LIKE"):
             pattern, escape = self._string(), self._string() if self._take("ESCAPE") else None
@@ -133,17 +134,17 @@ class _Parser:
         return None
 
     def _sum(self) -> Expression:
-        products = {"*": partial(_calculate, operator.mul), "/": partial(_calculate, _divide)}
-        sums = {"+": partial(_calculate, operator.add), "-": partial(_calculate, operator.sub)}
+        products = {"*": partial(calculate, operator.mul), "/": partial(calculate, _divide)}
+        sums = {"+": partial(calculate, operator.add), "-": partial(calculate, operator.sub)}
         return self._chain(partial(self._chain, self._operand, products), sums)
 
     def _operand(self) -> Expression:
         if sign := self._take("+", "-"):
             signed, factor = self._nested(self._operand), int(sign + "1")
-            return lambda message: _calculate(operator.mul, factor, signed(message))
+            return lambda message: calculate(operator.mul, factor, signed(message))
         if self._take("("):
-            inner = self._nested(self.disjunction)
-            self.expect(")")
+            inner = self._nested(self._disjunction)
+            self._expect(")")
             return inner
         token, value = self._tokens[-1], object()
         if word := self._take(*_CONSTANTS):
@@ -153,12 +154,15 @@ class _Parser:
         elif re.match(r"\.?[0-9]", token):
             value = self._number()
         elif token.startswith('"') and len(token) > 1:
-            return _variable(self._tokens.pop()[1:-1].replace('""', '"'))
+            return self._property(self._tokens.pop()[1:-1].replace('""', '"'))
         elif re.match(r"[\w$]", token) and token.upper() not in _KEYWORDS:
-            return _variable(self._tokens.pop())
+            return self._property(self._tokens.pop())
         else:
             raise self._unexpected("a name or a value")
         return lambda _: value
+
+    def _property(self, name: str) -> Expression:
+        return _variable(name)
 
     def _number(self) -> float:
         """Read a literal as Java does, where a leading zero means octal."""
@@ -189,7 +193,7 @@ class _Parser:
     def _take(self, *choices: str) -> str:
         return self._tokens.pop().upper() if self._tokens[-1].upper() in choices else ""
 
-    def expect(self, token: str, description: str = "") -> None:
+    def _expect(self, token: str, description: str = "") -> None:
         if self._tokens[-1].upper() != token:
             raise self._unexpected(description or repr(token))
         self._tokens.pop()
@@ -200,7 +204,7 @@ class _Parser:
 
     def _invalid(self, why: str) -> StreamlogError:
         return StreamlogError(
-            Reason.INVALID_REQUEST, f"invalid selector {self._text[:200]!a}: {why}"
+            Reason.INVALID_REQUEST, f"invalid {self.noun} {self._text[:200]!a}: {why}"
         )
 
 
@@ -239,7 +243,7 @@ def _are_numbers(left: Any, right: Any) -> bool:
     return type(left) in (int, float) and type(right) in (int, float)
 
 
-def _compare(sign: str, left: Any, right: Any) -> bool | None:
+def compare(sign: str, left: Any, right: Any) -> bool | None:
     """Compare two values. Values of unlike types are neither equal nor unequal."""
     if left is None or right is None:
         return None
@@ -247,7 +251,7 @@ def _compare(sign: str, left: Any, right: Any) -> bool | None:
     return (is_alike or _are_numbers(left, right)) and _COMPARISONS[sign](left, right)
 
 
-def _calculate(function: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
+def calculate(function: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
     """Calculate as Java does, where integers wrap around at 64 bits."""
     result = function(left, right) if _are_numbers(left, right) else None
     return (result + (1 << 63)) % (1 << 64) - (1 << 63) if isinstance(result, int) else result

@@ -59,6 +59,7 @@ def test_every_property_is_encoded_as_pamqp_does():
         name: name
         for name in TEXT_PROPERTIES
         if name not in {"type", "cluster_id", "client_id", "group_id"}
+        and not name.startswith("sb_")
     }
     values |= {"delivery_mode": 2, "priority": 9}
     moment = datetime.fromtimestamp(5, UTC)

@@ -45,6 +45,7 @@ COMMANDS: Final = {
     "queue": "queues.commands:QUEUE",
     "messaging": "messaging.commands:MESSAGING",
     "mqtt": "mqtt.commands:MQTT",
+    "servicebus": "servicebus:SERVICEBUS",
     "schedule": "queues.schedule:SCHEDULE",
     "transaction": "transactions.commands:TRANSACTION",
     "schema": "schemas.commands:SCHEMA",

@@ -1,0 +1,85 @@
+"""The `streamlog servicebus` commands."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from streamlog.cli.command import Command, Group
+from streamlog.cli.options import DryRun
+from streamlog.cli.output import Output, OutputOption, note, say
+from streamlog.cli.remote import admin_of, run
+from streamlog.cli.target import Target
+from streamlog.files.small_files import UnusableFile, read_bytes, read_stream
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+
+
+def apply(
+    target: Target,
+    file: Annotated[
+        Path,
+        typer.Argument(metavar="FILE", help="The emulator's Config.json, or - for standard input."),
+    ],
+    ignore_unsupported: Annotated[
+        bool,
+        typer.Option(
+            "--ignore-unsupported",
+            help="Leave out unsupported settings, such as rule actions, instead of refusing the file.",
+        ),
+    ] = False,
+    dry_run: DryRun = False,
+    output: OutputOption = Output.TABLE,
+) -> None:
+    """Create queues, topics, subscriptions and rules.
+
+    FILE has the format of the Config.json of Microsoft's Service Bus emulator. The command checks the
+    whole file before it changes anything, and you can repeat it.
+
+    Each subscription in the file ends up with exactly the rules in the file. Entities and messages
+    are never deleted. The settings of an existing queue or subscription cannot be changed.
+    """
+    from streamlog.tools.servicebus.apply import carry_out, changes_for
+    from streamlog.tools.servicebus.config import FILE_BYTES_MAX, parse_config
+    from streamlog.tools.servicebus.document import read_document
+
+    try:
+        if is_input := str(file) == "-":
+            document = read_document(read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX))
+        else:
+            document = read_document(read_bytes(file, bytes_max=FILE_BYTES_MAX, pipe=True)[0])
+    except UnusableFile as error:
+        raise CommandFailed(f"{'the input' if is_input else file} {error}", EXIT_USAGE) from error
+    config = parse_config(document, ignore_unsupported=ignore_unsupported)
+    for each in config.unsupported:
+        note(f"{each}, so it is left out")
+
+    async def work() -> None:
+        async with admin_of(target) as admin:
+            changes = await changes_for(admin, config)
+            try:
+                await carry_out(admin, [] if dry_run else changes)
+            except BaseException:
+                note("the file may be applied only in part; run the command again to finish")
+                raise
+        lines = [
+            f"would {e.verb} {e.label}" if dry_run else f"{e.verb}d {e.label}" for e in changes
+        ]
+        content = {"changes": [each._asdict() for each in changes], "dry_run": dry_run}
+        say("\n".join(lines) or "the cluster already matches the file", content, output)
+
+    run(work(), target)
+
+
+SERVICEBUS = Group(
+    "servicebus",
+    "Create entities for Azure Service Bus clients.",
+    Command(
+        "apply",
+        apply,
+        "streamlog servicebus apply Config.json --dry-run",
+        "streamlog servicebus apply Config.json",
+    ),
+)

@@ -1,0 +1,1 @@
+"""Creates the entities of Azure Service Bus from the Config.json of Microsoft's emulator."""

@@ -1,0 +1,147 @@
+"""Compares the entities of a file with a cluster, and makes the changes that are needed.
+
+Invariant: every new rule exists before an old one is removed. A message that matches both the old
+and the new rules of a subscription therefore always reaches it, and only once.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from itertools import groupby
+from typing import Any, Final, NamedTuple
+
+from streamlog.client import Admin, MessagingQueue
+from streamlog.model.command_failure import CommandFailed
+from streamlog.model.messaging.arguments import arguments_text, queue_options
+from streamlog.model.messaging.entities import is_dead_letter_queue, topic_of
+from streamlog.model.messaging.names import DEFAULT_VHOST
+from streamlog.tools.concurrency import for_each
+from streamlog.tools.servicebus.config import Config, refusal_text
+
+AT_ONCE: Final = 8
+_DEAD_LETTERS: Final = "dead-letter queue"
+_ORDER: Final = (_DEAD_LETTERS, "queue", "topic", "subscription", "rule")
+_SETTINGS: Final = {
+    "x-lock-duration": "LockDuration",
+    "x-message-ttl": "DefaultMessageTimeToLive",
+    "x-delivery-limit": "MaxDeliveryCount",
+    "x-requires-session": "RequiresSession",
+    "x-dead-letter-expired": "DeadLetteringOnMessageExpiration",
+}
+_UNCHANGEABLE: Final = (
+    "The settings of an existing entity cannot be changed. Restore them in the file, use a new name,"
+    " or first delete the entity and its messages with 'streamlog messaging queue delete NAME'."
+)
+
+
+class Change(NamedTuple):
+    """Something to "create", or a rule to "remove". A rule's `entity` is its subscription."""
+
+    verb: str
+    kind: str
+    entity: str
+    arguments: dict[str, Any]
+    rule: str | None = None
+
+    @property
+    def label(self) -> str:
+        """The thing in words."""
+        if self.rule is None:
+            return f"{self.kind} {self.entity!r}"
+        return f"{'old ' * (self.verb == 'remove')}rule {self.rule!r} of {self.entity!r}"
+
+
+async def apply(admin: Admin, config: Config) -> None:
+    """Make the cluster match a file. Raises CommandFailed and ClientError."""
+    await carry_out(admin, await changes_for(admin, config))
+
+
+async def changes_for(admin: Admin, config: Config) -> list[Change]:
+    """Return the changes in a safe order. Raises CommandFailed if any of them is impossible."""
+    queues = {each.name: each for each in await admin.list_messaging_queues(vhost=DEFAULT_VHOST)}
+    exchanges = {each.name: each for each in await admin.list_exchanges(vhost=DEFAULT_VHOST)}
+    changes, problems = await _rule_changes(admin, config), list[str]()
+    for name, arguments in config.queues.items():
+        kind = "subscription" if name in config.rules else "queue"
+        if name not in queues:
+            kind = _DEAD_LETTERS if is_dead_letter_queue(name) else kind
+            changes.append(Change("create", kind, name, arguments))
+        elif not is_dead_letter_queue(name):  # Dead letters outlive a queue that is recreated.
+            problems += [f"{kind} {name!r}: {e}" for e in _differences(queues[name], arguments)]
+    problems += [_UNCHANGEABLE] * bool(problems)
+    for name in sorted(config.queues.keys() & exchanges.keys() - queues.keys()):
+        problems.append(f"queue {name!r}: the cluster has a topic or an exchange of that name")
+    for name in config.topics:
+        if name in queues:
+            problems.append(f"topic {name!r}: the cluster has a queue of that name")
+        elif (found := exchanges.get(name)) is None:
+            changes.append(Change("create", "topic", name, {}))
+        elif found.type != "fanout" or found.internal or found.auto_delete:
+            problems.append(f"topic {name!r}: the exchange of that name is not a plain fanout")
+    if problems:
+        raise CommandFailed(refusal_text(problems))
+    return sorted(changes, key=_stage)
+
+
+async def carry_out(admin: Admin, changes: Sequence[Change]) -> None:
+    """Make the changes that `changes_for` has returned. Raises ClientError."""
+    for _, stage in groupby(changes, _stage):
+        await for_each(
+            [partial(_make, admin, each) for each in stage], lambda make: make(), AT_ONCE
+        )
+
+
+def _stage(change: Change) -> tuple[bool, int]:
+    return change.verb == "remove", _ORDER.index(change.kind)
+
+
+async def _make(admin: Admin, change: Change) -> None:
+    verb, kind, entity, arguments, rule = change
+    if rule is not None:
+        method = admin.declare_binding if verb == "create" else admin.delete_binding
+        await method(topic_of(entity) or "", entity, key=rule, arguments=arguments)
+    elif kind == "topic":
+        await admin.declare_exchange(entity, "fanout")
+    else:
+        await admin.declare_messaging_queue(entity, arguments=arguments)
+
+
+async def _rule_changes(admin: Admin, config: Config) -> list[Change]:
+    existing = {
+        (each.destination, each.key, arguments_text(dict(each.arguments)))
+        for each in await admin.list_bindings(vhost=DEFAULT_VHOST, kind="queue")
+        if each.destination in config.rules and each.source == topic_of(each.destination)
+    }
+    wanted = {
+        (queue, name, arguments_text(arguments))
+        for queue, rules in config.rules.items()
+        for name, arguments in rules.items()
+    }
+    return [
+        Change(verb, "rule", queue, json.loads(text), name)
+        for verb, rules in (("create", wanted - existing), ("remove", existing - wanted))
+        for queue, name, text in sorted(rules)
+    ]
+
+
+def _differences(queue: MessagingQueue, arguments: Mapping[str, Any]) -> Iterator[str]:
+    if queue.auto_delete or queue.exclusive_to:
+        yield "it exists as a temporary queue"
+    has, wanted = (
+        queue_options(arguments_text(dict(each))).by_argument()
+        for each in (queue.arguments, arguments)
+    )
+    for name in has:
+        if has[name] != wanted[name]:
+            old, new = _shown(name, has[name]), _shown(name, wanted[name])
+            yield f"{_SETTINGS.get(name, name)} is {old} in the cluster, but {new} in the file"
+
+
+def _shown(name: str, value: Any) -> str:
+    if value in (None, -1):
+        return "not set"
+    if name in ("x-lock-duration", "x-message-ttl"):
+        return f"PT{value / 1_000:.15g}S"
+    return json.dumps(value + 1 if name == "x-delivery-limit" else value)

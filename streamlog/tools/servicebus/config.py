@@ -1,0 +1,195 @@
+"""Translates the emulator's Config.json into queues, exchanges and bindings of the messaging core."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Final
+
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging import entities
+from streamlog.model.messaging.arguments import (
+    LOCK_DURATION_MS,
+    LOCK_DURATION_MS_MAX,
+    TTL_MS_MAX,
+    arguments_text,
+)
+from streamlog.model.messaging.conditions import CORRELATION_FILTER, SQL_FILTER, binding_condition
+from streamlog.model.messaging.names import NAME_BYTES_MAX, RESERVED_PREFIXES
+from streamlog.model.messaging.sql_filters import SYSTEM_PROPERTIES
+from streamlog.model.messaging.values import Table
+from streamlog.model.text import printable
+from streamlog.tools.servicebus.document import Section
+
+FILE_BYTES_MAX: Final = 8 << 20
+PROBLEMS_SHOWN_MAX: Final = 50
+_PATH_CHARACTERS_MAX: Final = NAME_BYTES_MAX - len(entities.DEAD_LETTERS)
+_TTL: Final = "DefaultMessageTimeToLive"
+_UNSUPPORTED: Final = {
+    "RequiresDuplicateDetection": bool,
+    "ForwardTo": str,
+    "ForwardDeadLetteredMessagesTo": str,
+    "AutoDeleteOnIdle": str,
+    "EnablePartitioning": bool,
+    "MaxSizeInMegabytes": int,
+}
+_OF_TOPIC: Final = (_TTL, "DuplicateDetectionHistoryTimeWindow", *_UNSUPPORTED)
+_OF_QUEUE: Final = (
+    "LockDuration", "MaxDeliveryCount", "RequiresSession", "DeadLetteringOnMessageExpiration",
+    *_OF_TOPIC,
+)  # fmt: skip
+
+
+@dataclass
+class Config:
+    """The entities of a file, by their names in the core."""
+
+    topics: list[str] = field(default_factory=list)
+    queues: dict[str, Table] = field(default_factory=dict)
+    """The arguments of queues and subscriptions, each after those of its dead-letter queue."""
+    rules: dict[str, dict[str, Table]] = field(default_factory=dict)
+    """The arguments of each subscription's bindings, by the names of the rules."""
+    unsupported: list[str] = field(default_factory=list)
+    """A sentence for each setting that was left out."""
+
+
+def parse_config(document: object, *, ignore_unsupported: bool = False) -> Config:
+    """Return the entities in a file's JSON value. Raises CommandFailed with all its problems."""
+    reader = _Reader()
+    reader.read(document)
+    if reader.config.unsupported and not ignore_unsupported:
+        advice = "Remove the unsupported settings, or leave them out with --ignore-unsupported."
+        reader.problems += [*reader.config.unsupported, advice]
+    if reader.problems:
+        raise CommandFailed(refusal_text(reader.problems), EXIT_USAGE)
+    return reader.config
+
+
+def refusal_text(problems: list[str]) -> str:
+    """Return the message that lists why a file cannot be applied."""
+    lines = [printable(each) for each in problems[:PROBLEMS_SHOWN_MAX]]
+    if more := len(problems) - len(lines):
+        lines.append(f"and {more:,} more")
+    return "\n  ".join(["the file cannot be applied, so nothing was changed:", *lines])
+
+
+class _Reader:
+    def __init__(self) -> None:
+        self.config, self.problems = Config(), list[str]()
+
+    def read(self, document: object) -> None:
+        file = Section("the file", document, ["UserConfig"], self.problems)
+        spaces = file.section("UserConfig", ["Namespaces", "Logging"]).get("Namespaces", list, [])
+        if len(spaces) != 1:
+            file.refuse(f"UserConfig.Namespaces must list one namespace, but lists {len(spaces)}")
+            return
+        space = Section("the namespace", spaces[0], ["Name", "Queues", "Topics"], self.problems)
+        for name, queue in self._named(space, "queue"):
+            self._queue(name.lower(), queue, TTL_MS_MAX)
+        for name, topic in self._named(space, "topic", "Subscriptions"):
+            if name.lower() in self.config.queues:
+                topic.refuse("a queue has the same name")
+            self.config.topics.append(name.lower())
+            ttl_ms = self._properties(topic, _OF_TOPIC).duration_ms(_TTL, TTL_MS_MAX)
+            for inner, subscription in self._named(topic, "subscription", "Rules"):
+                self._queue(path := entities.subscription_queue(name, inner), subscription, ttl_ms)
+                rules = {key: self._rule(each) for key, each in self._named(subscription, "rule")}
+                if len(rules) > entities.RULES_MAX:
+                    subscription.refuse(f"it has more than {entities.RULES_MAX:,} rules")
+                self.config.rules[path] = rules or {entities.DEFAULT_RULE: {}}
+
+    def _named(self, parent: Section, kind: str, *keys: str) -> Iterator[tuple[str, Section]]:
+        """Yield the items of a list such as Queues, and check their names."""
+        within, seen = "" if kind in ("queue", "topic") else f" of {parent.label}", set()
+        for number, given in enumerate(parent.get(f"{kind.title()}s", list, []), 1):
+            name = Section("", given, ["Name"], []).get("Name", str, "")
+            label = f"{kind} {name or number!r:.80}{within}"
+            item = Section(label, given, ["Name", "Properties", *keys], self.problems)
+            if why := _why_invalid(kind, name):
+                item.refuse(why)
+            elif name.lower() in seen:
+                item.refuse("it is listed twice, and names ignore case")
+            seen.add(name.lower())
+            yield name, item
+
+    def _properties(self, entity: Section, keys: tuple[str, ...]) -> Section:
+        given = entity.section("Properties", keys)
+        for key, kind in _UNSUPPORTED.items():
+            if given.get(key, kind):
+                self.config.unsupported.append(f"{entity.label}: {key} is not supported")
+        return given
+
+    def _queue(self, name: str, entity: Section, topic_ttl_ms: int) -> None:
+        given = self._properties(entity, _OF_QUEUE)
+        if len(name) > _PATH_CHARACTERS_MAX:
+            given.refuse(f"its path has more than {_PATH_CHARACTERS_MAX} characters")
+        if (lock_ms := given.duration_ms("LockDuration", LOCK_DURATION_MS)) > LOCK_DURATION_MS_MAX:
+            given.refuse(f"LockDuration is {given.get('LockDuration', str)}, and the limit is PT5M")
+        count = given.get("MaxDeliveryCount", int, entities.MAX_DELIVERY_COUNT)
+        if not 0 < count < 1 << 31:
+            given.refuse(f"MaxDeliveryCount is {count}, but must be from 1 to {(1 << 31) - 1:,}")
+        arguments = entities.entity_arguments(name, count) | {
+            "x-lock-duration": lock_ms,
+            "x-requires-session": given.get("RequiresSession", bool, False),
+            "x-dead-letter-expired": given.get("DeadLetteringOnMessageExpiration", bool, False),
+        }
+        # Azure writes "never" as thousands of years.
+        if (ttl_ms := min(given.duration_ms(_TTL, TTL_MS_MAX), topic_ttl_ms)) < TTL_MS_MAX:
+            arguments["x-message-ttl"] = ttl_ms
+        self.config.queues[entities.dead_letter_queue(name)] = {"x-lock-duration": lock_ms}
+        self.config.queues[name] = arguments
+
+    def _rule(self, rule: Section) -> Table:
+        given = rule.section(
+            "Properties", ["FilterType", "SqlFilter", "CorrelationFilter", "Action"]
+        )
+        if given.section("Action", ["SqlExpression"]).get("SqlExpression", str):
+            self.config.unsupported.append(f"{rule.label}: Action is not supported")
+        filters = {
+            "sql": given.section("SqlFilter", ["SqlExpression"]).get("SqlExpression", str),
+            "correlation": _correlation(given),
+        }
+        present = [name for name, each in filters.items() if each]
+        kind = given.get("FilterType", str, "".join(present)).lower().removesuffix("filter")
+        if present != [kind]:
+            rule.refuse(
+                'it needs either the FilterType "Sql" and a SqlFilter with a SqlExpression, or the'
+                ' FilterType "Correlation" and a CorrelationFilter with at least one property'
+            )
+            return {}
+        arguments: Table = {SQL_FILTER if kind == "sql" else CORRELATION_FILTER: filters[kind]}
+        try:
+            binding_condition(arguments_text(arguments))
+        except StreamlogError as error:
+            rule.refuse(error.message)
+        return arguments
+
+
+def _correlation(rule: Section) -> Table:
+    given = rule.section("CorrelationFilter", [*SYSTEM_PROPERTIES, "Subject", "Properties"])
+    fields = {name: given.get(name, str) for name in SYSTEM_PROPERTIES}
+    fields["Label"] = fields["Label"] or given.get("Subject", str)
+    fields["Properties"] = given.get("Properties", dict)
+    return {name: value for name, value in fields.items() if value}
+
+
+def _why_invalid(kind: str, name: str) -> str:
+    is_path = kind in ("queue", "topic")
+    limit = _PATH_CHARACTERS_MAX if is_path else entities.NAME_CHARACTERS_MAX
+    if not 0 < len(name) <= limit:
+        return f"it needs a Name, as text of 1 to {limit} characters"
+    if kind == "rule":
+        return "" if name.isprintable() else "its name has an invisible character"
+    parts = name.split("/") if is_path else [name]
+    if not all(re.fullmatch(r"[A-Za-z0-9._~-]+", each) for each in parts):
+        return (
+            "its name may have only ASCII letters, digits, . _ ~ -" + " and inner slashes" * is_path
+        )
+    if is_path and (
+        name.lower().startswith(RESERVED_PREFIXES) or entities.SUBSCRIPTIONS in name.lower()
+    ):
+        prefixes = ", ".join(RESERVED_PREFIXES)
+        return f"its name cannot contain {entities.SUBSCRIPTIONS} or begin with {prefixes}"
+    return ""

@@ -1,0 +1,107 @@
+"""Reads JSON as leniently as .NET reads its configuration files.
+
+Comments and trailing commas are allowed, keys ignore case, and numbers and flags may be in quotes.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from typing import Any, Final
+
+from streamlog.files.small_files import UnusableFile, decode_text
+from streamlog.model.text import nearest
+
+_STRING: Final = r'("(?:[^"\\\n]|\\.)*+"?)'
+_COMMENT: Final = re.compile(_STRING + r"|//.*|/\*(?s:.*?)(?:\*/|\Z)|[\xa0\u200b]")
+_LAST_COMMA: Final = re.compile(_STRING + r"|,(?=\s*+[]}])")
+_N: Final = r"([0-9]{1,15}(?:\.[0-9]+)?)"
+_DURATIONS: Final = (
+    re.compile(rf"P(?=.)(?:{_N}D)?(?:T(?=.)(?:{_N}H)?(?:{_N}M)?(?:{_N}S)?)?", re.IGNORECASE),
+    re.compile(rf"(?:([0-9]{{1,8}})\.)?([0-9][0-9]?):([0-9][0-9]):{_N}"),
+)
+"""ISO 8601 and .NET's TimeSpan both give days, hours, minutes and seconds."""
+_UNITS_MS: Final = (86_400_000, 3_600_000, 60_000, 1_000)
+_TYPES: Final = {
+    str: "text", bool: "true or false", int: "a whole number", dict: "an object", list: "a list",
+}  # fmt: skip
+
+
+def read_document(content: bytes) -> Any:
+    """Return the value in a file. Raises UnusableFile."""
+    text = decode_text(content)
+    for pattern in (_COMMENT, _LAST_COMMA):  # Spaces keep the positions of errors right.
+        text = pattern.sub(lambda found: found[1] or re.sub(".", " ", found[0]), text)
+    if not text.strip():
+        raise UnusableFile("is empty")
+    try:
+        return json.loads(text, object_pairs_hook=_without_repeats)
+    except json.JSONDecodeError as error:
+        where = f"line {error.lineno}, column {error.colno}"
+        raise UnusableFile(f"is not valid JSON at {where}: {error.msg}") from None
+    except UnusableFile:
+        raise
+    except (ValueError, RecursionError):
+        raise UnusableFile("has a value that is too long or too deep") from None
+
+
+def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    seen = set()
+    for key, _ in pairs:
+        if key.lower() in seen:
+            raise UnusableFile(f"has the key {key!r} twice in one object")
+        seen.add(key.lower())
+    return dict(pairs)
+
+
+class Section:
+    """An object in the file. A wrong value is added to `problems` and then counts as absent."""
+
+    def __init__(self, label: str, given: object, keys: Iterable[str], problems: list[str]) -> None:
+        self.label, self._problems, self._values = label, problems, dict[str, Any]()
+        known = {key.lower(): key for key in keys}
+        if not isinstance(given, dict):
+            self.refuse(f"it is {json.dumps(given):.60}, but must be an object")
+            return
+        for key, value in given.items():
+            if key.lower() in known:
+                self._values[known[key.lower()]] = value
+            elif not key.startswith(("$", "_", "//")):  # These name schemas or hold comments.
+                near = nearest(key, list(known.values()))
+                advice = f"did you mean {near[0]}?" if near else f"use {', '.join(known.values())}"
+                self.refuse(f"{key!r} is not known here; {advice}")
+
+    def refuse(self, why: str) -> None:
+        """Record a problem of this object."""
+        self._problems.append(f"{self.label}: {why}")
+
+    def get(self, key: str, kind: type, default: Any = None) -> Any:
+        """Return a value of this type, or the default if the value is absent, null or empty text."""
+        if (value := self._values.get(key)) in (None, ""):
+            return default
+        if kind in (bool, int) and (
+            found := re.fullmatch(r"(true|false|0|[1-9][0-9]{0,17})(\.0+)?", str(value).lower())
+        ):
+            value = json.loads(found[1])
+        if type(value) is kind:
+            return value
+        self.refuse(f"{key} is {json.dumps(value):.60}, but must be {_TYPES[kind]}")
+        return default
+
+    def section(self, key: str, keys: Iterable[str]) -> Section:
+        """Return an inner object, which may have these keys."""
+        return Section(self.label, self.get(key, dict, {}), keys, self._problems)
+
+    def duration_ms(self, key: str, default: int) -> int:
+        """Return a positive duration."""
+        if (value := self._values.get(key)) in (None, ""):
+            return default
+        for pattern in _DURATIONS:
+            if found := pattern.fullmatch(str(value).strip()):
+                parts = zip(found.groups("0"), _UNITS_MS, strict=True)
+                if total := round(sum(float(count) * unit for count, unit in parts)):
+                    return total
+        allowed = 'a positive duration such as "PT30S", "PT5M" or "P14D"'
+        self.refuse(f"{key} is {json.dumps(value):.60}, but must be {allowed}")
+        return default

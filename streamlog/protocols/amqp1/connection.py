@@ -36,18 +36,29 @@ HANDSHAKE_BYTES_MAX: Final = 32 << 10
 IDLE_MS: Final = 60_000
 """The node closes a connection that is silent for this long. It announces half of this time."""
 _SOLE: Final = "sole-connection-for-container"
-_CAPABILITIES: Final = [_SOLE, "ANONYMOUS-RELAY", "DELAYED_DELIVERY", "SHARED-SUBS"]
 _GENERATED_ID: Final = re.compile(r"ID:[0-9a-f-]{36}:\d+")
 """Qpid JMS makes up such an id if the application sets none. It is unique without being claimed."""
 
 _LOG = logging.getLogger(__name__)
 
 
+def details_of(protocol: str, opening: Composite) -> dict[str, str]:
+    """Return the description that operators see of a connection."""
+    told = opening.properties or {}
+    software = f"{told.get('product', '')} {told.get('version', '')}".strip()[:200]
+    return {"protocol": protocol, "name": opening.container_id, "client": software}
+
+
 class Amqp1Connection(Connection[Amqp1Error]):
-    """One AMQP 1.0 connection."""
+    """One AMQP 1.0 connection. The adapter for Service Bus overrides its login and its sessions."""
+
+    _protocol = PROTOCOL
+    _mechanisms: tuple[str, ...] = ("PLAIN", "ANONYMOUS")
+    _capabilities: tuple[str, ...] = (_SOLE, "ANONYMOUS-RELAY", "DELAYED_DELIVERY", "SHARED-SUBS")
+    _encode_frame = staticmethod(frames.encode_frame)
 
     def __init__(self, resources: Resources, stream: ByteStream) -> None:
-        super().__init__(PROTOCOL, stream, resources)
+        super().__init__(self._protocol, stream, resources)
         self._stage: Literal["header", "sasl", "opening", "open"] = "header"
         self._sessions: dict[int, AmqpSession] = {}
         self._owing: dict[AmqpSession, None] = {}
@@ -73,7 +84,8 @@ class Amqp1Connection(Connection[Amqp1Error]):
     async def _handle(self, client: Client, channel: int, frame: Composite, payload: bytes) -> None:
         if frame.kind == "close":
             await self._end_sessions(list(self._sessions), frame)
-            await client.session.close_and_wait()
+            if self._session:
+                await self._session.close_and_wait()
             self._send("close")
             raise HangUp
         if (session := self._sessions.get(channel)) is None:
@@ -82,14 +94,17 @@ class Amqp1Connection(Connection[Amqp1Error]):
                 raise Amqp1Error(Condition.ILLEGAL_STATE, why)
             if channel >= SESSIONS_MAX:
                 raise exceeded(SESSIONS_MAX, "sessions, with channels below that number")
-            self._sessions[channel] = AmqpSession(client, self._transactions, channel, frame)
+            self._sessions[channel] = self._begin(client, channel, frame)
         elif frame.kind == "end":
             await self._end_sessions([channel], frame)
-            self._output.add(frames.encode_frame(channel, "end"))
+            self._output.add(self._encode_frame(channel, "end"))
         else:
             await session.handle(frame, payload)
             if session.owed:
                 self._owing[session] = None
+
+    def _begin(self, client: Client, channel: int, frame: Composite) -> AmqpSession:
+        return AmqpSession(client, self._transactions, channel, frame)
 
     async def _end_sessions(self, channels: list[int], frame: Composite) -> None:
         for each in channels:
@@ -122,7 +137,7 @@ class Amqp1Connection(Connection[Amqp1Error]):
         return data
 
     def _send(self, kind: str, /, **fields: Any) -> None:
-        self._output.add(frames.encode_frame(0, kind, **fields))
+        self._output.add(self._encode_frame(0, kind, **fields))
 
     # The handshake.
 
@@ -141,8 +156,11 @@ class Amqp1Connection(Connection[Amqp1Error]):
         self._stage = "opening"
         frame = await self._expect("open")
         if not has_sasl:
-            await self._login.start(GUEST, None)
+            await self._log_in_as_guest()
         return frame
+
+    async def _log_in_as_guest(self) -> None:
+        await self._login.start(GUEST, None)
 
     async def _expect(self, kind: str) -> Composite:
         stream, frame = self._stream, None
@@ -160,15 +178,16 @@ class Amqp1Connection(Connection[Amqp1Error]):
         return frame
 
     async def _log_in(self) -> None:
-        offered = [*["EXTERNAL"] * has_credentials(self.call), "PLAIN", "ANONYMOUS"]
+        offered = [*["EXTERNAL"] * has_credentials(self.call), *self._mechanisms]
         self._send("sasl-mechanisms", mechanisms=offered)
         if (mechanism := (frame := await self._expect("sasl-init")).mechanism) not in offered:
             why = f"the mechanism {mechanism!a:.40} is none of {', '.join(offered)}"
             raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
+        if mechanism == "EXTERNAL":
+            await self._login.start(self.call.principal.name, None)
+            return
         if mechanism != "PLAIN":
-            await self._login.start(
-                self.call.principal.name if mechanism == "EXTERNAL" else GUEST, None
-            )
+            await self._log_in_as_guest()
             return
         if not frame.response:
             self._send("sasl-challenge", challenge=b"")
@@ -181,7 +200,26 @@ class Amqp1Connection(Connection[Amqp1Error]):
             if (value := getattr(frame, field) or least) < least:
                 why = f"{field.replace('_', '-')} is {value}, but must be at least {least}"
                 raise Amqp1Error(Condition.INVALID_FIELD, why)
-        endpoints = Endpoints(session := await self._enter_virtual_host(frame))
+        client = Client(
+            self._output,
+            Holding(self._resources.held, self._login.session.user),
+            self._login.user,
+            str(frame.container_id),
+            min(frame.max_frame_size or FRAME_BYTES_MAX, FRAME_BYTES_MAX),
+            self.end,
+            partial(self._resources.refused, f"{self._protocol}/Link"),
+            self._encode_frame,
+        )
+        await self._enter(client, frame)
+        self._send_open({"product": "streamlog", "version": VERSION})
+        self._stage, self._heartbeat_ms = "open", (frame.idle_time_out or 0) // 2
+        return client
+
+    async def _enter(self, client: Client, frame: Composite) -> None:
+        """Give the client its session of the core."""
+        client.session = await self._enter_virtual_host(frame)
+        client.endpoints = endpoints = Endpoints(client.session)
+        client.container_id = client.container_id or f"{client.session.id:x}"
         if _SOLE in frame.desired and not _GENERATED_ID.fullmatch(frame.container_id):
             try:
                 await endpoints.claim(frame.container_id)
@@ -190,24 +228,9 @@ class Amqp1Connection(Connection[Amqp1Error]):
                     raise
                 why = f"another connection has the client id {frame.container_id!a}"
                 raise Amqp1Error(Condition.INVALID_FIELD, why, "container-id") from None
-        self._send_open({"product": "streamlog", "version": VERSION})
-        self._stage, self._heartbeat_ms = "open", (frame.idle_time_out or 0) // 2
-        return Client(
-            session,
-            endpoints,
-            self._output,
-            Holding(self._resources.held, self._login.session.user),
-            self._login.user,
-            str(frame.container_id) or f"{session.id:x}",
-            min(frame.max_frame_size or FRAME_BYTES_MAX, FRAME_BYTES_MAX),
-            self.end,
-            partial(self._resources.refused, f"{PROTOCOL}/Link"),
-        )
 
     async def _enter_virtual_host(self, frame: Composite) -> Session:
-        told, host = frame.properties or {}, frame.hostname or DEFAULT_VHOST
-        software = f"{told.get('product', '')} {told.get('version', '')}".strip()[:200]
-        details = {"protocol": "AMQP 1.0", "name": frame.container_id, "client": software}
+        details, host = details_of("AMQP 1.0", frame), frame.hostname or DEFAULT_VHOST
         try:
             return await self._open_session(host.removeprefix("vhost:"), details)
         except StreamlogError as error:  # Most clients send the server's name.
@@ -222,7 +245,7 @@ class Amqp1Connection(Connection[Amqp1Error]):
             max_frame_size=FRAME_BYTES_MAX,
             channel_max=SESSIONS_MAX - 1,
             idle_time_out=IDLE_MS // 2,
-            offered=_CAPABILITIES,
+            offered=self._capabilities or None,
             properties={Symbol(name): each for name, each in properties.items()},
         )
 

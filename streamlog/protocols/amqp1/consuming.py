@@ -18,7 +18,7 @@ from streamlog.model.messaging.arguments import CONSUMER_TIMEOUT_MS, TTL_MS_MAX
 from streamlog.model.messaging.envelope import Envelope, expiration_ms
 from streamlog.model.messaging.names import TEMPORARY_PREFIX, check_name
 from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, exceeded, malformed, unsupported
-from streamlog.protocols.amqp1.frames import SERIAL_MASK, Composite, compose
+from streamlog.protocols.amqp1.frames import Composite, compose
 from streamlog.protocols.amqp1.links import Link, NoListener
 from streamlog.protocols.amqp1.messages import message_of
 from streamlog.protocols.amqp1.values import Described
@@ -57,6 +57,8 @@ class Sent(NamedTuple):
 
 class Consumer(Link):
     """A link on which the node sends. It is the listener of its channel."""
+
+    tag = b""
 
     def __init__(self, window: Window, handle: int, unsettled: dict[int, Sent]) -> None:
         super().__init__(window, handle)
@@ -135,9 +137,7 @@ class Consumer(Link):
     async def flow(self, frame: Composite) -> None:
         if frame.properties and "txn-id" in frame.properties:
             raise unsupported("transactional acquisition is not supported; settle in a transaction")
-        if frame.link_credit is not None:
-            under_way = (self._delivery_count - (frame.delivery_count or 0)) & SERIAL_MASK
-            self._credit = max(0, frame.link_credit - under_way)
+        self._take_credit(frame)
         if (consumer := self._consumer) is None:
             if self._credit:
                 raise unsupported("a link without a source can only delete its subscription")
@@ -176,7 +176,7 @@ class Consumer(Link):
         if not self._waiting:
             return None
         number, record, failures, size = self._waiting[0]
-        data, expires_at_ms = message_of(Envelope.of(record), record.value, failures)
+        data, expires_at_ms = self._encode(number, record, failures)
         if self._bytes_max and len(data) > self._bytes_max:
             why = f"a message has {len(data)} bytes, and your max-message-size is {self._bytes_max}"
             self.failed(Amqp1Error(Condition.MESSAGE_SIZE_EXCEEDED, why))
@@ -195,6 +195,10 @@ class Consumer(Link):
         if not self.is_presettled:
             self.expect(Sent(self, delivery_id, number, expires_at_ms))
         return data
+
+    def _encode(self, number: int, record: Record, failures: int) -> tuple[bytes, int | None]:
+        del number
+        return message_of(Envelope.of(record), record.value, failures)
 
     def sent(self) -> None:
         if self.is_presettled:

@@ -32,6 +32,16 @@ class Condition(Enum):
     MESSAGE_SIZE_EXCEEDED = "amqp:link:message-size-exceeded"
     UNKNOWN_TRANSACTION = "amqp:transaction:unknown-id"
     ROLLBACK = "amqp:transaction:rollback"
+    NOT_ALLOWED = "amqp:not-allowed"
+    # Only the clients of Azure Service Bus get the following conditions.
+    ARGUMENT_ERROR = "com.microsoft:argument-error"
+    ENTITY_ALREADY_EXISTS = "com.microsoft:entity-already-exists"
+    MESSAGE_LOCK_LOST = "com.microsoft:message-lock-lost"
+    MESSAGE_NOT_FOUND = "com.microsoft:message-not-found"
+    SERVER_BUSY = "com.microsoft:server-busy"
+    SESSION_CANNOT_BE_LOCKED = "com.microsoft:session-cannot-be-locked"
+    SESSION_LOCK_LOST = "com.microsoft:session-lock-lost"
+    TIMEOUT = "com.microsoft:timeout"
 
 
 _BY_REASON: Final = {

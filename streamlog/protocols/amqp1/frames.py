@@ -159,6 +159,11 @@ def encode_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any
     return FRAME_START.pack(8 + len(body), 2, kind.startswith("sasl"), channel) + body
 
 
+def encode_full_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any) -> bytes:
+    """Return a frame that includes its trailing null fields, which some clients cannot do without."""
+    return encode_frame(channel, kind, payload, **{_BY_KIND[kind].fields[-1][0]: None} | fields)
+
+
 def decode_frame(data: bytes) -> tuple[int, Composite | None, bytes]:
     """Return the channel, performative and payload of a whole frame. Raises Amqp1Error."""
     size, offset, frame_type, channel = FRAME_START.unpack_from(data)

@@ -93,6 +93,11 @@ class Link(ABC):
         why = compose_error(error) if error else None
         self.window.send("detach", handle=self.handle, closed=is_closed, error=why)
 
+    def _take_credit(self, flow: Composite) -> None:
+        if flow.link_credit is not None:
+            under_way = (self._delivery_count - (flow.delivery_count or 0)) & SERIAL_MASK
+            self._credit = max(0, flow.link_credit - under_way)
+
     def _send_flow(self, *, drain: bool = False) -> None:
         count = self._delivery_count & SERIAL_MASK
         self.window.send_flow(
@@ -113,6 +118,8 @@ class Link(ABC):
 
 class Incoming(Link):
     """A link on which the client sends."""
+
+    bytes_max = BODY_BYTES_MAX
 
     def __init__(self, window: Window, handle: int) -> None:
         super().__init__(window, handle)
@@ -169,8 +176,8 @@ class Incoming(Link):
             self._pieces += piece
         except StreamlogError as error:
             self._refusal = Amqp1Error.of(error)
-        if len(self._pieces) > BODY_BYTES_MAX:
-            why = f"a message may have at most {BODY_BYTES_MAX:,} bytes"
+        if len(self._pieces) > self.bytes_max:
+            why = f"a message may have at most {self.bytes_max:,} bytes"
             self._refusal = Amqp1Error(Condition.MESSAGE_SIZE_EXCEEDED, why)
         if self._refusal:
             self._drop_pieces()

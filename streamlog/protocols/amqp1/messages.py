@@ -56,10 +56,7 @@ _TEXTS: Final = {
 def stored_form(data: bytes, message: Sections, to: Address, now_ms: int) -> tuple[Envelope, bytes]:
     """Return the envelope and the value of a message. Raises Amqp1Error and StreamlogError."""
     given, properties = message.properties, _times_of(message, now_ms)
-    headers: Table = {
-        _header_name(name): _header_value(each)
-        for name, each in message.maps.get(APPLICATION, {}).items()
-    }
+    headers = headers_of(message.maps.get(APPLICATION, {}))
     for field, value in vars(given).items():
         if field in _TEXTS and (text := _short_text(value)) is not None:
             properties[_TEXTS[field]] = text
@@ -74,6 +71,11 @@ def stored_form(data: bytes, message: Sections, to: Address, now_ms: int) -> tup
     properties["delivery_mode"] = 2 if message.header.durable else 1
     original, body = _cut(data, message)
     return Envelope(to.exchange, to.key, properties, headers or None, original=original), body
+
+
+def headers_of(own: dict[Any, Any]) -> Table:
+    """Return application properties as the core's headers. Raises Amqp1Error."""
+    return {_header_name(name): _header_value(each) for name, each in own.items()}
 
 
 def _times_of(message: Sections, now_ms: int) -> dict[str, Any]:
@@ -155,13 +157,20 @@ def message_of(envelope: Envelope, body: bytes, failures: int) -> tuple[bytes, i
     """Encode a message of any protocol. Also return the time at which it says that it expires."""
     get = envelope.properties.get
     header = _header(get("delivery_mode"), get("priority"), get("expiration", ""), failures)
+    if (original := original_of(envelope, body)) is None:
+        return header + _converted(envelope, body), None
+    data, message = original
+    if envelope.has_died:
+        return header + _dead_letter(envelope, message) + data[message.body_at :], None
+    return header + data[message.kept_at :], message.properties.absolute_expiry_time
+
+
+def original_of(envelope: Envelope, body: bytes) -> tuple[bytes, Sections] | None:
+    """Return a message as its sender encoded it, or None if it came through another protocol."""
     if (original := envelope.original.removeprefix(TEXT)).startswith(ORIGINAL):
         with suppress(Amqp1Error):  # Any producer can write the original.
-            message = Sections(data := _joined(original, body))
-            if envelope.has_died:
-                return header + _dead_letter(envelope, message) + data[message.body_at :], None
-            return header + data[message.kept_at :], message.properties.absolute_expiry_time
-    return header + _converted(envelope, body), None
+            return (data := _joined(original, body)), Sections(data)
+    return None
 
 
 @lru_cache(maxsize=256)
@@ -175,17 +184,20 @@ def _header(mode: int | None, priority: int | None, expiration: str, failures: i
 def _dead_letter(envelope: Envelope, message: Sections) -> bytes:
     """Add the cause of death, and remove the expiry, for which a client would drop the letter."""
     causes = {
-        name: _property_value(each)
+        name: property_value(each)
         for name, each in (envelope.headers or {}).items()
         if name.startswith(("x-first-death-", "x-last-death-"))
     }
     fields = vars(message.properties) | {"absolute_expiry_time": None}
-    return _head(message.maps.get(ANNOTATIONS), fields, message.maps.get(APPLICATION, {}) | causes)
+    return head_of(
+        message.maps.get(ANNOTATIONS), fields, message.maps.get(APPLICATION, {}) | causes
+    )
 
 
-def _converted(envelope: Envelope, body: bytes) -> bytes:
+def converted_parts(envelope: Envelope) -> tuple[dict[Any, Any], dict[str, Any], dict[str, Any]]:
+    """Return the arguments of `head_of` for a message of another protocol."""
     properties, notes, byte = envelope.properties, {}, NUMBERS["int8"]
-    own = {name: _property_value(each) for name, each in (envelope.headers or {}).items()}
+    own = {name: property_value(each) for name, each in (envelope.headers or {}).items()}
     fields = {field: properties[name] for field, name in _TEXTS.items() if name in properties}
     if "user_id" in fields:
         fields["user_id"] = fields["user_id"].encode(errors="replace")
@@ -206,14 +218,20 @@ def _converted(envelope: Envelope, body: bytes) -> bytes:
         exchange, key = reply_target(reply_to)
         fields["reply_to"] = f"topic://{key}" if exchange else key
         notes[_REPLY_TYPE] = byte(bool(exchange))
+    return notes, fields, own
+
+
+def _converted(envelope: Envelope, body: bytes) -> bytes:
+    notes, fields, own = converted_parts(envelope)
     section = Described(DATA, body)
     if envelope.original.startswith(TEXT) or fields.get("content_type", "").startswith("text/"):
         with suppress(UnicodeDecodeError):
             section = Described(VALUE, body.decode())
-    return _head(notes, fields, own) + encode(section)
+    return head_of(notes, fields, own) + encode(section)
 
 
-def _head(notes: dict[Any, Any] | None, fields: dict[str, Any], own: dict[str, Any]) -> bytes:
+def head_of(notes: dict[Any, Any] | None, fields: dict[str, Any], own: dict[str, Any]) -> bytes:
+    """Encode the annotations, the properties and the application properties of a message."""
     parts = (
         Described(ANNOTATIONS, notes),
         compose("properties", **fields),
@@ -222,7 +240,7 @@ def _head(notes: dict[Any, Any] | None, fields: dict[str, Any], own: dict[str, A
     return b"".join([encode(each) for each in parts if each.value])
 
 
-def _property_value(value: Value) -> Any:
+def property_value(value: Value) -> Any:
     """Return a header as an application property, which cannot be a list or a map."""
     if not isinstance(value, Scalar):
         return as_text(value) if isinstance(value, (list, dict)) else value

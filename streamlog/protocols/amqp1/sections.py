@@ -32,7 +32,7 @@ class BodySection(NamedTuple):
 class Sections:
     """The parts of an encoded message. The constructor raises Amqp1Error."""
 
-    def __init__(self, data: bytes) -> None:
+    def __init__(self, data: bytes, sections_max: int = SECTIONS_MAX) -> None:
         self.header, self.properties = _NO_HEADER, _NO_PROPERTIES
         self.maps: dict[int, dict[Any, Any]] = {}
         self.body: list[BodySection] = []
@@ -50,8 +50,8 @@ class Sections:
                 self.body.append(BodySection(start, at := reader.at, reader.skip(), reader.at))
                 if code == DATA and data[at] not in BINARY:
                     raise malformed("a data section must hold binary data")
-                if len(self.body) > SECTIONS_MAX:
-                    raise exceeded(SECTIONS_MAX, "sections in the body of a message")
+                if len(self.body) > sections_max:
+                    raise exceeded(sections_max, "sections in the body of a message")
             else:
                 self._keep(code, reader.value(), reader.at)
                 metadata_bytes += reader.at - start

@@ -9,7 +9,7 @@ from __future__ import annotations
 from itertools import groupby
 from typing import Final
 
-from streamlog.messaging.session import Outcome
+from streamlog.messaging.session import Channel, Outcome
 from streamlog.protocols.amqp1.consuming import Consumer, Sent, verdict_of
 from streamlog.protocols.amqp1.errors import REFUSALS, Amqp1Error, Condition, exceeded
 from streamlog.protocols.amqp1.frames import SERIAL_MASK, Composite
@@ -37,7 +37,7 @@ class AmqpSession:
     ) -> None:
         self._client, self._transactions = client, transactions
         self._window, self._confirms = Window(client, channel, begin), Confirms()
-        self._channel = client.session.channel(self._confirms)
+        self._channel: Channel | None = None
         self._links: dict[int, Link] = {}
         self._unsettled: dict[int, Sent] = {}
         self._unflushed: dict[Consumer, None] = {}
@@ -106,8 +106,12 @@ class AmqpSession:
         if max(handle, self._client.links) >= LINKS_MAX:
             raise exceeded(LINKS_MAX, "links for a connection, with handles below that number")
         self._client.links += 1
+        return self._link_for(handle, attach)
+
+    def _link_for(self, handle: int, attach: Composite) -> Link:
         if attach.is_receiver:
             return Consumer(self._window, handle, self._unsettled)
+        self._channel = self._channel or self._client.session.channel(self._confirms)
         if attach.target and attach.target.kind == "coordinator":
             return Coordinator(self._window, handle, self._channel, self._transactions)
         return Producer(self._window, handle, self._channel, self._confirms, self._transactions)
@@ -167,7 +171,8 @@ class AmqpSession:
 
     async def until_answered(self) -> None:
         """Wait until the client has been sent every disposition that it expects."""
-        await self._channel.publisher.until_stored()
+        if self._channel:
+            await self._channel.publisher.until_stored()
         await self.settle_owed()
 
     def release(self, outcome: Outcome) -> list[Link]:
@@ -176,6 +181,7 @@ class AmqpSession:
         self._client.links -= len(links)
         for each in links:
             each.release(outcome)
-        self._channel.close()
+        if self._channel:
+            self._channel.close()
         self._confirms.awaited.clear()
         return links

@@ -214,8 +214,20 @@ def encode(value: Any) -> bytes:
 
 def symbols(names: list[str]) -> Array:
     """Return an array of symbols."""
-    content = b"".join(len(each).to_bytes(4) + each for each in map(str.encode, names))
-    return Array(names, _counted(0xE0, len(names), b"\xb3" + content))
+    return array_of(Symbol, names)
+
+
+def array_of(kind: type, values: list[Any]) -> Array:
+    """Return an array of symbols, strings, UUIDs, or one of the types in NUMBERS."""
+    if kind is UUID:
+        code, parts = 0x98, [each.bytes for each in values]
+    elif kind in _PACK:
+        code, pack = _PACK[kind]
+        parts = [pack(code, each)[1:] for each in values]
+    else:
+        code = 0xB3 if kind is Symbol else 0xB1
+        parts = [len(each).to_bytes(4) + each for each in map(str.encode, values)]
+    return Array(values, _counted(0xE0, len(values), bytes([code]) + b"".join(parts)))
 
 
 def _sized(code: int, content: bytes) -> bytes:

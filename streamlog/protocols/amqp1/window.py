@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from struct import Struct
 from typing import Any, Final, Protocol
 
 from streamlog.messaging.session import Endpoints, Session
 from streamlog.protocols.amqp1.errors import Amqp1Error, Condition
-from streamlog.protocols.amqp1.frames import SERIAL_MASK, Composite, encode_frame
+from streamlog.protocols.amqp1.frames import SERIAL_MASK, Composite
 from streamlog.protocols.messaging.errors import MemoryExceeded
 from streamlog.protocols.messaging.output import Output
 from streamlog.protocols.messaging.resources import Holding
@@ -25,14 +25,17 @@ WORK_PER_TURN: Final = 64 << 10
 FRAME_WORK: Final = 256
 _TRANSFER: Final = Struct(">IHH7sIBI2sIBBB")
 """A frame up to its payload, with the fields from `handle` to `more`. The tag is the delivery id."""
+_TAGGED_BYTES_MAX: Final = 80
+"""The longest frame up to its payload if the link chooses the tag."""
 
 
 @dataclass(slots=True)
 class Client:
     """The state that the sessions of a connection share."""
 
-    session: Session
-    endpoints: Endpoints
+    session: Session = field(init=False)
+    endpoints: Endpoints = field(init=False)
+    """The login sets these two. Before it, no link may exist that uses them."""
     output: Output
     holding: Holding
     user: str
@@ -41,6 +44,7 @@ class Client:
     end: Callable[[Amqp1Error], None]
     refused: Callable[[str], None]
     """Counts a refusal for the metrics, by the name of its condition."""
+    encode_frame: Callable[..., bytes]
     links: int = 0
     work: int = 0
     """The work that the client's frames have caused since the connection last yielded."""
@@ -51,6 +55,8 @@ class Sender(Protocol):
 
     handle: int
     is_presettled: bool
+    tag: bytes
+    """The tag of the message that was taken last, or nothing to use its delivery id."""
 
     def take(self, delivery_id: int) -> bytes | None:
         """Return the next message, or None to give up the link's turns until it offers again."""
@@ -75,7 +81,8 @@ class Window:
 
     def send(self, kind: str, /, **fields: Any) -> None:
         """Send a frame other than a transfer."""
-        if len(data := encode_frame(self._channel, kind, **fields)) <= self.client.frame_bytes_max:
+        data = self.client.encode_frame(self._channel, kind, **fields)
+        if len(data) <= self.client.frame_bytes_max:
             self.client.output.add(data)
         else:
             why = f"the node's {kind} has {len(data)} bytes, which exceeds your max-frame-size"
@@ -132,17 +139,25 @@ class Window:
         self._count_held()
 
     def _write_transfer(self, sender: Sender) -> int:
-        piece = self._message[self._at : self._at + self.client.frame_bytes_max - _TRANSFER.size]
+        room = self.client.frame_bytes_max - (_TAGGED_BYTES_MAX if sender.tag else _TRANSFER.size)
+        piece = self._message[self._at : self._at + room]
         self._at += len(piece)
         number, has_more = self._delivery_id, self._at < len(self._message)
-        start = _TRANSFER.pack(
-            _TRANSFER.size + len(piece), 0x200, self._channel, b"\x00\x53\x14\xc0\x14\x06\x70",
-            sender.handle, 0x70, number, b"\xa0\x04", number, 0x43,
-            0x42 - sender.is_presettled, 0x42 - has_more,
-        )  # fmt: skip
+        if sender.tag:
+            frame = self.client.encode_frame(
+                self._channel, "transfer", piece, handle=sender.handle, delivery_id=number,
+                delivery_tag=sender.tag, message_format=0, settled=sender.is_presettled,
+                more=has_more,
+            )  # fmt: skip
+        else:
+            frame = _TRANSFER.pack(
+                _TRANSFER.size + len(piece), 0x200, self._channel, b"\x00\x53\x14\xc0\x14\x06\x70",
+                sender.handle, 0x70, number, b"\xa0\x04", number, 0x43,
+                0x42 - sender.is_presettled, 0x42 - has_more,
+            ) + piece  # fmt: skip
         self._room -= 1
         self._next_outgoing_id += 1
-        self.client.output.add(start + piece)
+        self.client.output.add(frame)
         if not has_more and self.sender is sender:
             self.sender, self._message, self._at = None, b"", 0
             self._delivery_id = (number + 1) & SERIAL_MASK

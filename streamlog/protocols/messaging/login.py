@@ -25,6 +25,11 @@ _NO_RULE: Final = Rule()
 _JWT: Final = re.compile(r"e[wy][\w-]{14,}\.[\w-]{16,}\.[\w-]{16,}", re.ASCII)
 
 
+def is_token(secret: str) -> bool:
+    """Return whether a secret has the form of an API key or a JWT."""
+    return secret.startswith(API_KEY) or _JWT.fullmatch(secret) is not None
+
+
 def plain_credentials(response: bytes) -> tuple[str, str]:
     """Return the user and the secret of SASL PLAIN (RFC 4616). Raises StreamlogError."""
     with suppress(ValueError):
@@ -77,20 +82,19 @@ class Login:
 
     async def _prove_secret(self, call: Call, secret: str) -> None:
         logins = self._logins
-        is_token = secret.startswith(API_KEY) or _JWT.fullmatch(secret) is not None
-        if not is_token and not self._takes_passwords():
+        if not is_token(secret) and not self._takes_passwords():
             raise StreamlogError(
                 Reason.AUTHENTICATION_REQUIRED,
                 "a password needs TLS. Connect to a listener with TLS, or set loopback.passwords"
                 " for a listener on loopback",
             )
         async with logins.queued(call):
-            if is_token:
+            if is_token(secret):
                 identity = await logins.by_token(call, secret)
             else:
                 identity = await logins.by_password(call, self.user, secret)
         self.session.logged_in(call, identity)
-        self.can_expire, self.roles = is_token, tuple(sorted(identity.given_roles))
+        self.can_expire, self.roles = is_token(secret), tuple(sorted(identity.given_roles))
 
     def _takes_passwords(self) -> bool:
         config = self._config

@@ -77,6 +77,13 @@ class Holding:
         why = f"{full} bytes in partly received messages and open transactions"
         raise MemoryExceeded(why)
 
+    def assign_to(self, user: str) -> None:
+        """Count the held bytes, and all later ones, for the user who has just logged in."""
+        if self._size:
+            self._shares.give(self._user, self._size)
+            self._shares.take(user, self._size)
+        self._user = user
+
     def give(self, size: int) -> None:
         """Release bytes that were taken."""
         self._size -= size

@@ -97,7 +97,7 @@ def test_partial_messages_and_those_behind_a_window_are_bounded(world, monkeypat
 
 
 def test_a_refusal_ends_only_its_link_or_message(world, monkeypatch):
-    monkeypatch.setattr("streamlog.protocols.amqp1.links.BODY_BYTES_MAX", 150_000)
+    monkeypatch.setattr("streamlog.protocols.amqp1.links.Incoming.bytes_max", 150_000)
     link = (peer := world.amqp1().fill("a")).sender()
     txn = peer.declare()
     for refusal, words in (

@@ -51,6 +51,7 @@ from streamlog.model.settings.address import (
     MQTT,
     NATS,
     REDIS,
+    SERVICEBUS,
     STOMP,
     ListenerConfig,
 )
@@ -379,6 +380,7 @@ class Node:
         from streamlog.protocols.mqtt import connection as mqtt
         from streamlog.protocols.nats import connection as nats
         from streamlog.protocols.redis import connection as redis
+        from streamlog.protocols.servicebus import connection as servicebus
         from streamlog.protocols.stomp import connection as stomp
 
         random, refused = self._ports.random, self.counters.traffic.refuse
@@ -391,6 +393,7 @@ class Node:
             (STOMP, stomp.service),
             (REDIS, redis.service),
             (NATS, nats.service),
+            (SERVICEBUS, servicebus.service),
         ):
             if listeners := [each for each in self.settings.now.listeners if each.api == api]:
                 connections = Connections(self.settings, parts.clock, parts.access.logins.is_queued)

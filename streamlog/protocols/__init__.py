@@ -8,6 +8,7 @@
 - `stomp` is STOMP, the text protocol of browsers and scripts.
 - `redis` is the messaging part of Redis: pub/sub, lists and streams.
 - `nats` is core NATS, without JetStream.
+- `servicebus` is Azure Service Bus, which builds on `amqp1`.
 - `messaging` has what the protocols of message brokers share.
 - `connections` and `byte_streams` serve all protocols that run directly on TCP.
 

@@ -46,6 +46,7 @@ EXEMPT = {
     "streamlog/adapters/peers/client.py:__init__": ONE_CALL,
     "streamlog/adapters/peers/server.py:_take_preface": ONE_CALL,
     "streamlog/protocols/kafka/open_requests.py:__init__": ONE_CALL,
+    "streamlog/protocols/servicebus/session.py:__init__": ONE_CALL,
 }
 
 

@@ -29,6 +29,7 @@ STOMP: Final = "stomp"
 STOMP_WS: Final = "stomp-ws"
 REDIS: Final = "redis"
 NATS: Final = "nats"
+SERVICEBUS: Final = "servicebus"
 CLEAR_TEXT: Final = tuple(name for name, each in PROTOCOLS.items() if not each.has_tls)
 MUTUAL_TLS: Final = tuple(name for name, each in PROTOCOLS.items() if each.is_mutual)
 CLIENTS: Final = "clients"

@@ -86,6 +86,7 @@ APIS: Final = (
     ),
     Api("redis", "Redis clients", 6379),
     Api("nats", "NATS clients", 4222),
+    Api("servicebus", "Service Bus clients", 5682),
 )
 PROTOCOLS: Final = {
     protocol.name: protocol

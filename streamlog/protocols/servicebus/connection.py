@@ -1,0 +1,173 @@
+"""Runs the connection of a Service Bus client, which logs in after the connection has opened.
+
+The SDKs send a token to `$cbs` for each entity, and send it again before it expires. The first token
+decides the connection's user, whose ACLs apply to all entities. Nodes keep no secrets, so they cannot
+verify a signature, and a signed token counts as no login.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+from urllib.parse import unquote
+
+from replication.ports import ByteStream, Service
+from streamlog.messaging.session import Endpoints
+from streamlog.model.cluster_version import STREAMS
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.names import DEFAULT_VHOST
+from streamlog.protocols.amqp1.connection import HANDSHAKE_BYTES_MAX, Amqp1Connection, details_of
+from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, exceeded, unsupported
+from streamlog.protocols.amqp1.frames import Composite, encode_full_frame
+from streamlog.protocols.amqp1.window import Client
+from streamlog.protocols.connections import Connections
+from streamlog.protocols.messaging.errors import HangUp
+from streamlog.protocols.messaging.login import GUEST, is_token
+from streamlog.protocols.messaging.resources import Resources
+from streamlog.protocols.messaging.service import service_of
+from streamlog.protocols.servicebus import operations
+from streamlog.protocols.servicebus.errors import NO_DEFERRAL, invalid
+from streamlog.protocols.servicebus.requests import CBS, MANAGEMENT, Operation, Request, Response
+from streamlog.protocols.servicebus.session import ServiceBusSession
+
+SERVICE: Final = "SERVICEBUS"
+FRAMES_BEFORE_LOGIN_MAX: Final = 100
+OPERATIONS: Final[dict[str, Operation]] = {
+    **operations.OPERATIONS,
+}
+"""The operations of `$management`, by their names."""
+_SIGNATURE: Final = re.compile(r"[ &]sig=([^&]*)")
+_NO_SIGNATURES: Final = (
+    "a secured cluster cannot verify a SharedAccessKey; pass an API key or a JWT as the"
+    " SharedAccessSignature, or through a token credential"
+)
+_NO_HTTP: Final = (
+    b"<Error><Code>400</Code><Detail>The administration API and WebSockets are not supported."
+    b" Create entities with `streamlog servicebus apply`, and connect with AMQP.</Detail></Error>"
+)
+_HTTP_REFUSAL: Final = (
+    b"HTTP/1.1 400 Bad Request\r\nContent-Type: application/xml\r\nConnection: close\r\n"
+    b"Content-Length: %d\r\n\r\n%b"
+)
+
+
+def service(resources: Resources, connections: Connections) -> Service:
+    """Return the service for a node's Service Bus listeners."""
+    return service_of(SERVICE, partial(ServiceBusConnection, resources), resources, connections)
+
+
+class ServiceBusConnection(Amqp1Connection):
+    """One connection of a Service Bus client."""
+
+    _protocol = SERVICE
+    _mechanisms = ("MSSBCBS", "PLAIN", "ANONYMOUS")
+    _capabilities = ()
+    _encode_frame = staticmethod(encode_full_frame)
+
+    def __init__(self, resources: Resources, stream: ByteStream) -> None:
+        super().__init__(resources, stream)
+        self._client: Client | None = None
+        self._details: dict[str, str] = {}
+        self._awaits_token, self._frames = False, 0
+
+    async def _shake_hands(self) -> Composite:
+        await self._need(8)
+        if self._stream.buffer.startswith((b"GET /", b"PUT /", b"POST /", b"DELETE /")):
+            self._output.add(_HTTP_REFUSAL % (len(_NO_HTTP), _NO_HTTP))
+            with suppress(TimeoutError):
+                await self._discard_input()
+            raise HangUp("the client speaks HTTP, but a Service Bus listener serves only AMQP")
+        return await super()._shake_hands()
+
+    async def _log_in_as_guest(self) -> None:
+        self._awaits_token = self._resources.settings.now.authentication != "off"
+        if not self._awaits_token:
+            await super()._log_in_as_guest()
+
+    async def _enter(self, client: Client, frame: Composite) -> None:
+        self._client, self._details = client, details_of("Service Bus", frame)
+        if not self._awaits_token:
+            await self._admit(client)
+
+    async def _admit(self, client: Client) -> None:
+        client.session = await self._open_session(DEFAULT_VHOST, self._details)
+        client.session.core.require_version("Service Bus clients", STREAMS)
+        client.endpoints, client.user = Endpoints(client.session), self._login.session.user
+        client.holding.assign_to(client.user)
+
+    def _next_size(self) -> int:
+        size, stream = super()._next_size(), self._stream
+        if (
+            self.must_log_in
+            and stream.received_bytes - len(stream.buffer) + size > HANDSHAKE_BYTES_MAX
+        ):
+            raise exceeded(HANDSHAKE_BYTES_MAX, "bytes before the login")
+        return size
+
+    async def _handle(self, client: Client, channel: int, frame: Composite, payload: bytes) -> None:
+        self._frames += 1
+        if self.must_log_in and self._frames > FRAMES_BEFORE_LOGIN_MAX:
+            raise exceeded(FRAMES_BEFORE_LOGIN_MAX, "frames before the login")
+        await super()._handle(client, channel, frame, payload)
+
+    def _begin(self, client: Client, channel: int, frame: Composite) -> ServiceBusSession:
+        return ServiceBusSession(client, channel, frame, self)
+
+    async def respond(self, address: str, operation: str, body: Any) -> Response:
+        """Carry out a request to `$cbs` or `$management`. Raises Amqp1Error and StreamlogError."""
+        assert self._client is not None
+        if address == CBS and operation == "put-token":
+            await self._put_token(self._client, _secret_in(body))
+            return {}
+        if operation == "com.microsoft:receive-by-sequence-number":
+            raise unsupported(NO_DEFERRAL)
+        if address == CBS or operation not in OPERATIONS:
+            raise unsupported(f"the operation {operation!a:.80} is not supported")
+        if not isinstance(body, dict):
+            raise invalid(f"the body of {operation} must be a map")
+        entity = address.removesuffix(MANAGEMENT)
+        sessions = [each for each in self._sessions.values() if isinstance(each, ServiceBusSession)]
+        receivers = [link for each in sessions for link in each.receivers_of(entity)]
+        return await OPERATIONS[operation](Request(self._client, entity, body, receivers))
+
+    async def _put_token(self, client: Client, secret: str | None) -> None:
+        login, roles = self._login, self._login.roles
+        if self.must_log_in:
+            await self._log_in_with(secret)
+            try:
+                await self._admit(client)
+            except StreamlogError as error:
+                self.end(Amqp1Error.of(error))
+                raise
+        elif secret and login.session.user:
+            await login.prove(secret)
+            if login.roles != roles:  # The core's session keeps the roles with which it was opened.
+                why = "the new token has other roles; connect again"
+                self.end(Amqp1Error(Condition.CONNECTION_FORCED, why))
+        elif secret and self._awaits_token:
+            why = "the connection began without a login; use a new connection for this token"
+            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
+
+    async def _log_in_with(self, secret: str | None) -> None:
+        try:
+            await self._login.start("" if secret else GUEST, secret)
+        except StreamlogError as error:
+            if secret or Amqp1Error.of(error).code is not Condition.UNAUTHORIZED_ACCESS:
+                raise
+            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, _NO_SIGNATURES) from None
+
+    def _release(self) -> None:
+        super()._release()
+        self._client = None
+
+
+def _secret_in(token: Any) -> str | None:
+    """Return the API key or the JWT that a token is, or that it has in place of its signature."""
+    if isinstance(token, bytes):
+        token = token.decode(errors="replace")
+    if not isinstance(token, str) or len(token) > HANDSHAKE_BYTES_MAX:
+        raise invalid(f"a token must be a string of at most {HANDSHAKE_BYTES_MAX:,} characters")
+    secret = unquote(found[1]) if (found := _SIGNATURE.search(token)) else token
+    return secret if is_token(secret) else None

@@ -1,0 +1,42 @@
+"""Provides refusals in the form from which Azure's SDKs choose the class of their exception."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.protocols.amqp1.errors import Amqp1Error, Condition
+
+NO_DEFERRAL: Final = "deferral is not supported; schedule a copy and complete the message instead"
+NO_TRANSACTIONS: Final = "transactions are not supported; send and settle without one"
+
+
+def invalid(why: str) -> Amqp1Error:
+    """Return the error for a wrong argument."""
+    return Amqp1Error(Condition.ARGUMENT_ERROR, why)
+
+
+def not_allowed(why: str) -> Amqp1Error:
+    """Return the error for an operation that does not suit its entity."""
+    return Amqp1Error(Condition.NOT_ALLOWED, why)
+
+
+def lock_lost() -> Amqp1Error:
+    """Return the error for a message that the connection does not hold."""
+    why = "the message's lock has expired, or the message was settled, or its receiver was closed"
+    return Amqp1Error(Condition.MESSAGE_LOCK_LOST, why)
+
+
+@contextmanager
+def finding(entity: str) -> Iterator[None]:
+    """Report a missing queue with the words that the SDKs search for."""
+    try:
+        yield
+    except StreamlogError as error:
+        if error.reason is not Reason.UNKNOWN_QUEUE:
+            raise
+        why = f"The messaging entity {entity!a:.260} could not be found."
+        hint = "Create it with `streamlog servicebus apply`."
+        raise Amqp1Error(Condition.NOT_FOUND, f"{why} {hint}") from None

@@ -63,6 +63,7 @@ class Amqp1Connection(Connection[Amqp1Error]):
         self._sessions: dict[int, AmqpSession] = {}
         self._owing: dict[AmqpSession, None] = {}
         self._transactions, self._heartbeat_ms = Transactions(), 0
+        self._idle_ms = IDLE_MS
 
     async def _serve(self) -> None:
         client, buffer = await self._open(await self._shake_hands()), self._stream.buffer
@@ -244,7 +245,7 @@ class Amqp1Connection(Connection[Amqp1Error]):
             container_id="streamlog",
             max_frame_size=FRAME_BYTES_MAX,
             channel_max=SESSIONS_MAX - 1,
-            idle_time_out=IDLE_MS // 2,
+            idle_time_out=self._idle_ms // 2,
             offered=self._capabilities or None,
             properties={Symbol(name): each for name, each in properties.items()},
         )
@@ -278,8 +279,8 @@ class Amqp1Connection(Connection[Amqp1Error]):
                 self._stream.is_closed and self.must_log_in
             ):  # Its login would delay those of others.
                 self.end(HangUp())
-        elif client_ms > IDLE_MS:
-            self.end(exceeded(IDLE_MS, "ms without a frame from the client (idle timeout)"))
+        elif client_ms > self._idle_ms:
+            self.end(exceeded(self._idle_ms, "ms without a frame from the client (idle timeout)"))
         elif 0 < self._heartbeat_ms <= node_ms:
             self._output.add(frames.HEARTBEAT)
 

@@ -33,6 +33,8 @@ from streamlog.protocols.servicebus.requests import CBS, MANAGEMENT, Operation, 
 from streamlog.protocols.servicebus.session import ServiceBusSession
 
 SERVICE: Final = "SERVICEBUS"
+IDLE_MS: Final = 360_000
+"""This exceeds the longest lock, because a client may be silent while it processes a message."""
 FRAMES_BEFORE_LOGIN_MAX: Final = 100
 OPERATIONS: Final[dict[str, Operation]] = {
     **operations.OPERATIONS,
@@ -70,7 +72,7 @@ class ServiceBusConnection(Amqp1Connection):
         super().__init__(resources, stream)
         self._client: Client | None = None
         self._details: dict[str, str] = {}
-        self._awaits_token, self._frames = False, 0
+        self._awaits_token, self._frames, self._idle_ms = False, 0, IDLE_MS
 
     async def _shake_hands(self) -> Composite:
         await self._need(8)

@@ -105,6 +105,9 @@ from streamlog.protocols.nats import wire as nats_wire
 from streamlog.protocols.redis import connection as redis_connection
 from streamlog.protocols.redis import lists as redis_lists
 from streamlog.protocols.redis import resp as redis_resp
+from streamlog.protocols.servicebus import connection as servicebus_connection
+from streamlog.protocols.servicebus import messages as servicebus_messages
+from streamlog.protocols.servicebus import requests as servicebus_requests
 from streamlog.protocols.stomp import connection as stomp_connection
 from streamlog.protocols.stomp import frames as stomp_frames
 from streamlog.protocols.stomp import sending as stomp_sending
@@ -342,6 +345,11 @@ CONSTANTS = {
     "Different subscribed channels per node": live_routes.ROUTES_MAX,
     "Messages that wait for one subscriber of channels": live_subscriber.WAITING_BYTES_MAX,
     "Messages that wait for all such subscribers of a node": live_relay.NODE_BYTES_MAX,
+    "Size of a Service Bus message or batch": servicebus_messages.MESSAGE_BYTES_MAX,
+    "Messages in a Service Bus batch": servicebus_messages.BATCH_MESSAGES_MAX,
+    "Size of a Service Bus management request": servicebus_requests.REQUEST_BYTES_MAX,
+    "Frames before a Service Bus login": servicebus_connection.FRAMES_BEFORE_LOGIN_MAX,
+    "Silence of a Service Bus client": servicebus_connection.IDLE_MS,
     "Size of an AMQP 1.0 message": envelope.BODY_BYTES_MAX,
     "Properties and annotations of an AMQP 1.0 message": amqp1_sections.METADATA_BYTES_MAX,
     "Sections of an AMQP 1.0 body": amqp1_sections.SECTIONS_MAX,

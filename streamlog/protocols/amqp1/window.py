@@ -49,6 +49,13 @@ class Client:
     work: int = 0
     """The work that the client's frames have caused since the connection last yielded."""
 
+    async def pace(self, size: int) -> None:
+        """Count the work on one of many messages, and let other tasks run if the turn is used up."""
+        self.work += FRAME_WORK + size
+        if self.work >= WORK_PER_TURN:
+            self.work = 0
+            await asyncio.sleep(0)
+
 
 class Sender(Protocol):
     """A link that has messages for the client."""

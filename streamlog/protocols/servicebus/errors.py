@@ -30,13 +30,16 @@ def lock_lost() -> Amqp1Error:
 
 
 @contextmanager
-def finding(entity: str) -> Iterator[None]:
+def finding(entity: str, *, is_topic: bool = False) -> Iterator[None]:
     """Report a missing queue with the words that the SDKs search for."""
     try:
         yield
     except StreamlogError as error:
         if error.reason is not Reason.UNKNOWN_QUEUE:
             raise
+        if is_topic:
+            why = f"{entity!a:.260} is a topic; receive from one of its subscriptions"
+            raise not_allowed(why) from None
         why = f"The messaging entity {entity!a:.260} could not be found."
         hint = "Create it with `streamlog servicebus apply`."
         raise Amqp1Error(Condition.NOT_FOUND, f"{why} {hint}") from None

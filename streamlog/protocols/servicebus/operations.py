@@ -64,11 +64,13 @@ async def _peek(request: Request) -> Response:
         queue = await session.find(request.entity, "take from")
         found = await browse(session, queue.name, min(max(first, 1), 1 << 62), count, session_id)
     ttl_ms = queue_options(queue.arguments).message_ttl_ms
-    stored = [
-        messages.Stored(each.record, each.sequence_number, each.enqueued_at_ms, each.failures)
-        for each in found
-    ]
-    listed = [{"message": messages.outgoing(each, ttl_ms)} for each in stored]
+    listed = []
+    for each in found:
+        stored = messages.Stored(
+            each.record, each.sequence_number, each.enqueued_at_ms, each.failures
+        )
+        listed.append({"message": (data := messages.outgoing(stored, ttl_ms))})
+        await request.client.pace(len(data))
     return {"messages": listed} if listed else None
 
 

@@ -44,7 +44,8 @@ class Receiver(Consumer):
 
     async def _open(self, attach: Composite) -> dict[str, Any]:
         session, self.is_presettled = self.client.session, attach.snd_settle_mode == 1
-        with finding(self.entity):
+        topic = (await session.core.current()).exchange(session.vhost, self.entity)
+        with finding(self.entity, is_topic=topic is not None):
             queue = await session.find(self.entity, "take from")
             self._consumer = await self._subscribe(attach, queue)
         self._ttl_ms = queue_options(queue.arguments).message_ttl_ms

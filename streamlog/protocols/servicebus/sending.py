@@ -5,7 +5,6 @@ Invariant: a batch is checked as a whole before any of it is sent, and accepted 
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 from streamlog.messaging.session import Outcome
@@ -17,7 +16,7 @@ from streamlog.model.messaging.envelope import Envelope
 from streamlog.protocols.amqp1.errors import unsupported
 from streamlog.protocols.amqp1.frames import Composite
 from streamlog.protocols.amqp1.links import ACCEPTED, Incoming, NoListener
-from streamlog.protocols.amqp1.window import FRAME_WORK, WORK_PER_TURN, Client, Window
+from streamlog.protocols.amqp1.window import Client, Window
 from streamlog.protocols.servicebus.errors import NO_TRANSACTIONS, finding, not_allowed
 from streamlog.protocols.servicebus.messages import MESSAGE_BYTES_MAX, incoming, unbatched
 
@@ -45,10 +44,7 @@ async def read_all(client: Client, to: Address, batch: list[bytes]) -> list[tupl
             raise not_allowed(f"{to.key!a} requires sessions, but a message has no SessionId")
         envelope.properties.setdefault("message_id", f"{core.random.getrandbits(128):032x}")
         messages.append((envelope, body))
-        client.work += FRAME_WORK + len(data)
-        if client.work >= WORK_PER_TURN:
-            client.work = 0
-            await asyncio.sleep(0)
+        await client.pace(len(data))
     return messages
 
 

@@ -5,6 +5,7 @@ from contextlib import suppress
 from itertools import count
 
 from replication.ports import CallFailed
+from streamlog.protocols.amqp1.errors import Amqp1Error
 from streamlog.protocols.amqp1.frames import (
     AMQP_HEADER,
     SASL_HEADER,
@@ -42,9 +43,11 @@ def summary(got):
 class Peer:
     """A connection with one session. `answers` has the frames that are not transfers or flows."""
 
+    method = "/AMQP/Connection"
+
     def __init__(self, world, node):
         address = world.node(node).config.listeners[-1].advertised
-        self._world, self.stream = world, world.network.connect(address).stream("/AMQP/Connection")
+        self._world, self.stream = world, world.network.connect(address).stream(self.method)
         self.answers, self.flows, self.messages, self.counts = [], [], [], {}
         self.beats = self.transfers = self.largest = 0
         self.window, self.handles, self.ids, self.may_read = (
@@ -87,7 +90,8 @@ class Peer:
             if not got.more:
                 data, self._pieces = self._pieces, b""
                 got.parts = Sections(data)
-                got.body = got.parts.body and Reader(data, got.parts.body[0].value_at).value()
+                with suppress(Amqp1Error):  # A node passes a body on without decoding it.
+                    got.body = got.parts.body and Reader(data, got.parts.body[0].value_at).value()
                 self.counts[got.handle] = self.counts.get(got.handle, 0) + 1
                 self.messages.append(got)
 
@@ -188,6 +192,7 @@ class Peer:
 
 class Amqp1World(StompWorld, MqttWorld):
     protocol, mqtt_protocol = "amqp-tls", "mqtt-tls"
+    peer_class = Peer
 
     def configured(self, number, config):
         return MqttWorld.configured(self, number, super().configured(number, config))
@@ -197,7 +202,7 @@ class Amqp1World(StompWorld, MqttWorld):
 
         async def opening():
             await asyncio.sleep(0)
-            return Peer(self, node)
+            return self.peer_class(self, node)
 
         return self.complete(opening())
 

@@ -102,10 +102,11 @@ class Forwarder:
     ) -> None:
         """Store letters in their queue's own dead-letter queue, and never give one up."""
         options, now_ms, records = queue_options(queue.arguments), self._clock.wall_ms(), []
+        to = Binding(queue.vhost, "", QUEUE, options.dead_letter_routing_key or "")
+        options = options._replace(dead_letter_routing_key=None)  # The key and headers stay.
         for record, reason in letters:
             message, _ = dead_letter(Envelope.of(record), queue.name, options, reason, now_ms)
             records.append(message.record(record.value))
-        to = Binding(queue.vhost, "", QUEUE, options.dead_letter_routing_key or "")
         while records:
             self._mirror.topology.require_queue(to.vhost, to.destination)
             refusals = await self._destinations.store(to, records, queue.owner)

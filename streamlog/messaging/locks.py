@@ -74,7 +74,7 @@ class Locks:
         for link, by_receipt in by_link.items():
             for receipt in (await link.call(verify={"receipts": list(by_receipt)})).ended:
                 if held := self._held.get(by_receipt[receipt]):
-                    held.channel.settle([held.number], "unseen")
+                    held.channel.settle([held.number], "requeued")
         return self._restart(tokens) if all(map(self._held.get, tokens)) else None
 
     def settle(

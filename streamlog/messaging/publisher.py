@@ -25,7 +25,7 @@ from streamlog.model.messaging.entries import Binding
 from streamlog.model.messaging.envelope import EXPIRED, Envelope
 
 ROUTING_STEP: Final = 100
-"""The most messages of a batch that are routed in one turn of the event loop."""
+"""About this many copies of a batch's messages are routed in one turn of the event loop."""
 
 
 @dataclass(slots=True)
@@ -104,7 +104,7 @@ class Publisher:
             for to in routes:
                 check_destination(self._core.view, to)
                 shares.setdefault(Binding(to.vhost, "", *to[2:4]), Whole()).append(data)
-            if not count % ROUTING_STEP:
+            if not count % max(1, ROUTING_STEP // (1 + len(shares))):
                 await asyncio.sleep(0)
         self.send_now()
         destinations, guard = self._core.destinations, self._session.guard

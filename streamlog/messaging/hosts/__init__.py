@@ -7,5 +7,6 @@ the node that declared it.
 - `host` answers the links to one queue, and `consumers` decides whose turn it is.
 - `groups` keeps each message group with one consumer.
 - `backlog` applies a queue's limits, expiry and dead-lettering to either kind of store.
+- `verdicts` answers the settlements of locked messages.
 - `store` is the interface of `log_store` and `memory_store`.
 """

@@ -118,6 +118,8 @@ class Subscription:
     def allow(self, count: int) -> None:
         """Start the consumer if necessary, and let only this many further messages flow."""
         self.allowance = count
+        if self.told.session_token:
+            self._channel.hand_over(self)
         self.start(self.prefetch)
 
     def set_paused(self, *, is_paused: bool) -> None:
@@ -216,6 +218,7 @@ class Channel:
         has_positions: bool = False,
         arguments: Table | None = None,
         keeps_groups: bool = False,
+        session_token: int = 0,
     ) -> Subscription:
         """Add a consumer to a queue. The tag is only a label for the adapter and for operators."""
         core, given = self._core, arguments or {}
@@ -227,7 +230,7 @@ class Channel:
         else:
             queue = await self.session.find(name, "take from", may_be_native=True)
         told = pb.Consumer(id=next(core.destinations.ids), priority=priority, exclusive=exclusive)
-        told.keeps_groups = keeps_groups
+        told.keeps_groups, told.session_token = keeps_groups, session_token
         consumer = Subscription(self, core.destinations.link(queue), tag, told, auto_ack=auto_ack)
         consumer.timeout_ms, link = timeout_ms or consumer.timeout_ms, consumer.link
         if has_positions:  # Its deliveries have locks instead of a timeout.
@@ -288,6 +291,8 @@ class Channel:
                 self.fail(error)
                 return
             if not consumer.allowance:  # The client has withdrawn it, so others may have these.
+                if consumer.told.session_token:  # Later messages would overtake them.
+                    return
                 link.settle(consumer.waiting.pop(0).receipts[:], "unseen")
                 continue
             delivery = consumer.waiting[0]

@@ -218,7 +218,11 @@ class Link(Outlet):
         """Remove a consumer. Messages that are on their way to it return to the queue."""
         self.subscribers.pop(subscriber.told.id, None)
         if self.failure is None:
-            self._next_update().cancelled.append(subscriber.told.id)
+            update = self._next_update()
+            update.cancelled.append(subscriber.told.id)
+            if token := subscriber.told.session_token:
+                update.number = update.number or next(self._node.ids)
+                update.released.append(token)
 
     def _next_update(self) -> pb.Update:
         if self._update is None:

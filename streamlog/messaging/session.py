@@ -25,6 +25,7 @@ from streamlog.messaging.core import Core
 from streamlog.messaging.definitions import Definitions, QueueCounts
 from streamlog.messaging.endpoints import Endpoints, Interest
 from streamlog.messaging.flow import Flow
+from streamlog.messaging.held_session import HeldSession, list_sessions
 from streamlog.messaging.hub.client import Client, ClientListener, Filter, Terms, Will
 from streamlog.messaging.hub.inbox import Delivery
 from streamlog.messaging.hub.uplink import Message
@@ -59,6 +60,7 @@ __all__ += [
     "FIRST_ID", "LAST_ID", "STREAMS_MAX", "Cursor", "Entry", "EntryId", "Reading", "Stream", "Trim",
 ]  # fmt: skip
 __all__ += ["Claim", "Group", "GroupReading", "NoGroup", "groups_of"]
+__all__ += ["HeldSession", "list_sessions"]
 
 STOPPING: Final = "the node is stopping"
 CLOSED_BY_OPERATOR: Final = "closed by an operator"

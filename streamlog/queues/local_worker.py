@@ -23,6 +23,7 @@ from streamlog.queues.deliveries import Delivered
 from streamlog.queues.intake import Intake
 from streamlog.queues.receipts import leases_in
 from streamlog.queues.receivers import Receiver
+from streamlog.queues.session_index import SessionIndex
 from streamlog.queues.topic_access import Stored, TopicAccess
 from streamlog.queues.workers import Workers
 from streamlog.v1 import queue_service_pb2 as pb
@@ -170,6 +171,26 @@ class LocalWorker(Receiver):
         await self._topic_access.records([lease.message])  # A failure here keeps the lease.
         found = await self._workers.deliveries.of([lease])
         return found[0] if found else None
+
+    def session_index(self, wake: Callable[[], None]) -> SessionIndex:
+        """Begin to index the messages by session. The index calls `wake` when one becomes ready."""
+        self.commits.wake()  # The readers get more room.
+        return SessionIndex(self._queue, self._topic_access, wake)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the queue is held, or has messages that wait for another attempt to read them."""
+        is_held = self._queue.next_delivery_ms > self._workers.moment().monotonic_ms
+        return is_held or bool(self._queue.open.counts[DELAYED])
+
+    async def lease_these(self, ids: Sequence[int]) -> list[Delivered]:
+        """Lease those of these messages that are ready, up to about a mebibyte."""
+        self.commits.check_running()
+        if self.is_paused:  # A delayed message must not be overtaken.
+            return []
+        if leases := self._queue.lease(len(ids), _LESSEE._replace(ids=ids), self._workers.moment()):
+            await self.commits.wait()
+        return await self._workers.deliveries.of(leases)
 
     async def claim(self, receipts: Sequence[bytes]) -> None:
         """Keep leases that were granted before this worker was attached."""

@@ -9,7 +9,7 @@ failure can repeat it but cannot lose it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from itertools import accumulate, takewhile
 from math import inf
@@ -45,6 +45,9 @@ RETRY_MS: Final = 1_000
 OVERFLOW_MAX: Final = 1_000
 """Publishers are slowed down while this many messages have yet to leave a limited queue."""
 OVERFLOW_LOOK_MS: Final = 10
+
+Source = Callable[[int], Awaitable[list[Taken]]]
+"""Takes other messages from the store than the next ones."""
 
 
 class Backlog:
@@ -131,12 +134,12 @@ class Backlog:
         fitting = sum(self._ready_bytes + size <= self._bytes_max for size in sizes)
         return int(max(0, min(fitting, self._length_max - self.store.ready)))
 
-    async def take(self, count: int, as_of_ms: int) -> list[Taken]:
+    async def take(self, count: int, as_of_ms: int, source: Source | None = None) -> list[Taken]:
         """Take up to `count` messages for consumers, without the expired ones.
 
         A message that was never delivered is judged as of the given time, and any other as of now.
         """
-        while taken := await self._take(count):
+        while taken := await self._take(count, source):
             alive, expired, now_ms = list[Taken](), list[bytes](), self._clock.wall_ms()
             for each in taken:
                 judged_ms = now_ms if each.redelivered else as_of_ms
@@ -150,8 +153,8 @@ class Backlog:
             await asyncio.sleep(0)
         return []
 
-    async def _take(self, count: int) -> list[Taken]:
-        taken = await self.store.take(count) if self.store.has_offers else []
+    async def _take(self, count: int, source: Source | None = None) -> list[Taken]:
+        taken = await (source or self.store.take)(count) if self.store.has_offers else []
         if self._bytes_max < inf:
             self._ready_bytes -= sum([len(each.record.value) for each in taken])
             self._counted -= len(taken)

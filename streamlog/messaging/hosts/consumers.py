@@ -44,6 +44,7 @@ class Consumer:
     id: int
     priority: int
     exclusive: bool
+    session_token: int = 0
     messages: int = 0
     messages_max: int = 0
     size_bytes: int = 0
@@ -73,7 +74,7 @@ class Consumers:
             return True
         if self.all and (told.exclusive or next(iter(self.all)).exclusive):
             return False
-        consumer = Consumer(attachment, told.id, told.priority, told.exclusive)
+        consumer = Consumer(attachment, told.id, told.priority, told.exclusive, told.session_token)
         attachment.consumers[told.id] = consumer
         consumer.has_positions = told.has_positions
         if told.was_active and self._single_active and not any(c.messages for c in self.all):

@@ -22,6 +22,8 @@ from streamlog.messaging.hosts.backlog import Backlog
 from streamlog.messaging.hosts.consumers import Attachment, Consumers, deal, hand_over
 from streamlog.messaging.hosts.fences import EMPTY_MS, Fences
 from streamlog.messaging.hosts.groups import Groups
+from streamlog.messaging.hosts.log_store import LogStore
+from streamlog.messaging.hosts.sessions import Sessions
 from streamlog.messaging.hosts.store import Store
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
@@ -68,6 +70,7 @@ class Host:
         self._options = queue_options(queue.arguments)
         self.consumers = Consumers(single_active=self._options.single_active_consumer)
         self.groups: Groups | None = None
+        self._sessions: Sessions | None = None
         self.attachments: dict[Attachment, None] = {}
         self.tasks = TaskOwner(log_failure)
         self._inbox: list[Callable[[], Awaitable[None]]] = []
@@ -103,6 +106,8 @@ class Host:
                 self._inbox.append(partial(self._attach, attachment, request))
             case "update":
                 self._inbox.append(partial(self._update, attachment, request.update))
+            case "session":
+                self._inbox.append(partial(self._call, self._session_call, attachment, request))
             case None:
                 self._inbox.append(partial(self._detach, attachment))
             case _:
@@ -133,6 +138,8 @@ class Host:
         self._inbox.clear()
         for consumer in list(self.consumers.all):
             self.consumers.remove(consumer)
+        if self._sessions:
+            self._sessions.close()
         if self._is_open:
             self._backlog.close()
 
@@ -155,6 +162,10 @@ class Host:
             parts = node.forwarder, self._clock, self.tasks, self.wake
             self._backlog, self._is_open = Backlog(self.queue, store, *parts), True
             self._paused_until_ms = self._clock.monotonic_ms() + 1_000 * store.grace_s
+            if self._options.requires_session and isinstance(store, LogStore):
+                self._sessions = Sessions(
+                    self._options, store, self._backlog, self._clock, self.wake
+                )
         self._check_store()
         if not self._is_measured and self._backlog.store.withholds:
             soon_ms = self._clock.monotonic_ms() + RETRY_MS
@@ -195,6 +206,9 @@ class Host:
     # Deliveries.
 
     async def _deliver(self) -> None:
+        if self._sessions:
+            self._wake_at(await self._sessions.serve(self.consumers))
+            return
         store, now_ms = self._backlog.store, self._clock.wall_ms()
         if groups := self.groups:
             self.consumers.send(groups.unpark())
@@ -241,6 +255,8 @@ class Host:
         self._reply(attachment, request, pb.CarryResponse(topics=store.topics, cancelled=refused))
 
     async def _detach(self, attachment: Attachment) -> None:
+        if self._sessions:
+            self._sessions.detach(attachment)
         if attachment.consumers or attachment.held:
             await self._return_parked()
         for consumer in list(attachment.consumers.values()):
@@ -280,6 +296,9 @@ class Host:
                     attachment.held.pop(receipt, None)
         if update.verdicts:
             self._backlog.verdicts.answer([each.receipt for each in update.verdicts])
+        if self._sessions:
+            for token in update.released:
+                self._sessions.release(token)
         attachment.settled = update.number
         if not attachment.is_confirming:
             self._confirm(attachment, pb.CarryRequest(), pb.CarryResponse())
@@ -348,6 +367,23 @@ class Host:
             if self._backlog.store.has_offers:
                 self.wake()
 
+    async def _session_call(self, to: Attachment, request: pb.CarryRequest) -> None:
+        is_listing = request.session.HasField("list_from")
+        self._check_sessions(are_wanted=True)
+        self._check_usable(needs_counts=is_listing)
+        if is_listing:
+            await self._backlog.store.catch_up()
+            await self._deliver()
+        assert self._sessions is not None
+        self._sessions.call(to, request.session, partial(self._confirm, to, request))
+
+    def _check_sessions(self, *, are_wanted: bool) -> None:
+        if are_wanted and not self._sessions:
+            raise self._refusal(Reason.INVALID_REQUEST, "has no sessions; receive without one")
+        if self._sessions and not are_wanted:
+            why = "requires sessions, so only a session receiver of Service Bus can receive from it"
+            raise self._refusal(Reason.INVALID_REQUEST, why)
+
     async def _answer(self, to: Attachment, request: pb.CarryRequest) -> pb.CarryResponse | None:
         backlog, store, response = self._backlog, self._backlog.store, pb.CarryResponse()
         if request.query == pb.QUERY_FLUSH:
@@ -371,10 +407,12 @@ class Host:
         if request.HasField("seal"):
             self._seal(request.seal)
         elif request.HasField("consume"):
+            self._check_sessions(are_wanted=bool(request.consume.session_token))
             if not self._add(to, request.consume):
                 raise self._refusal(Reason.RESOURCE_RESERVED, "in exclusive use")
             self._was_consumed = True
         elif request.query == pb.QUERY_GET or request.take:
+            self._check_sessions(are_wanted=False)
             hand_over(to, response, 0, await backlog.take(request.take or 1, self._clock.wall_ms()))
             self._check_store()
         elif request.HasField("browse"):

@@ -20,6 +20,7 @@ from streamlog.queues.local_worker import GRACE_MS
 from streamlog.queues.queue import Queue
 from streamlog.queues.receipts import message_of
 from streamlog.queues.rows import numbered, priority_of
+from streamlog.queues.session_index import SessionIndex
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.queues_pb2 import Outbox
 from streamlog.v1.queue_service_pb2 import DISPOSITION_RELEASE, Disposition
@@ -104,7 +105,23 @@ class LogStore(Store):
         self._worker.appended(self._own, await self._topic_access.append(to, records))
 
     async def take(self, count: int) -> list[Taken]:
-        runs = await self._worker.lease(count)
+        return self._as_taken(await self._worker.lease(count))
+
+    def session_index(self, wake: Callable[[], None]) -> SessionIndex:
+        """Begin to index the messages by session."""
+        return self._worker.session_index(wake)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether `take_these` would take nothing for now."""
+        return self._worker.is_paused
+
+    async def take_these(self, ids: Sequence[int]) -> list[Taken]:
+        """Take messages by their ids in the index. Each delivery is committed, so counts are exact."""
+        taken = self._as_taken(await self._worker.lease_these(ids))
+        return [each._replace(redelivered=each.deliveries > 1) for each in taken]
+
+    def _as_taken(self, runs: Sequence[Delivered]) -> list[Taken]:
         self._taken_bytes += sum([len(run.records) * run.records[0].ByteSize() for run in runs])
         taken = [each for run in runs for each in _one_by_one(run)]
         return [self._with_mark(each) if each.redelivered else each for each in taken]

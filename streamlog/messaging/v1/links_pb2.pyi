@@ -22,7 +22,7 @@ QUERY_PURGE: Query
 QUERY_FLUSH: Query
 
 class CarryRequest(_message.Message):
-    __slots__ = ("link", "call", "attach", "publish", "update", "consume", "seal", "query", "browse", "verify", "live", "take", "peek")
+    __slots__ = ("link", "call", "attach", "publish", "update", "consume", "seal", "query", "browse", "verify", "session", "live", "take", "peek")
     LINK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     ATTACH_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +33,7 @@ class CarryRequest(_message.Message):
     QUERY_FIELD_NUMBER: _ClassVar[int]
     BROWSE_FIELD_NUMBER: _ClassVar[int]
     VERIFY_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
     LIVE_FIELD_NUMBER: _ClassVar[int]
     TAKE_FIELD_NUMBER: _ClassVar[int]
     PEEK_FIELD_NUMBER: _ClassVar[int]
@@ -46,10 +47,11 @@ class CarryRequest(_message.Message):
     query: Query
     browse: Browse
     verify: Verify
+    session: SessionCall
     live: LiveBatch
     take: int
     peek: int
-    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., attach: _Optional[_Union[Attach, _Mapping]] = ..., publish: _Optional[_Union[Publish, _Mapping]] = ..., update: _Optional[_Union[Update, _Mapping]] = ..., consume: _Optional[_Union[Consumer, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., query: _Optional[_Union[Query, str]] = ..., browse: _Optional[_Union[Browse, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., live: _Optional[_Union[LiveBatch, _Mapping]] = ..., take: _Optional[int] = ..., peek: _Optional[int] = ...) -> None: ...
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., attach: _Optional[_Union[Attach, _Mapping]] = ..., publish: _Optional[_Union[Publish, _Mapping]] = ..., update: _Optional[_Union[Update, _Mapping]] = ..., consume: _Optional[_Union[Consumer, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., query: _Optional[_Union[Query, str]] = ..., browse: _Optional[_Union[Browse, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., live: _Optional[_Union[LiveBatch, _Mapping]] = ..., take: _Optional[int] = ..., peek: _Optional[int] = ...) -> None: ...
 
 class LiveBatch(_message.Message):
     __slots__ = ("records", "indexes", "routes")
@@ -90,7 +92,7 @@ class Publish(_message.Message):
     def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ..., joined: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Consumer(_message.Message):
-    __slots__ = ("id", "priority", "exclusive", "has_positions", "was_active", "keeps_groups", "buckets")
+    __slots__ = ("id", "priority", "exclusive", "has_positions", "was_active", "keeps_groups", "buckets", "session_token")
     ID_FIELD_NUMBER: _ClassVar[int]
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
@@ -98,6 +100,7 @@ class Consumer(_message.Message):
     WAS_ACTIVE_FIELD_NUMBER: _ClassVar[int]
     KEEPS_GROUPS_FIELD_NUMBER: _ClassVar[int]
     BUCKETS_FIELD_NUMBER: _ClassVar[int]
+    SESSION_TOKEN_FIELD_NUMBER: _ClassVar[int]
     id: int
     priority: int
     exclusive: bool
@@ -105,7 +108,24 @@ class Consumer(_message.Message):
     was_active: bool
     keeps_groups: bool
     buckets: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, id: _Optional[int] = ..., priority: _Optional[int] = ..., exclusive: bool = ..., has_positions: bool = ..., was_active: bool = ..., keeps_groups: bool = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
+    session_token: int
+    def __init__(self, id: _Optional[int] = ..., priority: _Optional[int] = ..., exclusive: bool = ..., has_positions: bool = ..., was_active: bool = ..., keeps_groups: bool = ..., buckets: _Optional[_Iterable[int]] = ..., session_token: _Optional[int] = ...) -> None: ...
+
+class SessionCall(_message.Message):
+    __slots__ = ("token", "accept", "renew", "get_state", "set_state", "list_from")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    ACCEPT_FIELD_NUMBER: _ClassVar[int]
+    RENEW_FIELD_NUMBER: _ClassVar[int]
+    GET_STATE_FIELD_NUMBER: _ClassVar[int]
+    SET_STATE_FIELD_NUMBER: _ClassVar[int]
+    LIST_FROM_FIELD_NUMBER: _ClassVar[int]
+    token: int
+    accept: str
+    renew: bool
+    get_state: bool
+    set_state: bytes
+    list_from: int
+    def __init__(self, token: _Optional[int] = ..., accept: _Optional[str] = ..., renew: bool = ..., get_state: bool = ..., set_state: _Optional[bytes] = ..., list_from: _Optional[int] = ...) -> None: ...
 
 class Credit(_message.Message):
     __slots__ = ("consumer", "messages", "size_bytes")
@@ -118,8 +138,9 @@ class Credit(_message.Message):
     def __init__(self, consumer: _Optional[int] = ..., messages: _Optional[int] = ..., size_bytes: _Optional[int] = ...) -> None: ...
 
 class Update(_message.Message):
-    __slots__ = ("cancelled", "credits", "acknowledged", "requeued", "rejected", "unseen", "verdicts", "number")
+    __slots__ = ("cancelled", "released", "credits", "acknowledged", "requeued", "rejected", "unseen", "verdicts", "number")
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    RELEASED_FIELD_NUMBER: _ClassVar[int]
     CREDITS_FIELD_NUMBER: _ClassVar[int]
     ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
     REQUEUED_FIELD_NUMBER: _ClassVar[int]
@@ -128,6 +149,7 @@ class Update(_message.Message):
     VERDICTS_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     cancelled: _containers.RepeatedScalarFieldContainer[int]
+    released: _containers.RepeatedScalarFieldContainer[int]
     credits: _containers.RepeatedCompositeFieldContainer[Credit]
     acknowledged: _containers.RepeatedScalarFieldContainer[bytes]
     requeued: _containers.RepeatedScalarFieldContainer[bytes]
@@ -135,7 +157,7 @@ class Update(_message.Message):
     unseen: _containers.RepeatedScalarFieldContainer[bytes]
     verdicts: _containers.RepeatedCompositeFieldContainer[Verdict]
     number: int
-    def __init__(self, cancelled: _Optional[_Iterable[int]] = ..., credits: _Optional[_Iterable[_Union[Credit, _Mapping]]] = ..., acknowledged: _Optional[_Iterable[bytes]] = ..., requeued: _Optional[_Iterable[bytes]] = ..., rejected: _Optional[_Iterable[bytes]] = ..., unseen: _Optional[_Iterable[bytes]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., number: _Optional[int] = ...) -> None: ...
+    def __init__(self, cancelled: _Optional[_Iterable[int]] = ..., released: _Optional[_Iterable[int]] = ..., credits: _Optional[_Iterable[_Union[Credit, _Mapping]]] = ..., acknowledged: _Optional[_Iterable[bytes]] = ..., requeued: _Optional[_Iterable[bytes]] = ..., rejected: _Optional[_Iterable[bytes]] = ..., unseen: _Optional[_Iterable[bytes]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., number: _Optional[int] = ...) -> None: ...
 
 class Verdict(_message.Message):
     __slots__ = ("receipt", "outcome", "headers")
@@ -208,7 +230,7 @@ class Delivery(_message.Message):
     def __init__(self, consumer: _Optional[int] = ..., receipts: _Optional[_Iterable[bytes]] = ..., records: _Optional[_Iterable[_Union[_record_pb2.Record, _Mapping]]] = ..., redelivered: bool = ..., size_bytes: _Optional[int] = ..., failures: _Optional[int] = ..., sequence_numbers: _Optional[_Iterable[int]] = ..., enqueued_at_ms: _Optional[_Iterable[int]] = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CarryResponse(_message.Message):
-    __slots__ = ("link", "call", "error", "deliveries", "settled", "committed", "lost", "ended", "browsed", "next_number", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled", "missed", "length", "bodies")
+    __slots__ = ("link", "call", "error", "deliveries", "settled", "committed", "lost", "ended", "browsed", "next_number", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled", "sessions", "missed", "length", "bodies")
     LINK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
@@ -225,6 +247,7 @@ class CarryResponse(_message.Message):
     IS_SEALED_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
     LENGTH_FIELD_NUMBER: _ClassVar[int]
     BODIES_FIELD_NUMBER: _ClassVar[int]
@@ -244,7 +267,8 @@ class CarryResponse(_message.Message):
     is_sealed: bool
     topics: _containers.RepeatedScalarFieldContainer[str]
     cancelled: _containers.RepeatedScalarFieldContainer[int]
+    sessions: _containers.RepeatedScalarFieldContainer[str]
     missed: _containers.RepeatedScalarFieldContainer[int]
     length: int
     bodies: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., committed: _Optional[_Iterable[bytes]] = ..., lost: _Optional[_Iterable[bytes]] = ..., ended: _Optional[_Iterable[bytes]] = ..., browsed: _Optional[_Iterable[_Union[Browsed, _Mapping]]] = ..., next_number: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ..., missed: _Optional[_Iterable[int]] = ..., length: _Optional[int] = ..., bodies: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., committed: _Optional[_Iterable[bytes]] = ..., lost: _Optional[_Iterable[bytes]] = ..., ended: _Optional[_Iterable[bytes]] = ..., browsed: _Optional[_Iterable[_Union[Browsed, _Mapping]]] = ..., next_number: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ..., sessions: _Optional[_Iterable[str]] = ..., missed: _Optional[_Iterable[int]] = ..., length: _Optional[int] = ..., bodies: _Optional[_Iterable[bytes]] = ...) -> None: ...

@@ -33,6 +33,7 @@ from streamlog.model.settings.queue import DURATION_MS_MAX, PRIORITIES, QueueCon
 from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.open_messages import NEW, Lessee, OpenMessages
 from streamlog.queues.core.reservation import Reservation
+from streamlog.queues.core.sessions import StoredSessions
 from streamlog.queues.core.state import (
     DEAD,
     DELAYED,
@@ -97,6 +98,7 @@ class Dispatcher:
         self.open, self.throttle = OpenMessages(stored, self.config), Throttle(self.config)
         self.counted: Counter[str] = Counter()
         """The increments since the last change, keyed by the field names of QueueTotals."""
+        self.sessions = StoredSessions(stored)
         self._random = random
         self._moved: dict[PartitionId, tuple[int, ...]] = {}
         self._newly_resolved: dict[PartitionId, Resolved] = {}
@@ -128,6 +130,7 @@ class Dispatcher:
         change.closed.extend(closed)
         add_resolved(change, self._newly_resolved)
         self._newly_resolved.clear()
+        self.sessions.add_changes(change)
         if self._is_redefined:
             add_definition(change, self.definition, self.owner)
         self._moved, self.counted, self._is_redefined = {}, Counter(), False
@@ -312,7 +315,8 @@ class Dispatcher:
         held, room = self.open, RECEIVE_BYTES
         times = now.wall_ms + lessee.lease_ms, lessee.stored_ms
         left = count = self.throttle.room(count, now.monotonic_ms)
-        for id_ in held.in_turn(lessee.only, several_per_key=lessee.several_per_key):
+        in_turn = held.in_turn(lessee.only, several_per_key=lessee.several_per_key)
+        for id_ in held.these(lessee.ids) if lessee.ids else in_turn:
             size_bytes, before = held.messages[id_].size_bytes, held.delivery(id_)
             length = min(left, ids_end - id_, max(room // max(1, size_bytes), not leases))
             if length <= 0 or (number == EARLY_LEASE and before is not NEW):
@@ -330,7 +334,8 @@ class Dispatcher:
             if not left:
                 break
         if leases:
-            self.reservation.note_leases(count - left, now.monotonic_ms)
+            if not lessee.ids:
+                self.reservation.note_leases(count - left, now.monotonic_ms)
             self.throttle.delivered(count - left, now.monotonic_ms)
             self.counted["deliveries"] += count - left
         return leases

@@ -13,7 +13,7 @@ from __future__ import annotations
 import heapq
 from bisect import bisect_left, insort
 from collections import Counter, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import inf
 from typing import Final, NamedTuple
 
@@ -43,6 +43,8 @@ class Lessee(NamedTuple):
     session: int = 0
     """The id of the stream with which the leases end, or 0 if they only time out."""
     grace_ms: int = SESSION_GRACE_MS
+    ids: Sequence[int] = ()
+    """The messages that the worker wants, if it does not take them in turn."""
 
     @property
     def stored_ms(self) -> int:
@@ -78,6 +80,8 @@ class OpenMessages:
         self._origins: dict[int, PartitionId] = {}
         self.on_pending_closed: Callable[[Message, Delivery], None] | None = None
         """It is called for each closed message that had a holder."""
+        self.on_moved: Callable[[range, int | None, int | None], None] | None = None
+        """An index of all messages hears of each change of phase. It lifts the read-ahead limit."""
         self.limit = config.max_open
         """How many messages may be open: max.open, or fewer when the node is short of memory."""
         self.arrange(config)
@@ -130,7 +134,7 @@ class OpenMessages:
         """
         at = self._levels[level]
         room = self._share - at.open
-        if not is_wanted:
+        if not (is_wanted or self.on_moved):
             room = min(room, READ_AHEAD - at.offered_count) * (at.offered_bytes < READ_AHEAD_BYTES)
         return max(0, room)
 
@@ -167,6 +171,13 @@ class OpenMessages:
                     if self.delivery(each).phase != READY:
                         break
                     yield each
+
+    def these(self, ids: Iterable[int]) -> Iterator[int]:
+        """Yield those of these messages that are ready, after giving each a row of its own."""
+        for id_ in ids:
+            if (row := self.row_of(id_)) is not None and row in self.by_phase[READY]:
+                self.isolate(row, id_, 1)
+                yield id_
 
     def open(self, id_: int, message: Message) -> None:
         """Add a row in the phase READY."""
@@ -274,6 +285,8 @@ class OpenMessages:
         """Update the indexes after a change of phase. None means that the message is not open."""
         message = self.messages[id_]
         length = message.run or 1
+        if self.on_moved:
+            self.on_moved(range(id_, id_ + length), before, after)
         if before is None:
             self._level_of(message).open += length
         else:

@@ -22,6 +22,7 @@ def restored_queue(saved: QueueChange) -> QueueChange:
     _check_columns(saved)
     change = deepcopy(saved)
     change.head.revision = 1
+    change.ClearField("session_locks")
     for name in ("outbox", "reservation", "recovery_epochs"):
         change.head.ClearField(name)
     for resolved in change.resolved:

@@ -117,6 +117,7 @@ class Resolved(NamedTuple):
 
 
 Row = TypeVar("Row", Message, Delivery)
+Value = TypeVar("Value", int, bytes)
 Cursors = Mapping[PartitionId, tuple[int, ...]]
 """The next offset to read, for each priority."""
 
@@ -138,6 +139,8 @@ class QueueState:
     owner: Owner = field(default_factory=Owner)
     """Its user is empty if the queue has no owner."""
     holders: Mapping[bytes, Holder] = field(default_factory=dict)
+    session_locks: Mapping[str, int] = field(default_factory=dict)
+    session_states: Mapping[str, bytes] = field(default_factory=dict)
 
     @property
     def head(self) -> QueueHead:
@@ -157,6 +160,8 @@ class QueueState:
         add_definition(change, self.definition, self.owner)
         add_resolved(change, self.resolved)
         add_holders(change, self.holders)
+        change.session_locks.update(self.session_locks)
+        change.session_states.update(self.session_states)
         return QueuesSnapshot(queues=[change]).SerializeToString(deterministic=True)
 
 
@@ -282,10 +287,22 @@ def _changed(before: QueueState, change: QueueChange) -> QueueState:
         if not told.bounds:
             del resolved[told.topic_id, told.partition]
     holders = _changed_holders(before, change) if change.holders else before.holders
-    # A dict that was emptied keeps its former size.
-    return QueueState(
-        head, definition, cursors, messages or {}, deliveries or {}, resolved, owner, holders
-    )
+    locks = _merged(before.session_locks, change.session_locks)
+    states = _merged(before.session_states, change.session_states)
+    rows = messages or {}, deliveries or {}  # A dict that was emptied keeps its former size.
+    return QueueState(head, definition, cursors, *rows, resolved, owner, holders, locks, states)
+
+
+def _merged(before: Mapping[str, Value], changes: Mapping[str, Value]) -> Mapping[str, Value]:
+    """Apply changes, in which an empty value deletes its key."""
+    if not changes:
+        return before
+    after = dict(before)
+    for key, value in sorted(changes.items()):
+        after[key] = value
+        if not value:
+            del after[key]
+    return after
 
 
 def _changed_holders(before: QueueState, change: QueueChange) -> dict[bytes, Holder]:

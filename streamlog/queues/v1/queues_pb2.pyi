@@ -205,7 +205,21 @@ class QueueHead(_message.Message):
     def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ..., reservation: _Optional[_Union[Reservation, _Mapping]] = ..., unseen: _Optional[_Mapping[str, bool]] = ..., group: _Optional[_Union[StreamGroup, _Mapping]] = ...) -> None: ...
 
 class QueueChange(_message.Message):
-    __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved", "owner", "holders")
+    __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved", "owner", "holders", "session_locks", "session_states")
+    class SessionLocksEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    class SessionStatesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: bytes
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
     HEAD_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     CURSORS_FIELD_NUMBER: _ClassVar[int]
@@ -216,6 +230,8 @@ class QueueChange(_message.Message):
     RESOLVED_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     HOLDERS_FIELD_NUMBER: _ClassVar[int]
+    SESSION_LOCKS_FIELD_NUMBER: _ClassVar[int]
+    SESSION_STATES_FIELD_NUMBER: _ClassVar[int]
     head: QueueHead
     definition: _queue_service_pb2.QueueDefinition
     cursors: _containers.RepeatedCompositeFieldContainer[Cursor]
@@ -226,7 +242,9 @@ class QueueChange(_message.Message):
     resolved: _containers.RepeatedCompositeFieldContainer[Resolved]
     owner: _owner_pb2.Owner
     holders: _containers.RepeatedCompositeFieldContainer[Holder]
-    def __init__(self, head: _Optional[_Union[QueueHead, _Mapping]] = ..., definition: _Optional[_Union[_queue_service_pb2.QueueDefinition, _Mapping]] = ..., cursors: _Optional[_Iterable[_Union[Cursor, _Mapping]]] = ..., opened: _Optional[_Union[Messages, _Mapping]] = ..., deliveries: _Optional[_Union[Deliveries, _Mapping]] = ..., closed: _Optional[_Iterable[int]] = ..., deleted: bool = ..., resolved: _Optional[_Iterable[_Union[Resolved, _Mapping]]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ...) -> None: ...
+    session_locks: _containers.ScalarMap[str, int]
+    session_states: _containers.ScalarMap[str, bytes]
+    def __init__(self, head: _Optional[_Union[QueueHead, _Mapping]] = ..., definition: _Optional[_Union[_queue_service_pb2.QueueDefinition, _Mapping]] = ..., cursors: _Optional[_Iterable[_Union[Cursor, _Mapping]]] = ..., opened: _Optional[_Union[Messages, _Mapping]] = ..., deliveries: _Optional[_Union[Deliveries, _Mapping]] = ..., closed: _Optional[_Iterable[int]] = ..., deleted: bool = ..., resolved: _Optional[_Iterable[_Union[Resolved, _Mapping]]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., session_locks: _Optional[_Mapping[str, int]] = ..., session_states: _Optional[_Mapping[str, bytes]] = ...) -> None: ...
 
 class QueuesSnapshot(_message.Message):
     __slots__ = ("queues",)

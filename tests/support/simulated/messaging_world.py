@@ -8,6 +8,7 @@ from replication.ports import ANONYMOUS, Call
 from streamlog.access.authenticator import Identity
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.endpoints import Endpoints, Interest
+from streamlog.messaging.held_session import HeldSession
 from streamlog.model.access.rules import Rule
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.addresses import Address
@@ -99,6 +100,12 @@ class Client:
         consumer = self.do(self.channel.consume, queue, tag, **options)
         self.do(consumer.start, prefetch)
         return consumer
+
+    def accept(self, session=None, prefetch=0, timeout_s=20):
+        """Lock a message session of "q", and start its consumer."""
+        held = self.do(HeldSession.accept, self.channel, "q", "", session, timeout_s, self.failed)
+        self.do(held.consumer.start, prefetch)
+        return held
 
     def get(self, queue="q", **options):
         got = self.do(self.channel.get, queue, **options)

@@ -13,6 +13,7 @@ from streamlog.messaging.hosts.storage import Storage
 from streamlog.model.cluster_version import MESSAGING
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.messaging.entries import Binding, Member, Queue
+from streamlog.queues.core.sessions import STATE_BYTES_MAX, STATES_BYTES_MAX
 from streamlog.queues.trim_holds import HOLD_S
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.backup_world import BackupWorld
@@ -234,3 +235,16 @@ def test_invalid_entries_are_refused(world):
         request = RestoreStateRequest(state=State(messaging=[data]).SerializeToString())
         with pytest.raises(ClientError, match=r"cannot be read|is not a valid"):
             world.complete(world.calls.at_any(request, RestoreStateResponse))
+
+
+def test_message_sessions_get_back_their_states_but_not_their_locks(world, make_world):
+    client, state = world.session(), bytes(STATE_BYTES_MAX - 100)
+    client.queue(requires_session=True)
+    client.publish(b"m", group_id="0")
+    for session in range(STATES_BYTES_MAX // STATE_BYTES_MAX):
+        client.do(world.session().accept(str(session)).set_state, state)
+    world.save()
+    (target := make_world(source=world)).restore()
+    client = target.session()
+    assert client.do(client.accept().state) == state
+    assert [(each.body, each.failures) for each in client.take()] == [(b"m", 0)]

@@ -1,0 +1,149 @@
+"""Holds one message session of a queue for a client. `hosts.sessions` is the other end.
+
+Invariant: a lock ends here before it ends at any host. This node counts its duration from before
+the request, and a host counts from after it, so even a holder that is cut off is never one of two.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, Final
+
+from streamlog.messaging.channel import Channel, Subscription
+from streamlog.messaging.definitions import Definitions
+from streamlog.messaging.hosts.sessions import lock_lost
+from streamlog.messaging.link import Outcome
+from streamlog.messaging.v1 import links_pb2 as pb
+from streamlog.messaging.waiting import OPERATION_S
+from streamlog.model.access.rules import Usage
+from streamlog.model.cluster_version import STREAMS
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import QUEUE
+
+ID_LENGTH_MAX: Final = 128
+FRESH: Final = 0.98
+"""A new lock is renewed at once if less than this part of it is left, as after a wait."""
+
+
+class HeldSession:
+    """The lock on a session, and the consumer of its messages. Its methods raise StreamlogError."""
+
+    def __init__(self, channel: Channel, consumer: Subscription) -> None:
+        self._channel, self.consumer = channel, consumer
+        self._clock = channel.session.core.clock
+        self._duration_ms = consumer.link.options.lock_duration_ms
+        self._on_lost: Callable[[StreamlogError], None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._end_ms = self._clock.monotonic_ms() + self._duration_ms
+        self.id = ""
+
+    @classmethod
+    async def accept(
+        cls,
+        channel: Channel,
+        queue: str,
+        tag: str,
+        session: str | None,
+        timeout_s: float,
+        on_lost: Callable[[StreamlogError], None],
+        **options: Any,
+    ) -> HeldSession:
+        """Lock a session. The caller then starts its `consumer`.
+
+        Args:
+            channel: A channel that has no other consumer.
+            queue: The name of a queue with `x-requires-session`.
+            tag: The consumer's label.
+            session: The session's id, or None for the next one that has messages and no holder.
+            timeout_s: The time after which the wait ends with REQUEST_TIMED_OUT.
+            on_lost: Called when the lock has expired, and its messages have returned.
+            options: Further arguments of `Channel.consume`.
+
+        Raises:
+            StreamlogError: RESOURCE_RESERVED if the named session has a holder.
+        """
+        core = channel.session.core
+        core.require_version("message sessions", STREAMS)
+        if session is not None and not 0 < len(session) <= ID_LENGTH_MAX:
+            why = f"a session id must have 1 to {ID_LENGTH_MAX} characters, not {len(session):,}"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        token = core.random.getrandbits(63) + 1
+        held = cls(channel, await channel.consume(queue, tag, session_token=token, **options))
+        try:
+            (held.id,) = (await held._call(timeout_s, accept=session or "")).sessions
+            if held._left_ms < FRESH * held._duration_ms:
+                await held.renew()
+        except BaseException:
+            held.close()
+            raise
+        held._on_lost = on_lost
+        held._set_timer()
+        return held
+
+    @property
+    def _left_ms(self) -> float:
+        return self._end_ms - self._clock.monotonic_ms()
+
+    @property
+    def locked_until_ms(self) -> int:
+        """The end of the lock by the wall clock."""
+        return int(self._clock.wall_ms() + self._left_ms)
+
+    async def renew(self) -> None:
+        """Give the lock its full duration again. A lost lock raises SESSION_TAKEN_OVER."""
+        end_ms = self._clock.monotonic_ms() + self._duration_ms
+        await self._call(renew=True)
+        self._end_ms = max(self._end_ms, end_ms)
+        self._set_timer()
+
+    async def state(self) -> bytes:
+        """Return the session's state, which is empty if it has none."""
+        await self._channel.session.guard.wait(Usage.FETCH)
+        (state,) = (await self._call(get_state=True)).bodies
+        self._channel.session.guard.charge(Usage.FETCH, len(state))
+        return state
+
+    async def set_state(self, state: bytes) -> None:
+        """Replace the session's state, and wait for the commit."""
+        await self._channel.session.guard.wait(Usage.PRODUCE)
+        self._channel.session.guard.charge(Usage.PRODUCE, len(state))
+        await self._call(set_state=state)
+
+    def close(self, outcome: Outcome = "unseen") -> None:
+        """Release the session. By default, its unsettled deliveries do not count."""
+        self._on_lost = None
+        if self._timer is not None:
+            self._timer.cancel()
+        if self.consumer in self._channel.consumers:
+            self._channel.forget(self.consumer)
+            self._channel.settle(list(self._channel.unsettled), outcome)
+
+    async def _call(self, timeout_s: float = OPERATION_S, **action: Any) -> pb.CarryResponse:
+        self._check()
+        request = pb.SessionCall(token=self.consumer.told.session_token, **action)
+        response = await self.consumer.link.call(timeout_s, session=request)
+        self._check()
+        return response
+
+    def _check(self) -> None:
+        if self.consumer not in self._channel.consumers:
+            raise self.consumer.link.failure or lock_lost()
+        self._channel.session.guard.check("take from", QUEUE, self.consumer.link.queue.name)
+
+    def _set_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = asyncio.get_running_loop().call_later(self._left_ms / 1_000, self._expire)
+
+    def _expire(self) -> None:
+        if (on_lost := self._on_lost) and self.consumer in self._channel.consumers:
+            self.close("requeued")
+            on_lost(lock_lost())
+
+
+async def list_sessions(session: Definitions, queue: str, skipped: int) -> list[str]:
+    """Return a page of the sorted ids of the sessions that have messages or a state."""
+    session.core.require_version("message sessions", STREAMS)
+    link = session.core.destinations.link(await session.find(queue, "take from"))
+    return (await link.call(session=pb.SessionCall(list_from=skipped))).sessions[:]

@@ -1,0 +1,127 @@
+"""A message session has one holder at a time, who gets its messages in order and keeps its state."""
+
+import pytest
+
+from streamlog.messaging.session import list_sessions
+from streamlog.queues.core.open_messages import READ_AHEAD
+from streamlog.queues.core.sessions import STATE_BYTES_MAX, STATES_BYTES_MAX
+from tests.support.simulated.messaging_world import bodies, numbered, reason_of
+
+LOST, LOCKED = "SESSION_TAKEN_OVER", "RESOURCE_RESERVED"
+DEAD_LETTERS = {"dead_letter_exchange": "", "dead_letter_routing_key": "dead"}
+
+
+def counted(messages):
+    return [(each.body, each.failures) for each in messages]
+
+
+def test_a_session_has_one_holder_even_while_it_is_empty(world, client):
+    client.queue(requires_session=True)
+    held, other = client.accept("a"), world.connect()
+    assert reason_of(other.accept, "a") == LOCKED
+    client.publish(b"a1", group_id="a")
+    assert reason_of(other.accept, timeout_s=1) == "REQUEST_TIMED_OUT"
+    client.publish(b"b1", group_id="b")
+    assert other.accept().id == "b"
+    assert (bodies(client.take()), bodies(other.take())) == ([b"a1"], [b"b1"])
+    assert client.do(list_sessions, client.session, "q", 0) == ["a", "b"]
+    client.do(held.close)
+    client.accept()
+    assert counted(client.take()) == [(b"a1", 0)]
+
+
+def test_an_abandoned_message_comes_first_until_it_is_dead(client):
+    client.queue("dead")
+    client.queue(requires_session=True, delivery_limit=1, **DEAD_LETTERS)
+    client.publish(b"1", b"2", group_id="a")
+    client.accept(prefetch=1)
+    for expected in ((b"1", 0), (b"1", 1), (b"2", 0)):
+        got = client.take()
+        assert counted(got) == [expected]
+        client.settle(got, "requeued")
+    assert client.drain("dead") == [b"1"]
+
+
+def test_a_lock_ends_unless_it_is_renewed(world, client):
+    client.queue(requires_session=True, lock_duration=2_000)
+    client.publish(b"1", b"2", group_id="a")
+    held, other = client.accept(prefetch=1), world.connect()
+    for _ in range(2):
+        world.run(1.5)
+        client.do(held.renew)
+    assert (reason_of(other.accept, "a"), client.ended) == (LOCKED, [])
+    other.accept()
+    assert (counted(other.take(1.5)), other.ended) == ([(b"1", 1), (b"2", 0)], [])
+    assert client.ended == [LOST]
+    assert reason_of(client.do, held.renew) == reason_of(client.do, held.set_state, b"x") == LOST
+
+
+def test_states_are_bounded_and_go_with_their_queue(client):
+    def store(session, state):
+        held = client.accept(session)
+        reason = reason_of(client.do, held.set_state, state)
+        client.do(held.close)
+        return reason
+
+    client.queue(requires_session=True)
+    largest, count = bytes(STATE_BYTES_MAX), STATES_BYTES_MAX // STATE_BYTES_MAX
+    assert store("a", largest + b"x") == "METADATA_TOO_LARGE"
+    assert [store(str(n), largest) for n in range(count)][-2:] == ["OK", "METADATA_TOO_LARGE"]
+    assert (store("0", b""), store("a", largest)) == ("OK", "OK")
+    assert client.do(client.accept("a").state) == largest
+    client.delete_queue("q")
+    client.queue(requires_session=True)
+    assert client.do(client.accept("a").state) == b""
+
+
+@pytest.mark.parametrize("count", [READ_AHEAD + 1, pytest.param(49_999, marks=pytest.mark.long)])
+def test_a_long_backlog_does_not_hold_up_another_session(client, count):
+    client.queue(requires_session=True)
+    client.publish(*numbered(0, count), group_id="long")
+    client.publish(b"m", group_id="short")
+    client.accept("short")
+    assert bodies(client.take(1)) == [b"m"]
+    assert client.queue(requires_session=True)[1] == count
+
+
+def test_only_holders_receive_and_no_message_is_stranded(client):
+    client.queue("dead")
+    client.queue("strict", requires_session=True, **DEAD_LETTERS)
+    client.queue(requires_session=True)
+    assert reason_of(client.consume) == reason_of(client.get) == "INVALID_REQUEST"
+    client.publish(b"1", key="strict")
+    client.publish(b"2")
+    assert client.accept().id == "$none"
+    assert (bodies(client.take()), client.drain("dead")) == ([b"2"], [b"1"])
+
+
+def test_expired_and_purged_messages_leave_their_sessions(world, client):
+    client.queue(requires_session=True)
+    client.publish(b"purged", group_id="a")
+    client.publish(b"expired", group_id="b", expiration="100")
+    client.publish(b"alive", group_id="b")
+    world.run(1)
+    client.accept("b")
+    assert bodies(client.take()) == [b"alive"]
+    client.purge("q")
+    assert client.do(list_sessions, client.session, "q", 0) == ["b"]
+
+
+def test_locks_and_states_outlive_their_host(three):
+    three.connect().queue(requires_session=True, lock_duration=20_000)
+    host = three.host_of("q")
+    doomed, client, other = (three.connect((host + n - 1) % 3 + 1) for n in range(3))
+    for session in "ab":
+        client.publish(b"1", b"2", group_id=session)
+    doomed.do(doomed.accept("a", prefetch=1).set_state, b"state")
+    held, leaver = client.accept("b", prefetch=1), three.connect(host % 3 + 1)
+    first, left = client.take(), leaver.accept("c")
+    three.kill(host)
+    leaver.do(left.close)
+    client.settle(first)
+    assert reason_of(other.accept, "a") == reason_of(other.accept, "b") == LOCKED
+    assert reason_of(leaver.accept, "c") == "OK"
+    assert (counted(client.take()), client.ended) == ([(b"2", 0)], [])
+    client.do(held.renew)
+    assert other.do(other.accept(timeout_s=30).state) == b"state"
+    assert counted(other.take()) == [(b"1", 1), (b"2", 0)]

@@ -4,7 +4,7 @@ A message is routed on the node of its publisher. It travels over a *link* to th
 its queues, and over another link to the node of a consumer.
 
 - `session` is the interface for a protocol adapter. It hands out a `channel`, which keeps
-  consumers and has a `publisher`.
+  consumers (`subscription`) and has a `publisher`.
 - `locks`, `browsing` and `schedules` let a client lock messages, peek at them, and cancel scheduled ones.
 - `definitions` declares and deletes things, and `guard` applies permissions, quotas and the audit.
 - `endpoints` declares queues and subscriptions for the protocols that have no declarations.

@@ -6,16 +6,24 @@ messages, and the channel's prefetch limits those of all its consumers together.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import takewhile
-from typing import Final, NamedTuple, Protocol
+from typing import NamedTuple
 
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.flow import Flow
 from streamlog.messaging.guard import NATIVE_QUEUE, source_of
 from streamlog.messaging.link import Link, Outcome
 from streamlog.messaging.publisher import Publisher
+from streamlog.messaging.subscription import (
+    UNLIMITED,
+    UNSETTLED_MAX,
+    WINDOW_MESSAGES,
+    Listener,
+    Position,
+    Subscription,
+)
 from streamlog.messaging.v1 import catalog_pb2 as catalog
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.access.rules import Usage
@@ -25,40 +33,6 @@ from streamlog.model.messaging.arguments import argument
 from streamlog.model.messaging.entries import QUEUE, TOPIC, Queue
 from streamlog.model.messaging.values import Table
 from streamlog.v1.record_pb2 import Record
-
-UNSETTLED_MAX: Final = 25_000
-"""The most unsettled messages of a channel. A prefetch of 0, or a higher one, means this."""
-WINDOW_MESSAGES: Final = 1_000
-WINDOW_BYTES: Final = 1 << 20
-"""A host sends a consumer at most this much, plus one batch, that its connection has not taken."""
-_UNLIMITED: Final = 1 << 62
-
-
-class Listener(Protocol):
-    """The adapter's side of a channel. Its methods must not block or raise."""
-
-    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        """Take note that all destinations have stored these messages, or that one has refused them."""
-
-    def deliver(
-        self,
-        consumer: Subscription,
-        first: int,
-        records: Sequence[Record],
-        *,
-        redelivered: bool,
-        failures: int,
-    ) -> None:
-        """Send messages to the client. They are numbered from `first`, and may be changed.
-
-        `failures` counts their earlier deliveries, without those that were settled as "unseen".
-        """
-
-    def cancelled(self, consumer: Subscription) -> None:
-        """Take note that a consumer has ended because its queue is gone."""
-
-    def failed(self, error: StreamlogError) -> None:
-        """Take note that the channel was closed, for a lost permission or a consumer's timeout."""
 
 
 class Got(NamedTuple):
@@ -70,107 +44,10 @@ class Got(NamedTuple):
     messages_left: int
 
 
-class Position(NamedTuple):
-    """A message's place in its queue. Sequence numbers rise, but may have gaps."""
-
-    sequence_number: int
-    enqueued_at_ms: int
-
-
 class _Origin(NamedTuple):
     link: Link
     consumer: Subscription | None
     due_ms: float
-
-
-class Subscription:
-    """A consumer. It gets no messages until `start` is called."""
-
-    def __init__(
-        self, channel: Channel, link: Link, tag: str, told: pb.Consumer, *, auto_ack: bool
-    ) -> None:
-        self._channel, self.link, self.tag = channel, link, tag
-        self.told, self.auto_ack = told, auto_ack
-        self.prefetch = self.unsettled = self._received = self._received_bytes = 0
-        self.timeout_ms, self.is_running = link.options.consumer_timeout_ms, False
-        self._is_paused = False
-        self.allowance = _UNLIMITED
-        """How many more messages the client has asked for, in a protocol where it asks."""
-        self._untold = 0.0
-        """The part of the window that was used since the credit was renewed."""
-        self.positions: Sequence[Position] = ()
-        """During `Listener.deliver`, the position of each record, if the consumer asked for them."""
-        self.waiting: list[pb.Delivery] = []
-        """The messages for which the channel's own prefetch has no room yet."""
-
-    def start(self, prefetch: int = 0) -> None:
-        """Let the messages flow, or change the prefetch of a running consumer."""
-        self.prefetch, self.is_running = prefetch, True
-        self.link.renew_credit(self)
-
-    @property
-    def why_cancelled(self) -> str:
-        """The explanation for a client whose consumer the core has cancelled."""
-        if self.link.queue.node and self.link.queue.name.startswith(names.OWN_PREFIX):
-            return "the subscriber fell too far behind its topic, or an operator removed it"
-        return f"the queue {self.link.queue.name!r} was deleted"
-
-    def allow(self, count: int) -> None:
-        """Start the consumer if necessary, and let only this many further messages flow."""
-        self.allowance = count
-        if self.told.session_token:
-            self._channel.hand_over(self)
-        self.start(self.prefetch)
-
-    def set_paused(self, *, is_paused: bool) -> None:
-        """Pause or resume this consumer alone. Messages that are under way still arrive."""
-        if is_paused != self._is_paused:
-            self._is_paused = is_paused
-            self.link.renew_credit(self)
-
-    async def drain(self) -> None:
-        """Deliver the messages that the queue has now, within the allowance, and then set that to 0."""
-        while before := self.allowance:
-            self.link.renew_credit(self)
-            if (
-                not (await self.link.call(query=pb.QUERY_COUNT)).messages
-                or self.allowance == before
-            ):
-                break
-        self.allow(0)
-
-    def credit(self, *, is_new_link: bool = False) -> pb.Credit:
-        if is_new_link:
-            self._received = self._received_bytes = 0
-        room, channel, self._untold = min(WINDOW_MESSAGES, self.allowance), self._channel, 0
-        if not self.auto_ack:
-            room = min(room, channel.room, (self.prefetch or UNSETTLED_MAX) - self.unsettled)
-        if self.waiting or self._is_paused or not (self.is_running and channel.flow.may_receive()):
-            room = 0
-        return pb.Credit(
-            consumer=self.told.id,
-            messages=self._received + max(0, room),
-            size_bytes=self._received_bytes + WINDOW_BYTES,
-        )
-
-    def receive(self, delivery: pb.Delivery) -> None:
-        self._received += len(delivery.receipts)
-        self._received_bytes += delivery.size_bytes
-        self.told.was_active = True
-        if delivery.buckets:
-            self.told.buckets[:] = sorted({*self.told.buckets, *delivery.buckets})
-        self._channel.session.guard.charge(Usage.FETCH, delivery.size_bytes)
-        self.waiting.append(delivery)
-        self._channel.hand_over(self)
-        self._untold += max(
-            len(delivery.receipts) / WINDOW_MESSAGES, delivery.size_bytes / WINDOW_BYTES
-        )
-        if self._untold >= 1 / 2 or self.waiting or not self._channel.flow.may_receive():
-            self.link.renew_credit(self)
-
-    def lost(self) -> None:
-        self._channel.forget(self)
-        self._channel.listener.cancelled(self)
 
 
 class Channel:
@@ -234,7 +111,7 @@ class Channel:
         consumer = Subscription(self, core.destinations.link(queue), tag, told, auto_ack=auto_ack)
         consumer.timeout_ms, link = timeout_ms or consumer.timeout_ms, consumer.link
         if has_positions:  # Its deliveries have locks instead of a timeout.
-            told.has_positions, consumer.timeout_ms = True, _UNLIMITED
+            told.has_positions, consumer.timeout_ms = True, UNLIMITED
         try:
             await link.subscribe(consumer)
             ends_unused = queue.auto_delete or link.options.expires_ms

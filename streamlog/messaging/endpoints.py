@@ -11,9 +11,10 @@ import json
 import re
 from typing import Final, NamedTuple
 
-from streamlog.messaging.channel import Channel, Subscription
+from streamlog.messaging.channel import Channel
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.guard import source_of
+from streamlog.messaging.subscription import Subscription
 from streamlog.messaging.v1.catalog_pb2 import ACTION_UPDATE
 from streamlog.model.cluster_version import DEVICES
 from streamlog.model.errors import Reason, StreamlogError

@@ -10,10 +10,11 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
-from streamlog.messaging.channel import Channel, Subscription
+from streamlog.messaging.channel import Channel
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.hosts.sessions import lock_lost
 from streamlog.messaging.link import Outcome
+from streamlog.messaging.subscription import Subscription
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import OPERATION_S
 from streamlog.model.access.rules import Usage

@@ -20,7 +20,7 @@ from typing import Final, Protocol
 from replication.ports import Call
 from streamlog.messaging.browsing import browse
 from streamlog.messaging.bundle import Bundle
-from streamlog.messaging.channel import Channel, Got, Listener, Position, Subscription
+from streamlog.messaging.channel import Channel, Got
 from streamlog.messaging.core import Core
 from streamlog.messaging.definitions import Definitions, QueueCounts
 from streamlog.messaging.endpoints import Endpoints, Interest
@@ -43,6 +43,7 @@ from streamlog.messaging.streams.groups import Group, NoGroup, groups_of
 from streamlog.messaging.streams.reading import STREAMS_MAX, Cursor, Reading
 from streamlog.messaging.streams.stream import Stream, Trim
 from streamlog.messaging.streams.streams import Streams
+from streamlog.messaging.subscription import Listener, Position, Subscription
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.messaging.v1.links_pb2 import Browsed
 from streamlog.model.cluster_version import DEVICES, STREAMS

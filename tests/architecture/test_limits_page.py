@@ -33,10 +33,10 @@ from streamlog.messaging import (
     flow,
 )
 from streamlog.messaging import (
-    channel as messaging_channel,
+    core as messaging_core,
 )
 from streamlog.messaging import (
-    core as messaging_core,
+    subscription as messaging_subscription,
 )
 from streamlog.messaging.catalog import decisions as catalog_rules
 from streamlog.messaging.catalog import router
@@ -263,7 +263,7 @@ CONSTANTS = {
     "Published data of one connection": flow.SESSION_BYTES_MAX,
     "Published data of a node": destinations.UNSTORED_BYTES_MAX,
     "Consumers per node": messaging_core.CONSUMERS_MAX,
-    "Unacknowledged messages per channel": messaging_channel.UNSETTLED_MAX,
+    "Unacknowledged messages per channel": messaging_subscription.UNSETTLED_MAX,
     "Unacknowledged messages per stored queue,": queue_storage.UNSETTLED_MAX,
     "Time to acknowledge a channel's": declared.CONSUMER_TIMEOUT_MS,
     "Routing keys in the header": router.COPIES_MAX,

@@ -10,12 +10,13 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from streamlog.messaging.channel import Channel, Listener
+from streamlog.messaging.channel import Channel
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.flow import Flow
 from streamlog.messaging.lists.pop import Pop
 from streamlog.messaging.lists.pushes import Pushes
 from streamlog.messaging.lists.queues import ELEMENTS_MAX, End, ListQueues, invalid, not_a_stack
+from streamlog.messaging.subscription import Listener
 from streamlog.messaging.v1.catalog_pb2 import ACTION_UPDATE
 from streamlog.messaging.v1.links_pb2 import QUERY_PURGE
 from streamlog.model.access.rules import Usage

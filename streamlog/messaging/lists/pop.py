@@ -13,8 +13,9 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Self
 
-from streamlog.messaging.channel import Channel, Listener, Subscription
+from streamlog.messaging.channel import Channel
 from streamlog.messaging.lists.queues import ELEMENTS_MAX, End, ListQueues, not_a_stack
+from streamlog.messaging.subscription import Listener, Subscription
 from streamlog.messaging.waiting import retrying
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import QUEUE

@@ -16,6 +16,8 @@ from streamlog.model.access.entries import (
     principal_of,
 )
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
+from streamlog.model.messaging.entities import dead_letter_queue, entity_name, is_dead_letter_queue
+from streamlog.model.messaging.names import DEFAULT_VHOST, exchange_resource, stored_name
 
 Resource = tuple[ResourceType, str]
 
@@ -77,6 +79,21 @@ MqttTopics = Annotated[
         " covers NATS subjects, Redis channels and JMS topics: write a.b as a/b.",
     ),
 ]
+ServiceBusQueues = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--servicebus-queue",
+        metavar="PATH",
+        help="A Service Bus queue, or TOPIC/subscriptions/NAME, with its dead-letter queue; may be"
+        " repeated.",
+    ),
+]
+ServiceBusTopics = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--servicebus-topic", metavar="NAME", help="A Service Bus topic; may be repeated."
+    ),
+]
 Cluster = Annotated[
     bool, typer.Option("--cluster", help="The cluster itself: its nodes, users and ACLs.")
 ]
@@ -95,6 +112,24 @@ AsProducer = Annotated[bool, typer.Option("--producer", help="Shorthand for --op
 AsConsumer = Annotated[bool, typer.Option("--consumer", help="Shorthand for --operation read.")]
 
 
+def entity_resources(
+    queues: list[str] | None, topics: list[str] | None, *, prefix: bool = False
+) -> list[Resource]:
+    """Return the topics and exchanges by which ACLs name the entities of Service Bus."""
+    paths, exchanges = ([entity_name(each) for each in given or ()] for given in (queues, topics))
+    if any(prefix or not name or ANY in name for name in (*paths, *exchanges)):
+        raise CommandFailed(
+            "give the whole name of a Service Bus entity; to match many, use --prefix with"
+            " --topic mq.default.PREFIX for queues, and --exchange default/PREFIX for topics",
+            EXIT_USAGE,
+        )
+    paths += [dead_letter_queue(each) for each in paths if not is_dead_letter_queue(each)]
+    return [
+        *((ResourceType.TOPIC, stored_name(DEFAULT_VHOST, each)) for each in dict.fromkeys(paths)),
+        *((ResourceType.EXCHANGE, exchange_resource(DEFAULT_VHOST, each)) for each in exchanges),
+    ]
+
+
 def resources_of(
     topics: list[str] | None,
     groups: list[str] | None,
@@ -102,6 +137,7 @@ def resources_of(
     transactional_ids: list[str] | None,
     exchanges: list[str] | None,
     mqtt_topics: list[str] | None,
+    entities: list[Resource],
     cluster: bool,
     *,
     needed: bool = True,
@@ -114,12 +150,13 @@ def resources_of(
         *((ResourceType.TRANSACTIONAL_ID, name) for name in transactional_ids or ()),
         *((ResourceType.EXCHANGE, name) for name in exchanges or ()),
         *((ResourceType.MQTT_TOPIC, name) for name in mqtt_topics or ()),
+        *entities,
         *[(ResourceType.CLUSTER, ANY)] * cluster,
     ]
     if needed and not resources:
         raise CommandFailed(
             "name a resource: --topic, --group, --subject, --transactional-id, --exchange,"
-            " --mqtt-topic or --cluster",
+            " --mqtt-topic, --servicebus-queue, --servicebus-topic or --cluster",
             EXIT_USAGE,
         )
     for kind, name in resources:

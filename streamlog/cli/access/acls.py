@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -18,10 +19,13 @@ from streamlog.cli.access.acl_options import (
     Prefix,
     Principal,
     Resource,
+    ServiceBusQueues,
+    ServiceBusTopics,
     Subjects,
     Topics,
     TransactionalIds,
     acls_of,
+    entity_resources,
     resources_of,
 )
 from streamlog.cli.access.changes import Force, altering, change
@@ -33,7 +37,8 @@ from streamlog.cli.target import Target
 from streamlog.model.access.entries import ANY, Acl, ResourceType, principal_of
 from streamlog.model.access.topic_filters import OWN_LEVEL, intended_name, levels_of, overlaps
 from streamlog.model.internal_topics import is_internal
-from streamlog.model.messaging.names import TOPIC_EXCHANGE
+from streamlog.model.messaging.entities import entity_name
+from streamlog.model.messaging.names import DEFAULT_VHOST, TOPIC_EXCHANGE
 from streamlog.model.text import nearest
 
 if TYPE_CHECKING:
@@ -50,6 +55,8 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         transactional_ids: TransactionalIds = None,
         exchanges: Exchanges = None,
         mqtt_topics: MqttTopics = None,
+        servicebus_queues: ServiceBusQueues = None,
+        servicebus_topics: ServiceBusTopics = None,
         cluster: Cluster = False,
         prefix: Prefix = False,
         words: Operations = None,
@@ -59,8 +66,9 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
         dry_run: DryRun = False,
         output: OutputOption = Output.TABLE,
     ) -> None:
+        entities = entity_resources(servicebus_queues, servicebus_topics, prefix=prefix)
         on = resources_of(
-            topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, cluster
+            topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, entities, cluster
         )
         acls = acls_of(
             principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
@@ -70,6 +78,8 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
             made = await admin.alter_access(put=acls, force=force, validate_only=validate_only)
             if topics and not prefix:
                 await _note_missing_topics(admin, topics)
+            if servicebus_queues:
+                await _note_missing_queues(admin, servicebus_queues)
             return made
 
         change(target, alter, output, dry_run=dry_run)
@@ -109,6 +119,17 @@ async def _note_missing_topics(admin: Admin, names: list[str]) -> None:
             note(f"you can see no topic {name!r}{guess}; the ACL also applies to a future topic")
 
 
+async def _note_missing_queues(admin: Admin, paths: list[str]) -> None:
+    from streamlog.client import ClientError
+
+    with suppress(ClientError):  # The ACLs are stored, so the command must not fail.
+        for name in map(entity_name, paths):
+            if not await admin.list_messaging_queues(vhost=DEFAULT_VHOST, name=name):
+                note(
+                    f"you can see no queue {name!r} yet; a subscription is TOPIC/subscriptions/NAME"
+                )
+
+
 def delete(
     target: Target,
     principal: Principal,
@@ -118,6 +139,8 @@ def delete(
     transactional_ids: TransactionalIds = None,
     exchanges: Exchanges = None,
     mqtt_topics: MqttTopics = None,
+    servicebus_queues: ServiceBusQueues = None,
+    servicebus_topics: ServiceBusTopics = None,
     cluster: Cluster = False,
     prefix: Prefix = False,
     words: Operations = None,
@@ -135,7 +158,10 @@ def delete(
     Give the same options that added them. If one of them does not exist, none is deleted. Another
     ACL may still allow the same operation, which 'streamlog access check' shows.
     """
-    on = resources_of(topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, cluster)
+    entities = entity_resources(servicebus_queues, servicebus_topics, prefix=prefix)
+    on = resources_of(
+        topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, entities, cluster
+    )
     acls = acls_of(
         principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
     )
@@ -154,12 +180,23 @@ async def list_acls(
     transactional_ids: TransactionalIds = None,
     exchanges: Exchanges = None,
     mqtt_topics: MqttTopics = None,
+    servicebus_queues: ServiceBusQueues = None,
+    servicebus_topics: ServiceBusTopics = None,
     cluster: Cluster = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """List all ACLs, or those that apply to given resources."""
+    entities = entity_resources(servicebus_queues, servicebus_topics)
     resources = resources_of(
-        topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, cluster, needed=False
+        topics,
+        groups,
+        subjects,
+        transactional_ids,
+        exchanges,
+        mqtt_topics,
+        entities,
+        cluster,
+        needed=False,
     )
     rows = [
         row_of(acl)
@@ -195,6 +232,7 @@ COMMANDS = Group(
         "streamlog acl allow Role:analysts --consumer --topic sales. --group reports. --prefix",
         "streamlog acl allow alice --operation create,delete --topic test- --prefix",
         "streamlog acl allow Role:devices --producer --mqtt-topic 'sensors/{user}/#'",
+        "streamlog acl allow billing --consumer --servicebus-queue events/subscriptions/billing",
     ),
     Command(
         "deny",

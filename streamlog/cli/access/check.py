@@ -12,9 +12,12 @@ from streamlog.cli.access.acl_options import (
     Exchanges,
     Groups,
     MqttTopics,
+    ServiceBusQueues,
+    ServiceBusTopics,
     Subjects,
     Topics,
     TransactionalIds,
+    entity_resources,
     resources_of,
 )
 from streamlog.cli.access.rows import names_cell, row_of
@@ -49,6 +52,8 @@ async def check(
     transactional_ids: TransactionalIds = None,
     exchanges: Exchanges = None,
     mqtt_topics: MqttTopics = None,
+    servicebus_queues: ServiceBusQueues = None,
+    servicebus_topics: ServiceBusTopics = None,
     cluster: Cluster = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -58,8 +63,9 @@ async def check(
     """
     from streamlog.client import ClientError
 
+    entities = entity_resources(servicebus_queues, servicebus_topics)
     resources = resources_of(
-        topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, cluster
+        topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, entities, cluster
     )
     try:
         decisions = [

@@ -12,11 +12,14 @@ from functools import partial
 from itertools import groupby
 from typing import Any, Final, NamedTuple
 
-from streamlog.client import Admin, MessagingQueue
+from streamlog.client import Admin, MessagingQueue, PermissionDenied
+from streamlog.model.access.entries import USER
+from streamlog.model.access.policy import Policy
+from streamlog.model.access.rules import MESSAGING_RIGHTS
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.messaging.arguments import arguments_text, queue_options
 from streamlog.model.messaging.entities import is_dead_letter_queue, topic_of
-from streamlog.model.messaging.names import DEFAULT_VHOST
+from streamlog.model.messaging.names import DEFAULT_VHOST, exchange_resource, stored_name
 from streamlog.tools.concurrency import for_each
 from streamlog.tools.servicebus.config import Config, refusal_text
 
@@ -80,7 +83,7 @@ async def changes_for(admin: Admin, config: Config) -> list[Change]:
             changes.append(Change("create", "topic", name, {}))
         elif found.type != "fanout" or found.internal or found.auto_delete:
             problems.append(f"topic {name!r}: the exchange of that name is not a plain fanout")
-    if problems:
+    if problems := problems or await _missing_permissions(admin, changes):
         raise CommandFailed(refusal_text(problems))
     return sorted(changes, key=_stage)
 
@@ -124,6 +127,35 @@ async def _rule_changes(admin: Admin, config: Config) -> list[Change]:
         for verb, rules in (("create", wanted - existing), ("remove", existing - wanted))
         for queue, name, text in sorted(rules)
     ]
+
+
+async def _missing_permissions(admin: Admin, changes: list[Change]) -> list[str]:
+    """Find the refusals in advance, if the user may read the ACLs."""
+    if not (me := await admin.who_am_i()).principal.startswith(USER):
+        return []
+    try:
+        policy = Policy(await admin.describe_access())
+    except PermissionDenied:
+        return []
+    principals, missing = policy.principals_of(me.principal.removeprefix(USER), me.roles), []
+    for use, name in dict.fromkeys(use for each in changes for use in _uses(each)):
+        right, is_queue = MESSAGING_RIGHTS[use], use.endswith("queue")
+        resource = (stored_name if is_queue else exchange_resource)(DEFAULT_VHOST, name)
+        if not policy.decide(principals, right.operation, right.resource_type, resource).allowed:
+            on = f"--servicebus-{'queue' if is_queue else 'topic'} {name!r}"
+            missing.append(f"you need an ACL with --operation {right.operation.name.lower()} {on}")
+    return missing
+
+
+def _uses(change: Change) -> list[tuple[str, str]]:
+    """Return what a change needs. A queue moves its dead letters with its creator's permissions."""
+    name = change.entity
+    if change.kind == "rule":
+        return [("take from an exchange", topic_of(name) or ""), ("send to a queue", name)]
+    if change.kind == "topic":
+        return [("declare an exchange", name)]
+    verb = "send to" if change.kind == _DEAD_LETTERS else "take from"
+    return [("declare a queue", name), (f"{verb} a queue", name)]
 
 
 def _differences(queue: MessagingQueue, arguments: Mapping[str, Any]) -> Iterator[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from streamlog.model.messaging.entities import is_dead_letter_queue
 from streamlog.model.messaging.mqtt_topics import filter_of_pattern, intended_key
 from streamlog.model.text import counted, duration_text, size_text
 from streamlog.tools.doctor.checks.queues import UNATTENDED_MS
@@ -37,7 +38,17 @@ def messages_without_consumers(facts: Facts) -> Iterator[Symptom]:
     """Find old messages that nobody consumes, except in queues that are meant to let them expire."""
     for queue, age_ms in _with_old_messages(facts):
         expires = queue.arguments.keys() & {"x-message-ttl", "x-expires"}
-        if queue.ready and not (queue.consumers or queue.unacknowledged or expires):
+        if not queue.ready or queue.consumers or queue.unacknowledged or expires:
+            continue
+        if is_dead_letter_queue(queue.name):
+            yield Symptom(
+                f"{_label('queue', queue)} has {counted(queue.ready, 'dead letter')}, the oldest"
+                f" from {duration_text(age_ms)} ago",
+                "Receive them with a Service Bus client to see why they failed. If nobody needs"
+                " them, purge the queue. Do not delete it, because its entity needs it.",
+                command("messaging queue purge", queue.name, vhost=queue.vhost),
+            )
+        else:
             yield Symptom(
                 f"{_label('queue', queue)} has no consumers, and {counted(queue.ready, 'message')}"
                 f" ready, the oldest from {duration_text(age_ms)} ago",

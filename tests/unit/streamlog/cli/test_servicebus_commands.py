@@ -11,6 +11,7 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.model.messaging.arguments import QueueOptions, queue_options
 from streamlog.tools.servicebus.config import parse_config
 from streamlog.tools.servicebus.document import read_document
+from tests.support.doctor_commands import proves
 from tests.support.simulated.messaging_operator import operated
 from tests.support.simulated.messaging_world import reason_of
 
@@ -105,6 +106,42 @@ def test_the_settings_decide_what_is_dead_lettered(world, keeps):
         client.flush()
     world.run(10)
     assert client.drain("q/$deadletterqueue") == [b"failed"] + [b"expired"] * keeps
+
+
+def test_one_option_grants_a_subscription_and_its_dead_letters(world):
+    applied(world)
+    world.user("bob")
+    grant = "bob --consumer --servicebus-queue Events/Subscriptions/Red"
+    assert "note" not in world.type(f"streamlog acl allow {grant}")
+    world.type("streamlog acl allow bob --producer --servicebus-topic Events")
+    bob = world.connect(user="bob")
+    bob.publish(b"m", exchange="events", headers={"colour": "red"})
+    bob.settle([bob.get(RED)], "rejected")
+    world.run(2)
+    assert bob.drain(f"{RED}/$deadletterqueue") == [b"m"]
+    assert reason_of(bob.get, "events/subscriptions/all") == "PERMISSION_DENIED"
+    assert "whole name" in world.refusal(f"acl allow {grant} --prefix")
+    assert "no queue 'events/subscriptions/reds'" in world.type(f"streamlog acl allow {grant}s")
+    world.type(f"streamlog acl delete {grant}")
+    assert reason_of(bob.get, RED) == "PERMISSION_DENIED"
+
+
+def test_a_missing_permission_changes_nothing(world):
+    world.type("streamlog acl deny admin --consumer --servicebus-topic events")
+    write()
+    assert "--operation read --servicebus-topic 'events'" in world.refusal(APPLY)
+    assert world.column("queue") == []
+
+
+@proves("messages_without_consumers", "messaging queue purge")
+def test_the_doctor_does_not_advise_deleting_a_dead_letter_queue(world):
+    client = world.connect()
+    client.queue(name := "q/$deadletterqueue")
+    client.publish(b"m", key=name)
+    world.run(310)
+    (found,) = world.finds("messages_without_consumers")
+    world.type(f"{found.command} --yes")
+    assert client.count(name).messages == 0
 
 
 def test_only_new_queues_have_their_arguments_checked(world):

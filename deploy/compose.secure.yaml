@@ -53,7 +53,7 @@ services:
     <<: *node
     environment:
       <<: *environment
-      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-1:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19091,host-native=grpc-tls@0.0.0.0:9192/127.0.0.1:9092,amqp=amqp-tls@0.0.0.0:5672/127.0.0.1:5672,mqtt=mqtt-tls@0.0.0.0:1883/node-1:1883,mqtt-ws=mqtt-wss@0.0.0.0:8083/node-1:8083,stomp=stomp-tls@0.0.0.0:61613/node-1:61613,stomp-ws=stomp-wss@0.0.0.0:15674/node-1:15674,redis=redis-tls@0.0.0.0:6379/127.0.0.1:16379,nats=nats-tls@0.0.0.0:4222/127.0.0.1:4222
+      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-1:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19091,host-native=grpc-tls@0.0.0.0:9192/127.0.0.1:9092,amqp=amqp-tls@0.0.0.0:5672/127.0.0.1:5672,mqtt=mqtt-tls@0.0.0.0:1883/node-1:1883,mqtt-ws=mqtt-wss@0.0.0.0:8083/node-1:8083,stomp=stomp-tls@0.0.0.0:61613/node-1:61613,stomp-ws=stomp-wss@0.0.0.0:15674/node-1:15674,redis=redis-tls@0.0.0.0:6379/127.0.0.1:16379,nats=nats-tls@0.0.0.0:4222/127.0.0.1:4222,servicebus=servicebus-tls@0.0.0.0:5682/127.0.0.1:5682
     volumes:
       - node-1-secrets:/etc/streamlog/secrets:ro
       - node-1-audit:/var/log/streamlog
@@ -62,7 +62,7 @@ services:
     <<: *node
     environment:
       <<: *environment
-      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-2:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19092,host-native=grpc-tls@0.0.0.0:9192/127.0.0.1:9093,amqp=amqp-tls@0.0.0.0:5672/127.0.0.1:5673,mqtt=mqtt-tls@0.0.0.0:1883/node-2:1883,mqtt-ws=mqtt-wss@0.0.0.0:8083/node-2:8083,stomp=stomp-tls@0.0.0.0:61613/node-2:61613,stomp-ws=stomp-wss@0.0.0.0:15674/node-2:15674,redis=redis-tls@0.0.0.0:6379/127.0.0.1:16380,nats=nats-tls@0.0.0.0:4222/127.0.0.1:4223
+      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-2:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19092,host-native=grpc-tls@0.0.0.0:9192/127.0.0.1:9093,amqp=amqp-tls@0.0.0.0:5672/127.0.0.1:5673,mqtt=mqtt-tls@0.0.0.0:1883/node-2:1883,mqtt-ws=mqtt-wss@0.0.0.0:8083/node-2:8083,stomp=stomp-tls@0.0.0.0:61613/node-2:61613,stomp-ws=stomp-wss@0.0.0.0:15674/node-2:15674,redis=redis-tls@0.0.0.0:6379/127.0.0.1:16380,nats=nats-tls@0.0.0.0:4222/127.0.0.1:4223,servicebus=servicebus-tls@0.0.0.0:5682/127.0.0.1:5683
     volumes:
       - node-2-secrets:/etc/streamlog/secrets:ro
       - node-2-audit:/var/log/streamlog
@@ -71,7 +71,7 @@ services:
     <<: *node
     environment:
       <<: *environment
-      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-3:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19093,host-native=grpc-tls@0.0.0.0:9192/127.0.0.1:9094,amqp=amqp-tls@0.0.0.0:5672/127.0.0.1:5674,mqtt=mqtt-tls@0.0.0.0:1883/node-3:1883,mqtt-ws=mqtt-wss@0.0.0.0:8083/node-3:8083,stomp=stomp-tls@0.0.0.0:61613/node-3:61613,stomp-ws=stomp-wss@0.0.0.0:15674/node-3:15674,redis=redis-tls@0.0.0.0:6379/127.0.0.1:16381,nats=nats-tls@0.0.0.0:4222/127.0.0.1:4224
+      STREAMLOG_LISTENERS: kafka=kafka-tls@0.0.0.0:9094/node-3:9094,host=kafka-tls@0.0.0.0:9095/127.0.0.1:19093,host-native=grpc-tls@0.0.0.0:9192/127.0.0.1:9094,amqp=amqp-tls@0.0.0.0:5672/127.0.0.1:5674,mqtt=mqtt-tls@0.0.0.0:1883/node-3:1883,mqtt-ws=mqtt-wss@0.0.0.0:8083/node-3:8083,stomp=stomp-tls@0.0.0.0:61613/node-3:61613,stomp-ws=stomp-wss@0.0.0.0:15674/node-3:15674,redis=redis-tls@0.0.0.0:6379/127.0.0.1:16381,nats=nats-tls@0.0.0.0:4222/127.0.0.1:4224,servicebus=servicebus-tls@0.0.0.0:5682/127.0.0.1:5684
     volumes:
       - node-3-secrets:/etc/streamlog/secrets:ro
       - node-3-audit:/var/log/streamlog

@@ -9,7 +9,7 @@
 # MQTT clients use port 1883 of the same hosts, or port 8083 with WebSocket.
 # STOMP clients use port 61613, or port 15674 with WebSocket.
 # Redis clients use port 6379. On the host it is 16379, so that a Redis cache can keep its port.
-# NATS clients use port 4222.
+# NATS clients use port 4222, and Service Bus clients 5682.
 name: streamlog
 
 x-node: &node
@@ -56,7 +56,7 @@ services:
       <<: *environment
       STREAMLOG_NODE_ID: "1"
       STREAMLOG_ADVERTISED: node-1:9092
-      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-1:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19091,host-native=grpc@0.0.0.0:9192/127.0.0.1:9092,amqp=amqp@0.0.0.0:5672/127.0.0.1:5672,mqtt=mqtt@0.0.0.0:1883/node-1:1883,mqtt-ws=mqtt-ws@0.0.0.0:8083/node-1:8083,stomp=stomp@0.0.0.0:61613/node-1:61613,stomp-ws=stomp-ws@0.0.0.0:15674/node-1:15674,redis=redis@0.0.0.0:6379/127.0.0.1:16379,nats=nats@0.0.0.0:4222/127.0.0.1:4222
+      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-1:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19091,host-native=grpc@0.0.0.0:9192/127.0.0.1:9092,amqp=amqp@0.0.0.0:5672/127.0.0.1:5672,mqtt=mqtt@0.0.0.0:1883/node-1:1883,mqtt-ws=mqtt-ws@0.0.0.0:8083/node-1:8083,stomp=stomp@0.0.0.0:61613/node-1:61613,stomp-ws=stomp-ws@0.0.0.0:15674/node-1:15674,redis=redis@0.0.0.0:6379/127.0.0.1:16379,nats=nats@0.0.0.0:4222/127.0.0.1:4222,servicebus=servicebus@0.0.0.0:5682/127.0.0.1:5682
     ports:
       - 127.0.0.1:9464:9464
       - 127.0.0.1:19091:9095
@@ -68,6 +68,7 @@ services:
       - 127.0.0.1:15674:15674
       - 127.0.0.1:16379:6379
       - 127.0.0.1:4222:4222
+      - 127.0.0.1:5682:5682
     volumes:
       - node-1:/var/lib/streamlog
 
@@ -78,7 +79,7 @@ services:
       <<: *environment
       STREAMLOG_NODE_ID: "2"
       STREAMLOG_ADVERTISED: node-2:9092
-      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-2:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19092,host-native=grpc@0.0.0.0:9192/127.0.0.1:9093,amqp=amqp@0.0.0.0:5672/127.0.0.1:5673,mqtt=mqtt@0.0.0.0:1883/node-2:1883,mqtt-ws=mqtt-ws@0.0.0.0:8083/node-2:8083,stomp=stomp@0.0.0.0:61613/node-2:61613,stomp-ws=stomp-ws@0.0.0.0:15674/node-2:15674,redis=redis@0.0.0.0:6379/127.0.0.1:16380,nats=nats@0.0.0.0:4222/127.0.0.1:4223
+      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-2:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19092,host-native=grpc@0.0.0.0:9192/127.0.0.1:9093,amqp=amqp@0.0.0.0:5672/127.0.0.1:5673,mqtt=mqtt@0.0.0.0:1883/node-2:1883,mqtt-ws=mqtt-ws@0.0.0.0:8083/node-2:8083,stomp=stomp@0.0.0.0:61613/node-2:61613,stomp-ws=stomp-ws@0.0.0.0:15674/node-2:15674,redis=redis@0.0.0.0:6379/127.0.0.1:16380,nats=nats@0.0.0.0:4222/127.0.0.1:4223,servicebus=servicebus@0.0.0.0:5682/127.0.0.1:5683
     ports:
       - 127.0.0.1:9465:9464
       - 127.0.0.1:19092:9095
@@ -90,6 +91,7 @@ services:
       - 127.0.0.1:15675:15674
       - 127.0.0.1:16380:6379
       - 127.0.0.1:4223:4222
+      - 127.0.0.1:5683:5682
     volumes:
       - node-2:/var/lib/streamlog
 
@@ -100,7 +102,7 @@ services:
       <<: *environment
       STREAMLOG_NODE_ID: "3"
       STREAMLOG_ADVERTISED: node-3:9092
-      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-3:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19093,host-native=grpc@0.0.0.0:9192/127.0.0.1:9094,amqp=amqp@0.0.0.0:5672/127.0.0.1:5674,mqtt=mqtt@0.0.0.0:1883/node-3:1883,mqtt-ws=mqtt-ws@0.0.0.0:8083/node-3:8083,stomp=stomp@0.0.0.0:61613/node-3:61613,stomp-ws=stomp-ws@0.0.0.0:15674/node-3:15674,redis=redis@0.0.0.0:6379/127.0.0.1:16381,nats=nats@0.0.0.0:4222/127.0.0.1:4224
+      STREAMLOG_LISTENERS: kafka=kafka@0.0.0.0:9094/node-3:9094,host=kafka@0.0.0.0:9095/127.0.0.1:19093,host-native=grpc@0.0.0.0:9192/127.0.0.1:9094,amqp=amqp@0.0.0.0:5672/127.0.0.1:5674,mqtt=mqtt@0.0.0.0:1883/node-3:1883,mqtt-ws=mqtt-ws@0.0.0.0:8083/node-3:8083,stomp=stomp@0.0.0.0:61613/node-3:61613,stomp-ws=stomp-ws@0.0.0.0:15674/node-3:15674,redis=redis@0.0.0.0:6379/127.0.0.1:16381,nats=nats@0.0.0.0:4222/127.0.0.1:4224,servicebus=servicebus@0.0.0.0:5682/127.0.0.1:5684
     ports:
       - 127.0.0.1:9466:9464
       - 127.0.0.1:19093:9095
@@ -112,6 +114,7 @@ services:
       - 127.0.0.1:15676:15674
       - 127.0.0.1:16381:6379
       - 127.0.0.1:4224:4222
+      - 127.0.0.1:5684:5682
     volumes:
       - node-3:/var/lib/streamlog
 

@@ -124,7 +124,7 @@ _CRITICAL: Final = (
         "MessagingCatalogStale",
         "streamlog_messaging_catalog_current == 0",
         2,
-        "{instance} cannot reach the messaging catalog, so its AMQP, MQTT, STOMP, Redis and NATS clients cannot publish.",
+        "{instance} cannot reach the messaging catalog, so its AMQP, MQTT, STOMP, Redis, NATS and Service Bus clients cannot publish.",
         "Check the node's network, and that `__messaging` has a leader.",
         "operators/monitoring#exchanges-and-their-queues",
     ),
@@ -446,7 +446,7 @@ _WARNINGS: Final = (
         "streamlog_messaging_blocked_connections > 0 and on (job, instance)"
         ' rate(streamlog_messaging_messages_total{outcome="published"}[5m]) == 0',
         5,
-        "AMQP, MQTT, STOMP, Redis or NATS connections to {instance} are blocked, and nothing is being published.",
+        "AMQP, MQTT, STOMP, Redis, NATS or Service Bus connections to {instance} are blocked, and nothing is being published.",
         "Look for partitions without a leader, and for a slow disk.",
         "operators/monitoring#exchanges-and-their-queues",
     ),

@@ -92,12 +92,12 @@ GRAPHS: Final = {
     ),
     "Exchanges and their queues": (
         Panel(
-            "AMQP, MQTT, STOMP, Redis and NATS messages",
+            "Messages of the messaging protocols",
             _rate("streamlog_messaging_messages_total", "outcome"),
             "{{outcome}}",
             "ops",
         ),
-        Panel("AMQP, MQTT, STOMP, Redis and NATS connections", "streamlog_messaging_connections"),
+        Panel("Connections of the messaging protocols", "streamlog_messaging_connections"),
         Panel("Blocked connections", "streamlog_messaging_blocked_connections"),
         Panel("Channels", "streamlog_messaging_channels"),
         Panel("Consumers", "streamlog_messaging_consumers"),

@@ -36,7 +36,7 @@ For example, Kafka's CreateTopics needs the permissions of CreateTopic.
 """
 _MESSAGING = """## Exchanges and their queues
 
-These permissions apply to AMQP, MQTT, STOMP, Redis and NATS clients, and to MessagingService in addition to its own rows. Every change counts toward
+These permissions apply to AMQP, MQTT, STOMP, Redis, NATS and Service Bus clients, and to MessagingService in addition to its own rows. Every change counts toward
 `changes_per_second`, and is written to the audit log.
 
 A queue in a virtual host has the ACLs of the topic `mq.VHOST.QUEUE`, and an exchange is named `VHOST/EXCHANGE`.

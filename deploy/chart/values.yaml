@@ -75,7 +75,7 @@ external:
   hosts: []
   # With NodePort, each node takes two ports from here up: one native, and one for Kafka's clients.
   firstNodePort: 31092
-  # The messaging protocols that these Services also carry: amqp, mqtt, mqtt-ws, stomp, stomp-ws, redis or nats.
+  # The messaging protocols that these Services also carry: amqp, mqtt, mqtt-ws, stomp, stomp-ws, redis, nats or servicebus.
   protocols: []
   # With NodePort, each node has a block of ten ports from here up for those protocols.
   firstMessagingNodePort: 31300

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import Annotated
 
@@ -13,8 +12,6 @@ from streamlog.cli.options import DryRun
 from streamlog.cli.output import Output, OutputOption, note, say
 from streamlog.cli.remote import admin_of, run
 from streamlog.cli.target import Target
-from streamlog.files.small_files import UnusableFile, read_bytes, read_stream
-from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
 def apply(
@@ -42,17 +39,10 @@ def apply(
     are never deleted. The settings of an existing queue or subscription cannot be changed.
     """
     from streamlog.tools.servicebus.apply import carry_out, changes_for
-    from streamlog.tools.servicebus.config import FILE_BYTES_MAX, parse_config
-    from streamlog.tools.servicebus.document import read_document
+    from streamlog.tools.servicebus.config import parse_config
+    from streamlog.tools.servicebus.document import load_document
 
-    try:
-        if is_input := str(file) == "-":
-            document = read_document(read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX))
-        else:
-            document = read_document(read_bytes(file, bytes_max=FILE_BYTES_MAX, pipe=True)[0])
-    except UnusableFile as error:
-        raise CommandFailed(f"{'the input' if is_input else file} {error}", EXIT_USAGE) from error
-    config = parse_config(document, ignore_unsupported=ignore_unsupported)
+    config = parse_config(load_document(file), ignore_unsupported=ignore_unsupported)
     for each in config.unsupported:
         note(f"{each}, so it is left out")
 

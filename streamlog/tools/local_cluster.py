@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from streamlog.model.access.client_options import SECURITY_KEYS
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.settings.address import SERVICEBUS
 from streamlog.model.settings.listener_protocols import MESSAGING_PORTS, PROTOCOLS, ListenerProtocol
 
 if TYPE_CHECKING:
@@ -159,6 +160,12 @@ class LocalCluster:
         """Return each node's URL for one of `listeners`, without a user or a password."""
         protocol, addresses = self._protocol_of(listener), self.listeners.get(listener, {})
         return {node: protocol.url(address) for node, address in addresses.items()}
+
+    @property
+    def servicebus_connection_string(self) -> str:
+        """The connection string with which Azure's SDKs reach the first node of an unsecured cluster."""
+        login = "SharedAccessKeyName=RootManageSharedAccessKey;SharedAccessKey=SAS_KEY_VALUE"
+        return f"Endpoint={self.urls(SERVICEBUS)[1]};{login};UseDevelopmentEmulator=true"
 
     def _protocol_of(self, listener: str) -> ListenerProtocol:
         return PROTOCOLS[listener].with_tls if self.secure else PROTOCOLS[listener]

@@ -236,9 +236,14 @@ def test_it(streamlog_cluster, kind):
         assert cli.recv(5) == b"+PONG"
     with socket.create_connection(streamlog_cluster.nats_url.removeprefix("nats://").split(":")) as cli:
         assert cli.recv(4) == b"INFO"
+    queue = {"Name": "orders", "Properties": {"RequiresSession": kind == "direct"}}
+    streamlog_cluster.apply_servicebus({"UserConfig": {"Namespaces": [{"Queues": [queue]}]}})
+    endpoint = streamlog_cluster.servicebus_connection_string.partition(";")[0]
+    socket.create_connection(endpoint.removeprefix("Endpoint=sb://").split(":")).close()
     url = f"{streamlog_cluster.amqp_url}?stack_timeout=100"
     with pika.BlockingConnection(pika.URLParameters(url)) as connection:
         channel = connection.channel()
+        channel.queue_declare("orders", passive=True)
         channel.exchange_declare("events", kind)
         channel.queue_declare("jobs", durable=True)
         streamlog_cluster.reset()

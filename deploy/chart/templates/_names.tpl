@@ -85,4 +85,5 @@ A listener's position decides its node port, so add new ones at the end. */}}
 - {name: stomp-ws, protocol: stomp-wss, port: 15673}
 - {name: redis, protocol: redis-tls, port: 6380}
 - {name: nats, protocol: nats-tls, port: 4222}
+- {name: servicebus, protocol: servicebus-tls, port: 5682}
 {{- end }}

@@ -76,8 +76,8 @@ def dev(
             "then to the metrics endpoints, the Kafka listeners, the console, the schema "
             "registry, the AMQP listeners and those of --protocols. With the default port, AMQP "
             "begins at 5672 instead, MQTT at 1883 (8083 on WebSocket), STOMP at 61613 "
-            "(15674 on WebSocket), Redis at 6379, NATS at 4222, and Pub/Sub at 8085 "
-            "(8681 if MQTT has that port).",
+            "(15674 on WebSocket), Redis at 6379, NATS at 4222, Service Bus at 5682, "
+            "and Pub/Sub at 8085 (8681 if MQTT has that port).",
         ),
     ] = PORT,
     secure: Annotated[

@@ -9,7 +9,7 @@ from typing import Final
 
 from streamlog.cli.gateway.pubsub import require_pubsub
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.settings.address import AMQP, GRPC, KAFKA, port_of
+from streamlog.model.settings.address import AMQP, GRPC, KAFKA, SERVICEBUS, port_of
 from streamlog.model.settings.listener_protocols import APIS, MESSAGING_PORTS, PROTOCOLS
 from streamlog.tools.local_cluster import ADMIN, LocalCluster
 
@@ -61,4 +61,9 @@ def listener_lines(cluster: LocalCluster) -> Iterator[str]:
         if (wanted := cluster.first_ports.get(name, port)) != port:
             yield f"  (port {wanted} is not available)"
         if cluster.secure:
-            yield f"  log in as {ADMIN}, and trust the CA {shlex.quote(str(cluster.ca_file))}"
+            login = "with an API key" if name == SERVICEBUS else f"as {ADMIN}"
+            yield f"  log in {login}, and trust the CA {shlex.quote(str(cluster.ca_file))}"
+        elif name == SERVICEBUS:
+            yield f"  connection string: {cluster.servicebus_connection_string}"
+        if name == SERVICEBUS:
+            yield "  create queues and topics with: streamlog servicebus apply Config.json"

@@ -59,6 +59,8 @@ class ListenerProtocol:
         """The scheme of the URLs with which the clients of a messaging protocol connect."""
         if self.api.name == "nats" and self.has_tls and not self.websocket:
             return "tls"
+        if self.api.name == "servicebus":
+            return "sb"
         return ("ws" if self.websocket else self.api.name) + ("s" if self.has_tls else "")
 
     @property

@@ -1124,7 +1124,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_messaging_connections",
                 _G,
-                "Connections of AMQP, MQTT, STOMP, Redis and NATS clients to the virtual hosts on this node.",
+                "Connections of AMQP, MQTT, STOMP, Redis, NATS and Service Bus clients to the virtual hosts on this node.",
                 "If it keeps growing, an application does not close its connections.",
             ),
             MetricInfo(

@@ -23,7 +23,6 @@ from streamlog.model.messaging.values import Table
 from streamlog.model.text import printable
 from streamlog.tools.servicebus.document import Section
 
-FILE_BYTES_MAX: Final = 8 << 20
 PROBLEMS_SHOWN_MAX: Final = 50
 _PATH_CHARACTERS_MAX: Final = NAME_BYTES_MAX - len(entities.DEAD_LETTERS)
 _TTL: Final = "DefaultMessageTimeToLive"

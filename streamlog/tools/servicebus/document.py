@@ -7,12 +7,16 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Any, Final
 
-from streamlog.files.small_files import UnusableFile, decode_text
+from streamlog.files.small_files import UnusableFile, decode_text, read_bytes, read_stream
+from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.text import nearest
 
+FILE_BYTES_MAX: Final = 8 << 20
 _STRING: Final = r'("(?:[^"\\\n]|\\.)*+"?)'
 _COMMENT: Final = re.compile(_STRING + r"|//.*|/\*(?s:.*?)(?:\*/|\Z)|[\xa0\u200b]")
 _LAST_COMMA: Final = re.compile(_STRING + r"|,(?=\s*+[]}])")
@@ -28,8 +32,18 @@ _TYPES: Final = {
 }  # fmt: skip
 
 
+def load_document(file: Path) -> Any:
+    """Return the value in a file, or in the standard input for `-`. Raises CommandFailed."""
+    try:
+        if is_input := str(file) == "-":
+            return read_document(read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX))
+        return read_document(read_bytes(file, bytes_max=FILE_BYTES_MAX, pipe=True)[0])
+    except UnusableFile as error:
+        raise CommandFailed(f"{'the input' if is_input else file} {error}", EXIT_USAGE) from error
+
+
 def read_document(content: bytes) -> Any:
-    """Return the value in a file. Raises UnusableFile."""
+    """Return the value in a file's content. Raises UnusableFile."""
     text = decode_text(content)
     for pattern in (_COMMENT, _LAST_COMMA):  # Spaces keep the positions of errors right.
         text = pattern.sub(lambda found: found[1] or re.sub(".", " ", found[0]), text)

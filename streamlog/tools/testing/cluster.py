@@ -9,15 +9,19 @@ Nothing here runs an event loop in the caller's thread, so asynchronous tests ca
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import socket
 import time
 from collections import deque
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
+from typing import Any
 
+from streamlog.client import Admin as AsyncAdmin
 from streamlog.client import CallPolicy, ClientError, QueueUnknown, Security, TopicUnknown
 from streamlog.client.sync import Admin
 from streamlog.model.access.client_options import SECURITY_KEYS
@@ -35,6 +39,9 @@ from streamlog.model.settings.address import (
 )
 from streamlog.model.settings.listener_protocols import APIS, MESSAGING_PORTS
 from streamlog.tools.local_cluster import HOST, START_TIMEOUT_S, LocalCluster, free_ports
+from streamlog.tools.servicebus.apply import apply
+from streamlog.tools.servicebus.config import parse_config
+from streamlog.tools.servicebus.document import load_document
 
 BOOTSTRAP_VARIABLE = "STREAMLOG_BOOTSTRAP"
 CLIENT_VARIABLES = (
@@ -75,6 +82,7 @@ class StreamlogCluster:
         stomp_websocket_url: The URL for STOMP clients on WebSocket.
         redis_url: The URL for Redis clients.
         nats_url: The URL for NATS clients.
+        servicebus_connection_string: The connection string for Azure Service Bus clients.
         log_file: The file to which the node logs.
     """
 
@@ -90,7 +98,26 @@ class StreamlogCluster:
         self.stomp_websocket_url = node.urls(STOMP_WS)[NODE]
         self.redis_url = node.urls(REDIS)[NODE]
         self.nats_url = node.urls(NATS)[NODE]
+        self.servicebus_connection_string = node.servicebus_connection_string
         self.log_file = node.log_of(NODE)
+
+    def apply_servicebus(self, config: str | os.PathLike[str] | dict[str, Any]) -> None:
+        """Create Service Bus entities, as `streamlog servicebus apply` does.
+
+        Args:
+            config: The path of the emulator's Config.json, or its content as a dict.
+
+        Raises:
+            CommandFailed: The configuration is invalid, or conflicts with an existing entity.
+        """
+        entities = parse_config(config if isinstance(config, dict) else load_document(Path(config)))
+
+        async def work() -> None:
+            async with AsyncAdmin(self.bootstrap, policy=POLICY, security=Security()) as admin:
+                await apply(admin, entities)
+
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(asyncio.run, work()).result()
 
     def reset(self) -> None:
         """Delete all queues, consumer groups and topics, and with them the scheduled messages.

@@ -165,7 +165,7 @@ def test_the_image_names_ports_and_variables_that_exist(image: Stage) -> None:
     bound = {config.bind, config.operations_bind}
     ports = {address.rpartition(":")[2] for address in bound} | {str(config.peer_port)}
     messaging = {"5672", "5671", "1883", "8883", "8083", "8084", "61613", "61614", "15674", "15673"}
-    messaging |= {"6379", "6380", "4222"}
+    messaging |= {"6379", "6380", "4222", "5682"}
     assert set(image.one("EXPOSE").words()) == ports | {"9094"} | messaging
     assert unknown_variables(image.environment()) == []
     for page in (DEPLOY / "image" / "Containerfile", DEPLOY / "README.md"):

@@ -27,7 +27,7 @@ from streamlog.protocols.messaging.errors import HangUp
 from streamlog.protocols.messaging.login import GUEST, is_token
 from streamlog.protocols.messaging.resources import Resources
 from streamlog.protocols.messaging.service import service_of
-from streamlog.protocols.servicebus import operations
+from streamlog.protocols.servicebus import operations, rules
 from streamlog.protocols.servicebus.errors import NO_DEFERRAL, invalid
 from streamlog.protocols.servicebus.requests import CBS, MANAGEMENT, Operation, Request, Response
 from streamlog.protocols.servicebus.session import ServiceBusSession
@@ -37,6 +37,7 @@ IDLE_MS: Final = 360_000
 """This exceeds the longest lock, because a client may be silent while it processes a message."""
 FRAMES_BEFORE_LOGIN_MAX: Final = 100
 OPERATIONS: Final[dict[str, Operation]] = {
+    **rules.OPERATIONS,
     **operations.OPERATIONS,
 }
 """The operations of `$management`, by their names."""

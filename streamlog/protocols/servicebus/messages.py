@@ -8,7 +8,7 @@ from streamlog.messaging.session import Lock
 from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.arguments import TTL_MS_MAX
 from streamlog.model.messaging.deaths import given_headers
-from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.envelope import TEXT_BYTES_MAX, Envelope
 from streamlog.protocols.amqp1.errors import unsupported
 from streamlog.protocols.amqp1.frames import SERIAL_MASK, compose
 from streamlog.protocols.amqp1.messages import (
@@ -64,6 +64,9 @@ def incoming(data: bytes, to: Address, now_ms: int, user: str) -> tuple[Envelope
     if due_ms > now_ms:
         properties["delay_ms"] = due_ms - now_ms
     properties["delivery_mode"] = 2
+    for name in ("to", "reply_to", "reply_to_group_id") if to.exchange else ():
+        if isinstance(text := getattr(given, name), str) and len(text.encode()) <= TEXT_BYTES_MAX:
+            properties[f"sb_{name}"] = str(text)  # A topic's rules may test these.
     return envelope, body
 
 

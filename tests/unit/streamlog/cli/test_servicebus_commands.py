@@ -7,10 +7,13 @@ import pytest
 
 from streamlog.client import Admin
 from streamlog.files.small_files import UnusableFile
+from streamlog.model.cluster_version import STREAMS
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.messaging.arguments import QueueOptions, queue_options
+from streamlog.model.messaging.conditions import SQL_FILTER
 from streamlog.tools.servicebus.config import parse_config
 from streamlog.tools.servicebus.document import read_document
+from tests.support.cluster_versions import release_with
 from tests.support.doctor_commands import proves
 from tests.support.simulated.messaging_operator import operated
 from tests.support.simulated.messaging_world import reason_of
@@ -149,6 +152,18 @@ def test_only_new_queues_have_their_arguments_checked(world):
     assert reason_of(client.queue, lock_duration="1m") == "INVALID_REQUEST"
     assert reason_of(client.queue, requires_session=True, max_priority=2) == "INVALID_REQUEST"
     assert queue_options('{"x-lock-duration":"1m"}') == QueueOptions()
+
+
+def test_an_older_cluster_refuses_entities_and_rules(monkeypatch, request):
+    release_with(monkeypatch, STREAMS - 1)
+    world = request.getfixturevalue("world")
+    write()
+    assert "need cluster version 16" in world.refusal(APPLY)
+    assert world.column("queue") == []
+    client = world.connect()
+    client.queue()
+    rule = "amq.fanout", "queue", "q", "r", {SQL_FILTER: "1=0"}
+    assert reason_of(client.bind, *rule) == "UNSUPPORTED_VERSION"
 
 
 def test_all_mistakes_in_a_file_are_named_at_once():

@@ -70,7 +70,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} cannot reach the messaging catalog, so its AMQP, MQTT, STOMP, Redis and NATS clients cannot publish.'
+          summary: '{{ $labels.instance }} cannot reach the messaging catalog, so its AMQP, MQTT, STOMP, Redis, NATS and Service Bus clients cannot publish.'
           description: 'Check the node''s network, and that `__messaging` has a leader.'
   - name: streamlog-warning
     rules:
@@ -331,7 +331,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'AMQP, MQTT, STOMP, Redis or NATS connections to {{ $labels.instance }} are blocked, and nothing is being published.'
+          summary: 'AMQP, MQTT, STOMP, Redis, NATS or Service Bus connections to {{ $labels.instance }} are blocked, and nothing is being published.'
           description: 'Look for partitions without a leader, and for a slow disk.'
       - alert: StreamlogMessagesRefused
         expr: 'increase(streamlog_messaging_messages_total{outcome="refused"}[15m]) > 0'

@@ -167,9 +167,8 @@ class Channel:
             except StreamlogError as error:
                 self.fail(error)
                 return
-            if not consumer.allowance:  # The client has withdrawn it, so others may have these.
-                if consumer.told.session_token:  # Later messages would overtake them.
-                    return
+            if consumer.is_rewinding or not consumer.allowance:  # The client cannot take these.
+                consumer.rewind()
                 link.settle(consumer.waiting.pop(0).receipts[:], "unseen")
                 continue
             delivery = consumer.waiting[0]
@@ -269,6 +268,8 @@ class Channel:
             if consumer:
                 consumer.unsettled -= len(receipts)
                 link.renew_credit(consumer)
+                if outcome in ("requeued", "unseen"):
+                    consumer.rewind()
         if was_limited:
             self.review_credit()
 

@@ -72,6 +72,7 @@ class Link(Outlet):
         self._update: pb.Update | None = None
         self._credited: dict[int, None] = {}
         self._unconfirmed: list[pb.Update] = []
+        self._on_confirmed: dict[int, list[Callable[[], None]]] = {}
         self._verdicts: dict[bytes, tuple[pb.Verdict, asyncio.Future[bool]]] = {}
 
     @property
@@ -91,6 +92,7 @@ class Link(Outlet):
         self._conclude(list(self._verdicts), is_committed=False)
         self._held.clear()
         self._unconfirmed.clear()
+        self._on_confirmed.clear()
         self._update = None
         for each in list(self.subscribers.values()):
             each.lost()
@@ -208,6 +210,13 @@ class Link(Outlet):
             if not (answer := self._verdicts.pop(receipt)[1]).done():
                 answer.set_result(is_committed)
 
+    def when_confirmed(self, call: Callable[[], None]) -> None:
+        """Call a function once the host has confirmed this turn's update, unless the link ends."""
+        if self.failure is None:
+            update = self._next_update()
+            update.number = update.number or next(self._node.ids)
+            self._on_confirmed.setdefault(update.number, []).append(call)
+
     def renew_credit(self, subscriber: Subscriber) -> None:
         """Have the host told how much a consumer accepts."""
         if self.failure is None:
@@ -305,7 +314,8 @@ class Link(Outlet):
 
     def _receive(self, response: pb.CarryResponse) -> None:
         while self._unconfirmed and self._unconfirmed[0].number <= response.settled:
-            self._unconfirmed.pop(0)
+            for call in self._on_confirmed.pop(self._unconfirmed.pop(0).number, ()):
+                call()
         if self._verdicts:
             self._conclude(response.committed, is_committed=True)
             self._conclude(response.lost, is_committed=False)

@@ -106,8 +106,6 @@ class Subscription:
     def allow(self, count: int) -> None:
         """Start the consumer if necessary, and let only this many further messages flow."""
         self.allowance = count
-        if self.told.session_token:
-            self._channel.hand_over(self)
         self.start(self.prefetch)
 
     def set_paused(self, *, is_paused: bool) -> None:
@@ -115,6 +113,21 @@ class Subscription:
         if is_paused != self._is_paused:
             self._is_paused = is_paused
             self.link.renew_credit(self)
+
+    def rewind(self) -> None:
+        """Keep a session's messages that are under way from overtaking one that returns now.
+
+        They return too, and the consumer has no credit until the host has confirmed the first return.
+        """
+
+        def resume() -> None:
+            self.is_rewinding = False
+            self.link.renew_credit(self)
+
+        if self.told.session_token and not self.is_rewinding:
+            self.is_rewinding = True
+            self.link.renew_credit(self)
+            self.link.when_confirmed(resume)
 
     async def drain(self) -> None:
         """Deliver the messages that the queue has now, within the allowance, and then set that to 0."""
@@ -133,7 +146,8 @@ class Subscription:
         room, channel, self._untold = min(WINDOW_MESSAGES, self.allowance), self._channel, 0
         if not self.auto_ack:
             room = min(room, channel.room, (self.prefetch or UNSETTLED_MAX) - self.unsettled)
-        if self.waiting or self._is_paused or not (self.is_running and channel.flow.may_receive()):
+        is_held_up = self.waiting or self._is_paused or self.is_rewinding
+        if is_held_up or not (self.is_running and channel.flow.may_receive()):
             room = 0
         return pb.Credit(
             consumer=self.told.id,

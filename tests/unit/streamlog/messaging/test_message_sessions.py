@@ -42,6 +42,20 @@ def test_an_abandoned_message_comes_first_until_it_is_dead(client):
     assert client.drain("dead") == [b"1"]
 
 
+def test_messages_under_way_do_not_overtake_an_abandoned_one(client, monkeypatch):
+    client.queue(requires_session=True)
+    client.publish(b"1", group_id="a")
+    consumer, under_way = client.accept().consumer, list[object]()
+    first = client.take()
+    with monkeypatch.context() as patch:
+        patch.setattr(consumer, "receive", under_way.append)
+        client.publish(b"2", group_id="a")
+        client.take()
+    client.settle(first, "requeued")
+    client.do(consumer.receive, *under_way)
+    assert counted(client.take()) == [(b"1", 1), (b"2", 0)]
+
+
 def test_a_lock_ends_unless_it_is_renewed(world, client):
     client.queue(requires_session=True, lock_duration=2_000)
     client.publish(b"1", b"2", group_id="a")

@@ -81,7 +81,7 @@ class Subscription:
         self.told, self.auto_ack = told, auto_ack
         self.prefetch = self.unsettled = self._received = self._received_bytes = 0
         self.timeout_ms, self.is_running = link.options.consumer_timeout_ms, False
-        self._is_paused = False
+        self._is_paused = self.is_rewinding = False
         self.allowance = UNLIMITED
         """How many more messages the client has asked for, in a protocol where it asks."""
         self._untold = 0.0

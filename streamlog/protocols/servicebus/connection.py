@@ -31,6 +31,7 @@ from streamlog.protocols.servicebus import operations, rules
 from streamlog.protocols.servicebus.errors import NO_DEFERRAL, invalid
 from streamlog.protocols.servicebus.requests import CBS, MANAGEMENT, Operation, Request, Response
 from streamlog.protocols.servicebus.session import ServiceBusSession
+from streamlog.protocols.servicebus.sessions import OPERATIONS as SESSION_OPERATIONS
 
 SERVICE: Final = "SERVICEBUS"
 IDLE_MS: Final = 360_000
@@ -38,6 +39,7 @@ IDLE_MS: Final = 360_000
 FRAMES_BEFORE_LOGIN_MAX: Final = 100
 OPERATIONS: Final[dict[str, Operation]] = {
     **rules.OPERATIONS,
+    **SESSION_OPERATIONS,
     **operations.OPERATIONS,
 }
 """The operations of `$management`, by their names."""

@@ -28,6 +28,7 @@ from streamlog.protocols.servicebus.operations import changes_of
 from streamlog.protocols.servicebus.receiving import Receiver
 from streamlog.protocols.servicebus.requests import CBS, MANAGEMENT, Requests, Response, Responses
 from streamlog.protocols.servicebus.sending import Sender
+from streamlog.protocols.servicebus.sessions import FILTER, SessionReceiver
 from streamlog.serving.error_mapping import to_streamlog_error
 
 
@@ -90,7 +91,8 @@ class ServiceBusSession(AmqpSession):
                 return Responses(window, handle, address)
             return Requests(window, handle, address, self._links, self._owner.respond)
         if attach.is_receiver:
-            return Receiver(window, handle, self._unsettled, address)
+            kind = SessionReceiver if FILTER in (attach.source.filter or ()) else Receiver
+            return kind(window, handle, self._unsettled, address)
         return Sender(window, handle, address)
 
     def _address_of(self, attach: Composite) -> str:

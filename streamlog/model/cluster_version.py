@@ -24,6 +24,7 @@ previous release.
 | 14 | the messaging core with its AMQP listeners, and ACLs on exchanges (ADR 66) |
 | 15 | MQTT, and ACLs on its topics (ADR 67); STOMP and AMQP 1.0 (ADR 68) |
 | 16 | seeks of queues (ADR 69), live subscriptions (ADR 70), lists and streams (ADR 71) |
+| 16 | the locks, rules and message sessions of Service Bus (ADR 72) |
 
 A new cluster starts with the newest version that its first node supports.
 """

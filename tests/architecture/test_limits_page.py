@@ -69,7 +69,7 @@ from streamlog.model import batch, kafka_compression, record_filter, record_set,
 from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens
 from streamlog.model.messaging import arguments as declared
-from streamlog.model.messaging import envelope
+from streamlog.model.messaging import entities, envelope, sql_filters
 from streamlog.model.settings import address, node, queue, topic
 from streamlog.partitions import cleaner, cleaning_plan, record_ids
 from streamlog.partitions import transactions as partition_transactions
@@ -348,6 +348,8 @@ CONSTANTS = {
     "Size of a Service Bus message or batch": servicebus_messages.MESSAGE_BYTES_MAX,
     "Messages in a Service Bus batch": servicebus_messages.BATCH_MESSAGES_MAX,
     "Size of a Service Bus management request": servicebus_requests.REQUEST_BYTES_MAX,
+    "Rules of a Service Bus subscription": entities.RULES_MAX,
+    "Characters in a Service Bus SQL filter": sql_filters.FILTER_CHARACTERS_MAX,
     "Frames before a Service Bus login": servicebus_connection.FRAMES_BEFORE_LOGIN_MAX,
     "Silence of a Service Bus client": servicebus_connection.IDLE_MS,
     "Size of an AMQP 1.0 message": envelope.BODY_BYTES_MAX,

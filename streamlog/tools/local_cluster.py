@@ -163,9 +163,15 @@ class LocalCluster:
 
     @property
     def servicebus_connection_string(self) -> str:
-        """The connection string with which Azure's SDKs reach the first node of an unsecured cluster."""
+        """The first node's connection string. If it is secured, a key must replace API_KEY."""
         login = "SharedAccessKeyName=RootManageSharedAccessKey;SharedAccessKey=SAS_KEY_VALUE"
-        return f"Endpoint={self.urls(SERVICEBUS)[1]};{login};UseDevelopmentEmulator=true"
+        signature = "SharedAccessSignature sr=any&sig=API_KEY&se=4102444800&skn=any"
+        rest = (
+            f"SharedAccessSignature={signature}"
+            if self.secure
+            else f"{login};UseDevelopmentEmulator=true"
+        )
+        return f"Endpoint={self.urls(SERVICEBUS)[1]};{rest}"
 
     def _protocol_of(self, listener: str) -> ListenerProtocol:
         return PROTOCOLS[listener].with_tls if self.secure else PROTOCOLS[listener]

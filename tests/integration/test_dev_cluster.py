@@ -341,7 +341,7 @@ def test_secured_pubsub_needs_the_key_and_a_hangup_still_stops_the_cluster(tmp_p
     ) as process:
         printed = until_greeted(process)
         assert "NATS clients: tls://127.0.0.1:" in printed
-        assert "Service Bus clients: sb://127.0.0.1:" in printed
+        assert "connection string: Endpoint=sb://127.0.0.1:" in printed
         address = re.findall(r"api_endpoint=(\S+)", printed)[0]
         login = bearer((data / "admin.token").read_text().strip())
         with channel_to(address, data / "certs/ca.crt") as channel:

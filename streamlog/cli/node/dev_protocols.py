@@ -63,7 +63,9 @@ def listener_lines(cluster: LocalCluster) -> Iterator[str]:
         if cluster.secure:
             login = "with an API key" if name == SERVICEBUS else f"as {ADMIN}"
             yield f"  log in {login}, and trust the CA {shlex.quote(str(cluster.ca_file))}"
-        elif name == SERVICEBUS:
-            yield f"  connection string: {cluster.servicebus_connection_string}"
         if name == SERVICEBUS:
+            yield f"  connection string: {cluster.servicebus_connection_string}"
+            if cluster.secure:  # With TLS, that SDK ignores the port in a connection string.
+                endpoint = f"custom_endpoint_address={addresses[1]!r}"
+                yield f"  in Python, also pass {endpoint}, transport_type=TransportType.Amqp"
             yield "  create queues and topics with: streamlog servicebus apply Config.json"

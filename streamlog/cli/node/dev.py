@@ -259,7 +259,7 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
             *(f"  node {node}  {address}" for node, address in nodes.items()),
             f"Kafka's clients: bootstrap.servers={cluster.kafka_bootstrap}",
             *([f"  {KAFKA_LOGIN} ssl.ca.location={ca}"] if cluster.secure else []),
-            *listener_lines(cluster),
+            *listener_lines(cluster, target),
             "Metrics, in the order of the nodes (/healthz and /readyz are there too):",
             *(f"  http://{address}/metrics" for address in cluster.operations.values()),
             *(login_lines if cluster.secure else []),

@@ -52,8 +52,11 @@ def first_ports(nodes: int, start: int | None) -> dict[str, int]:
     return {name: start + index * nodes for index, name in enumerate(MESSAGING_PORTS)}
 
 
-def listener_lines(cluster: LocalCluster) -> Iterator[str]:
-    """Yield the lines of the start-up text that give the URLs of the messaging listeners."""
+def listener_lines(cluster: LocalCluster, target: str) -> Iterator[str]:
+    """Yield the lines of the start-up text that give the URLs of the messaging listeners.
+
+    `target` has the options with which a command reaches the cluster.
+    """
     for name, addresses in cluster.listeners.items():
         protocol, port = PROTOCOLS[name], port_of(addresses[1])
         clients = protocol.api.clients + (" on WebSocket" if protocol.websocket else "")
@@ -68,4 +71,4 @@ def listener_lines(cluster: LocalCluster) -> Iterator[str]:
             if cluster.secure:  # With TLS, that SDK ignores the port in a connection string.
                 endpoint = f"custom_endpoint_address={addresses[1]!r}"
                 yield f"  in Python, also pass {endpoint}, transport_type=TransportType.Amqp"
-            yield "  create queues and topics with: streamlog servicebus apply Config.json"
+            yield f"  create entities with: streamlog servicebus apply Config.json {target}"

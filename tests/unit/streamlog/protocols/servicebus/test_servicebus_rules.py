@@ -2,16 +2,13 @@
 
 from uuid import uuid4
 
-import pytest
-
 from streamlog.model.messaging.names import stored_name
 from streamlog.protocols.servicebus import rules
 
 PATH = "news/subscriptions/s"
 
 
-@pytest.fixture
-def bus(world):
+def subscribed(world):
     world.entity(PATH).connect().declare_exchange("news", "fanout")
     return world.bus()
 
@@ -30,7 +27,9 @@ def listed(bus, **page):
     return {name: tuple(condition) for condition, _, name in found}
 
 
-def test_rules_are_added_listed_and_removed(world, bus):
+def test_rules_are_added_listed_and_removed(world):
+    bus = subscribed(world)
+
     def delivered():
         sender = bus.sender("News")
         assert bus.send(sender, "a", {}, to="x") == "accepted"
@@ -48,7 +47,8 @@ def test_rules_are_added_listed_and_removed(world, bus):
     assert delivered() == [b"b"]
 
 
-def test_a_refused_rule_changes_nothing(bus, monkeypatch):
+def test_a_refused_rule_changes_nothing(world, monkeypatch):
+    bus = subscribed(world)
     add(bus, "a", sql("1=1"))
     assert add(bus, "A", sql("1=0")).startswith("409")
     assert add(bus, "b" * 51, sql("1=1")).startswith("400")
@@ -69,7 +69,8 @@ def test_a_refused_rule_changes_nothing(bus, monkeypatch):
     assert add(bus, "b", sql("1=1")).startswith("403")
 
 
-def test_a_receiver_cannot_change_the_rules(world, bus):
+def test_a_receiver_cannot_change_the_rules(world):
+    bus = subscribed(world)
     add(bus, "a", sql("1=0"))
     reader = world.bus(world.user("bob", f"READ TOPIC {stored_name('/', PATH)}"))
     assert add(reader, "b", sql("1=1")).startswith("401")

@@ -162,9 +162,12 @@ class ServiceBusSession(AmqpSession):
             result = self._client.session.locks.settle(link.tokens[sent.number], outcome, changes)
         except REFUSALS as error:
             link.expect(sent)
+            if (refusal := Amqp1Error.of(error)).code is not Condition.UNAUTHORIZED_ACCESS:
+                # After most other conditions, Go's SDK reconnects and then reports success.
+                refusal.code = Condition.NOT_ALLOWED
             if frame.settled:  # The client expects no answer, so only ending the link can tell it.
-                link.failed(error)
-            return _Answer(*ids, Amqp1Error.of(error))
+                link.failed(refusal)
+            return _Answer(*ids, refusal)
         return _Answer(*ids, link.lock_lost(), result, frame.state and compose(frame.state.kind))
 
     async def settle_owed(self) -> None:

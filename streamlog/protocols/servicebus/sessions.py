@@ -61,7 +61,9 @@ class SessionReceiver(Receiver):
                 raise
             why = f"no session of {queue.name!a} became available within {wait_s:.1f} s"
             raise Amqp1Error(Condition.TIMEOUT, why) from None
-        attach.source.filter = {FILTER: held.id}
+        asked = attach.source.filter[FILTER]  # Each SDK can read only the form that it sends.
+        answer = asked._replace(value=held.id) if isinstance(asked, Described) else held.id
+        attach.source.filter = {FILTER: answer}
         self.properties[_LOCKED_UNTIL] = _EPOCH_TICKS + 10_000 * held.locked_until_ms
         return held.consumer
 

@@ -9,10 +9,11 @@ from jepsen_like.fuzz.amqp1 import sample_frames, sample_message, sample_value
 from jepsen_like.fuzz.mutations import mutate_bytes
 from streamlog.protocols.amqp1.frames import compose
 from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION
-from streamlog.protocols.amqp1.values import NUMBERS
+from streamlog.protocols.amqp1.values import NUMBERS, Described
 from streamlog.protocols.messaging.resources import Holding
 from streamlog.protocols.servicebus.connection import OPERATIONS, ServiceBusConnection
 from streamlog.protocols.servicebus.receiving import Receiver
+from streamlog.protocols.servicebus.sessions import FILTER
 from tests.support.simulated.amqp1_world import message, summary
 from tests.support.simulated.servicebus_world import tokens
 from tests.support.tiers import tiered
@@ -38,7 +39,7 @@ def test_a_batch_is_stored_whole_or_not_at_all(world):
 def test_each_settlement_gets_its_own_answer(world):
     (peer := world.entity(lock_duration=2_000).bus()).fill("abcd").receiver(credit=4)
     a, b, c, d = peer.take()
-    assert "deferral" in peer.finish(a, "modified", undeliverable_here=True)
+    assert "not-allowed: deferral" in peer.finish(a, "modified", undeliverable_here=True)
     assert "modifying" in peer.finish(a, "modified", annotations={"n": 1})
     assert "transactions" in peer.finish(a, txn=b"1")
     assert peer.finish(a, "modified") == "modified"
@@ -77,6 +78,16 @@ def test_the_time_to_live_begins_when_a_message_is_due_and_the_queue_caps_it(wor
     assert (a.header.ttl, b.header.ttl, peer.largest <= 512) == (1_000, 5_000, True)
     enqueued_ms = a.maps[ANNOTATIONS]["x-opt-enqueued-time"]
     assert due_ms <= enqueued_ms == a.properties.absolute_expiry_time - 1_000
+
+
+def test_a_waiting_attach_keeps_its_credit_and_is_answered_before_its_detach(world):
+    peer = world.entity(requires_session=True).bus()
+    source = compose("source", address="q", filter={FILTER: Described(0x137_0000_000C, None)})
+    for handle in 8, 9:
+        peer.tell("attach", name="n", handle=handle, is_receiver=True, source=source)
+    assert (peer.flow(9, 1).ask("detach", handle=8), peer.next().kind) == ("attach", "detach")
+    world.bus().fill("m", group_id="a")
+    assert (peer.next().source.filter[FILTER].value, peer.texts()) == ("a", "m")
 
 
 def test_a_response_goes_to_its_reply_address_when_it_has_credit(world):

@@ -59,7 +59,7 @@ class Inbound(Incoming):
         return {"target": attach.target, "max_message_size": self.bytes_max}
 
 
-class Sender(Inbound, NoListener):  # type: ignore[misc]  # A link's `failed` serves the channel too.
+class Sender(Inbound, NoListener):
     """A link to one entity. It is the listener of its channel."""
 
     bytes_max = MESSAGE_BYTES_MAX

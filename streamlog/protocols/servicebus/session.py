@@ -174,7 +174,7 @@ class ServiceBusSession(AmqpSession):
         answers, self._answers, self.owed = self._answers, [], []
         for first, last, refusal, is_committed, confirmation in answers:
             state = confirmation
-            if not (is_committed and await asyncio.shield(is_committed)):
+            if is_committed is None or not await asyncio.shield(is_committed):
                 self._client.refused(refusal.code.name)
                 state = compose("rejected", error=compose_error(refusal))
             self._window.send(

@@ -32,7 +32,12 @@ class BodySection(NamedTuple):
 class Sections:
     """The parts of an encoded message. The constructor raises Amqp1Error."""
 
-    def __init__(self, data: bytes, sections_max: int = SECTIONS_MAX) -> None:
+    def __init__(
+        self,
+        data: bytes,
+        sections_max: int = SECTIONS_MAX,
+        counted_as: str = "sections in the body of a message",
+    ) -> None:
         self.header, self.properties = _NO_HEADER, _NO_PROPERTIES
         self.maps: dict[int, dict[Any, Any]] = {}
         self.body: list[BodySection] = []
@@ -51,7 +56,7 @@ class Sections:
                 if code == DATA and data[at] not in BINARY:
                     raise malformed("a data section must hold binary data")
                 if len(self.body) > sections_max:
-                    raise exceeded(sections_max, "sections in the body of a message")
+                    raise exceeded(sections_max, counted_as)
             else:
                 self._keep(code, reader.value(), reader.at)
                 metadata_bytes += reader.at - start

@@ -45,8 +45,8 @@ OPERATIONS: Final[dict[str, Operation]] = {
 """The operations of `$management`, by their names."""
 _SIGNATURE: Final = re.compile(r"[ &]sig=([^&]*)")
 _NO_SIGNATURES: Final = (
-    "a secured cluster cannot verify a SharedAccessKey; pass an API key or a JWT as the"
-    " SharedAccessSignature, or through a token credential"
+    "the token is neither an API key nor a JWT. A secured cluster cannot verify a SharedAccessKey,"
+    " so pass one of those as sig in a SharedAccessSignature, or through a token credential"
 )
 _NO_HTTP: Final = (
     b"<Error><Code>400</Code><Detail>The administration API and WebSockets are not supported."

@@ -30,6 +30,8 @@ BATCH_FORMAT: Final = 0x8001_3700
 REASON, DESCRIPTION = "DeadLetterReason", "DeadLetterErrorDescription"
 TIMESTAMP: Final = NUMBERS["timestamp"]
 _SCHEDULED: Final = "x-opt-scheduled-enqueue-time"
+_NEVER_MS: Final = 253_402_300_799_000
+"""The end of the year 9999, which is the latest time that all SDKs can represent."""
 _CAUSES: Final = {
     "expired": ("TTLExpiredException", "The message expired."),
     "delivery_limit": ("MaxDeliveryCountExceeded", "The message was delivered too many times."),
@@ -44,7 +46,8 @@ def unbatched(data: bytes, message_format: int | None) -> list[bytes]:
         return [data]
     if message_format != BATCH_FORMAT:
         raise unsupported(f"the message format {message_format:#x} is not 0 or {BATCH_FORMAT:#x}")
-    return [data[each.content_at : each.end] for each in Sections(data, BATCH_MESSAGES_MAX).body]
+    batch = Sections(data, BATCH_MESSAGES_MAX, "messages in a batch")
+    return [data[each.content_at : each.end] for each in batch.body]
 
 
 def incoming(data: bytes, to: Address, now_ms: int, user: str) -> tuple[Envelope, bytes]:
@@ -56,7 +59,7 @@ def incoming(data: bytes, to: Address, now_ms: int, user: str) -> tuple[Envelope
     if ttl_ms == SERIAL_MASK and given.absolute_expiry_time:  # The header holds only 49 days.
         ttl_ms = max(ttl_ms, given.absolute_expiry_time - (given.creation_time or now_ms))
     properties.pop("expiration", None)
-    if ttl_ms and ttl_ms <= TTL_MS_MAX:
+    if ttl_ms and ttl_ms != SERIAL_MASK and ttl_ms <= TTL_MS_MAX:
         properties["expiration"] = str(ttl_ms)
     due_ms = message.maps.get(ANNOTATIONS, {}).get(_SCHEDULED) or 0
     if not isinstance(due_ms, int) or due_ms - now_ms > TTL_MS_MAX:
@@ -93,9 +96,9 @@ def outgoing(stored: Stored, queue_ttl_ms: int | None, lock: Lock | None = None)
         own = {name: each for name, each in own.items() if not str(name).startswith(_DEATH_HEADERS)}
         own |= _cause_of_death(envelope)
     ttl_ms = _ttl_ms(envelope, queue_ttl_ms)
-    fields["absolute_expiry_time"] = ttl_ms and stored.enqueued_at_ms + ttl_ms
-    if ttl_ms:  # The SDKs take the difference between the two times as the time to live.
-        fields["creation_time"] = stored.enqueued_at_ms
+    # Some SDKs take the difference between these two times as the time to live.
+    fields["creation_time"] = stored.enqueued_at_ms
+    fields["absolute_expiry_time"] = stored.enqueued_at_ms + ttl_ms if ttl_ms else _NEVER_MS
     notes |= {
         Symbol("x-opt-sequence-number"): stored.sequence_number,
         Symbol("x-opt-enqueued-time"): TIMESTAMP(stored.enqueued_at_ms),
@@ -106,7 +109,7 @@ def outgoing(stored: Stored, queue_ttl_ms: int | None, lock: Lock | None = None)
         "header",
         durable=True,
         priority=envelope.properties.get("priority"),
-        ttl=ttl_ms and min(ttl_ms, SERIAL_MASK),
+        ttl=min(ttl_ms or SERIAL_MASK, SERIAL_MASK),  # Go's SDK takes a missing one for 0.
         delivery_count=stored.failures,
     )
     notes = {name: each for name, each in notes.items() if each is not None}

@@ -31,7 +31,7 @@ def test_a_batch_is_stored_whole_or_not_at_all(world):
     assert peer.send_batch(link, *"ab") == "accepted"
     assert "decode-error" in peer.send_batch(link, "c", b"\xff")
     assert "resource-limit-exceeded" in peer.send_batch(link, *"de")
-    assert "4,500" in peer.send_batch(link, *"f" * 4_501)
+    assert "4,500 messages" in peer.send_batch(link, *"f" * 4_501)
     assert "message-size-exceeded" in peer.send_batch(link, "g", "h" * 300_000)
     assert world.left() == "ab"
 
@@ -78,6 +78,13 @@ def test_the_time_to_live_begins_when_a_message_is_due_and_the_queue_caps_it(wor
     assert (a.header.ttl, b.header.ttl, peer.largest <= 512) == (1_000, 5_000, True)
     enqueued_ms = a.maps[ANNOTATIONS]["x-opt-enqueued-time"]
     assert due_ms <= enqueued_ms == a.properties.absolute_expiry_time - 1_000
+
+
+def test_a_message_without_an_expiry_shows_the_longest_one_and_keeps_none_if_resent(world):
+    (peer := world.entity().bus()).fill("a").receiver(credit=1)
+    assert peer.take()[0].parts.header.ttl == (1 << 32) - 1
+    peer.fill("b", header={"ttl": (1 << 32) - 1})
+    assert "expiration" not in world.connect().get().envelope.properties
 
 
 def test_a_waiting_attach_keeps_its_credit_and_is_answered_before_its_detach(world):

@@ -22,7 +22,7 @@ async def verify(token, now_ms):
 
 def test_only_cbs_works_before_a_valid_token(world):
     peer = world.entity().stranger()
-    assert peer.put_token(SIGNED.format("c2ln")).startswith("401 a secured cluster cannot verify")
+    assert peer.put_token(SIGNED.format("c2ln")).startswith("401 the token is neither")
     assert peer.put_token(world.admin[:-4] + "AAAA").startswith("401")
     assert peer.put_token(5).startswith("400")
     assert peer.request("$cbs", "com.microsoft:peek-message", {}).startswith("501")

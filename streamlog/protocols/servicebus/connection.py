@@ -115,6 +115,8 @@ class ServiceBusConnection(Amqp1Connection):
         self._frames += 1
         if self.must_log_in and self._frames > FRAMES_BEFORE_LOGIN_MAX:
             raise exceeded(FRAMES_BEFORE_LOGIN_MAX, "frames before the login")
+        if frame.kind == "detach" and channel not in self._sessions:
+            return  # Python's SDK detaches some links after it has ended their session.
         await super()._handle(client, channel, frame, payload)
 
     def _begin(self, client: Client, channel: int, frame: Composite) -> ServiceBusSession:

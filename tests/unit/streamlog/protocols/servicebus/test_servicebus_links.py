@@ -144,6 +144,7 @@ def test_a_refusal_names_the_mistake_and_leaves_the_connection_open(world):
         assert words in refusal
     world.connect().delete_queue("q")
     assert "could not be found" in peer.send(link)
+    assert (peer.ask("end"), peer.tell("detach", handle=link).ask("close")) == ("end", "close")
 
 
 def random_arguments(rng, received):

@@ -38,6 +38,7 @@ from streamlog.messaging import (
 from streamlog.messaging import (
     subscription as messaging_subscription,
 )
+from streamlog.messaging.browsing import BROWSE_MESSAGES_MAX
 from streamlog.messaging.catalog import decisions as catalog_rules
 from streamlog.messaging.catalog import router
 from streamlog.messaging.hosts import memory_store
@@ -60,6 +61,8 @@ from streamlog.messaging.lists import queues as list_queues
 from streamlog.messaging.live import relay as live_relay
 from streamlog.messaging.live import routes as live_routes
 from streamlog.messaging.live import subscriber as live_subscriber
+from streamlog.messaging.locks import GIVEN_HEADERS_BYTES_MAX
+from streamlog.messaging.schedules import SCHEDULED_MAX
 from streamlog.messaging.streams import entries as stream_entries
 from streamlog.messaging.streams import groups as stream_groups
 from streamlog.messaging.streams import reading as stream_reading
@@ -347,6 +350,9 @@ CONSTANTS = {
     "Messages that wait for all such subscribers of a node": live_relay.NODE_BYTES_MAX,
     "Size of a Service Bus message or batch": servicebus_messages.MESSAGE_BYTES_MAX,
     "Messages in a Service Bus batch": servicebus_messages.BATCH_MESSAGES_MAX,
+    "Messages in a Service Bus peek": BROWSE_MESSAGES_MAX,
+    "Scheduled messages in a Service Bus request": SCHEDULED_MAX,
+    "Reason, description and properties added": GIVEN_HEADERS_BYTES_MAX,
     "Size of a Service Bus management request": servicebus_requests.REQUEST_BYTES_MAX,
     "Rules of a Service Bus subscription": entities.RULES_MAX,
     "Characters in a Service Bus SQL filter": sql_filters.FILTER_CHARACTERS_MAX,

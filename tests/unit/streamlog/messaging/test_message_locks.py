@@ -2,6 +2,7 @@
 
 import pytest
 
+from streamlog.messaging.session import HeldSession
 from streamlog.model.messaging.deaths import given_headers
 from streamlog.model.messaging.envelope import Envelope
 from tests.support.simulated.closed_world import acl
@@ -39,6 +40,25 @@ def test_a_lock_lasts_while_it_is_renewed_and_its_expiry_is_a_failed_delivery(wo
     assert (client.renew(first), client.finish(first)) == (None, False)
     world.run(3)
     assert client.get(DEAD).envelope.headers["x-last-death-reason"] == "delivery_limit"
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("has_session", [False, True])
+def test_a_renewed_lock_outlasts_the_default_consumer_timeout(world, has_session):
+    client = LockingClient(world).entity(lock_duration=300_000, requires_session=has_session)
+    client.publish(b"m", group_id="s")
+    held = None
+    if has_session:
+        arguments = client.channel, "q", "", "s", 5, client.failed
+        held = client.do(HeldSession.accept, *arguments, has_positions=True)
+        client.do(held.consumer.allow, 1)
+    (message,) = client.take() if held else client.receive()
+    for _ in range(7):
+        world.run(280)
+        assert client.renew(message)
+        if held:
+            client.do(held.renew)
+    assert (client.finish(message), client.ended) == (True, [])
 
 
 def test_a_lock_ends_with_its_settlement_its_channel_or_its_queue(world):

@@ -38,8 +38,9 @@ async def read_all(client: Client, to: Address, batch: list[bytes]) -> list[tupl
     core, messages = client.session.core, []
     queue = core.mirror.topology.queues.get((client.session.vhost, to.key))
     needs_session = queue and queue_options(queue.arguments).requires_session
+    now_ms = int(core.clock.wall_ms())  # Messages with the same due time must get the same delay.
     for data in batch:
-        envelope, body = incoming(data, to, int(core.clock.wall_ms()), client.user)
+        envelope, body = incoming(data, to, now_ms, client.user)
         if needs_session and not envelope.properties.get("group_id"):
             raise not_allowed(f"{to.key!a} requires sessions, but a message has no SessionId")
         envelope.properties.setdefault("message_id", f"{core.random.getrandbits(128):032x}")

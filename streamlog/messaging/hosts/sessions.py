@@ -147,7 +147,9 @@ class Sessions:
         if self._options.dead_letter_exchange is None:
             return
         while taken := await self._take(self._index.ready(NO_SESSION, STEP)):
-            await self._backlog.settle([each.receipt for each in taken], native.DISPOSITION_REJECT)
+            receipts = [each.receipt for each in taken]
+            self._backlog.verdicts.explain(receipts, {"DeadLetterReason": "Session ID is null"})
+            await self._backlog.settle(receipts, native.DISPOSITION_REJECT)
 
     async def _deliver(self, consumers: Consumers) -> float:
         """Serve the holders in turn, with one commit for all of them."""

@@ -15,6 +15,7 @@ from streamlog.messaging.hosts.store import Store, Taken
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.messaging.deaths import with_given_headers
 from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.values import Table
 from streamlog.v1.record_pb2 import Record
 
 
@@ -23,7 +24,7 @@ class Verdicts:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._open: dict[bytes, tuple[Attachment, bytes]] = {}
+        self._open: dict[bytes, tuple[Attachment | None, bytes]] = {}
         """The sender of each verdict and the headers for its dead letter, by receipt."""
 
     def admit(self, sender: Attachment, update: pb.Update) -> None:
@@ -40,6 +41,10 @@ class Verdicts:
         if lost and not self._store.has_ended:
             sender.send(pb.CarryResponse(link=sender.link, lost=lost))
 
+    def explain(self, receipts: Iterable[bytes], headers: Table) -> None:
+        """Add headers to the dead letters of messages that the host itself is about to reject."""
+        self._open |= dict.fromkeys(receipts, (None, Envelope(headers=headers).record(b"")))
+
     def letter_of(self, taken: Taken) -> Record:
         """Return a message's record with the headers that its verdict adds."""
         if not (headers := self._open.get(taken.receipt, (None, b""))[1]):
@@ -53,7 +58,8 @@ class Verdicts:
         responses: dict[Attachment, pb.CarryResponse] = {}
         for receipt in receipts:
             if receipt in self._open and not self._store.is_taken(receipt):
-                to, _ = self._open.pop(receipt)
+                if (to := self._open.pop(receipt)[0]) is None:
+                    continue
                 response = responses.setdefault(to, pb.CarryResponse(link=to.link))
                 (response.lost if receipt in lost else response.committed).append(receipt)
 

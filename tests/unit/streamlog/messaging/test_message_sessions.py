@@ -3,6 +3,7 @@
 import pytest
 
 from streamlog.messaging.session import list_sessions
+from streamlog.model.messaging.deaths import given_headers
 from streamlog.queues.core.open_messages import READ_AHEAD
 from streamlog.queues.core.sessions import STATE_BYTES_MAX, STATES_BYTES_MAX
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
@@ -106,7 +107,8 @@ def test_only_holders_receive_and_no_message_is_stranded(client):
     client.publish(b"1", key="strict")
     client.publish(b"2")
     assert client.accept().id == "$none"
-    assert (bodies(client.take()), client.drain("dead")) == ([b"2"], [b"1"])
+    assert bodies(client.take()) == [b"2"]
+    assert given_headers(client.get("dead").envelope) == {"DeadLetterReason": "Session ID is null"}
 
 
 def test_expired_and_purged_messages_leave_their_sessions(world, client):
@@ -119,6 +121,14 @@ def test_expired_and_purged_messages_leave_their_sessions(world, client):
     assert bodies(client.take()) == [b"alive"]
     client.purge("q")
     assert client.do(list_sessions, client.session, "q", 0) == ["b"]
+
+
+def test_sessions_need_the_permission_to_receive(world, client):
+    client.queue(requires_session=True)
+    world.user("ann", "WRITE topic mq.default.q")
+    ann = world.connect(user="ann")
+    assert reason_of(ann.accept, "a") == "PERMISSION_DENIED"
+    assert reason_of(ann.do, list_sessions, ann.session, "q", 0) == "PERMISSION_DENIED"
 
 
 def test_locks_and_states_outlive_their_host(three):

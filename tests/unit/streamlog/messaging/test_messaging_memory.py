@@ -38,6 +38,16 @@ def test_a_deleted_queue_is_freed(world, client, transient):
     assert list(parts) == []
 
 
+def test_a_deleted_queue_with_a_held_session_is_freed(world, client):
+    client.queue(requires_session=True)
+    client.publish(b"m", group_id="a")
+    client.accept()
+    parts = parts_on(world, 1)
+    client.delete_queue("q")
+    world.run(2)
+    assert (list(parts), client.ended) == ([], ["cancelled"])
+
+
 def test_a_queue_whose_node_stops_leading_is_freed(three):
     parts = parts_of_a_used_queue(three, three.connect())
     for other in sorted({1, 2, 3} - {three.host_of("q")}):

@@ -41,8 +41,10 @@ from streamlog.messaging import (
 from streamlog.messaging.browsing import BROWSE_MESSAGES_MAX
 from streamlog.messaging.catalog import decisions as catalog_rules
 from streamlog.messaging.catalog import router
+from streamlog.messaging.held_session import ID_LENGTH_MAX
 from streamlog.messaging.hosts import memory_store
 from streamlog.messaging.hosts import storage as queue_storage
+from streamlog.messaging.hosts.storage import UNSETTLED_MAX
 from streamlog.messaging.hub import (
     client as hub_client,
 )
@@ -118,6 +120,7 @@ from streamlog.protocols.stomp import subscriptions as stomp_subscriptions
 from streamlog.queues import allowance
 from streamlog.queues.core import definition, dispatcher, state
 from streamlog.queues.core.pending import HOLDERS_MAX
+from streamlog.queues.core.sessions import STATE_BYTES_MAX, STATES_BYTES_MAX
 from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule import service as schedule_service
 from streamlog.queues.stream_groups import calls as group_calls
@@ -358,6 +361,10 @@ CONSTANTS = {
     "Characters in a Service Bus SQL filter": sql_filters.FILTER_CHARACTERS_MAX,
     "Frames before a Service Bus login": servicebus_connection.FRAMES_BEFORE_LOGIN_MAX,
     "Silence of a Service Bus client": servicebus_connection.IDLE_MS,
+    "Characters of a Service Bus session id": ID_LENGTH_MAX,
+    "State of a Service Bus session": STATE_BYTES_MAX,
+    "States of all sessions of a queue": STATES_BYTES_MAX,
+    "Messages among which a queue finds sessions": UNSETTLED_MAX,
     "Size of an AMQP 1.0 message": envelope.BODY_BYTES_MAX,
     "Properties and annotations of an AMQP 1.0 message": amqp1_sections.METADATA_BYTES_MAX,
     "Sections of an AMQP 1.0 body": amqp1_sections.SECTIONS_MAX,

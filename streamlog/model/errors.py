@@ -467,8 +467,8 @@ class Reason(Enum):
     )
     METADATA_TOO_LARGE = ReasonInfo(
         INVALID_ARGUMENT,
-        "The metadata that is attached to the committed offsets is too large.",
-        "Commit less metadata. The message names its size and the limit.",
+        "The metadata of committed offsets, or the state of a message session, is too large.",
+        "Store less. The message names its size and the limit.",
         metadata=("value", "maximum"),
     )
     TOO_MANY_PARTITIONS = ReasonInfo(
@@ -575,8 +575,9 @@ class Reason(Enum):
     )
     SESSION_TAKEN_OVER = ReasonInfo(
         FAILED_PRECONDITION,
-        "Another connection of the same user has connected with this MQTT client id.",
-        "Give each client its own id.",
+        "Another connection of the same user has connected with this MQTT client id, or the lock"
+        " on a message session has ended.",
+        "Give each MQTT client its own id. Renew a session's lock in time.",
     )
     SCHEDULE_FULL = ReasonInfo(
         FAILED_PRECONDITION,

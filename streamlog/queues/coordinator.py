@@ -29,6 +29,7 @@ from streamlog.model.settings.queue import PRIORITIES
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.allowance import NodeLimits
 from streamlog.queues.core.definition import bound_topics, checked, named_topics
+from streamlog.queues.core.sessions import StateBudget
 from streamlog.queues.core.state import (
     QueueMachine,
     QueueState,
@@ -162,6 +163,8 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         """The event is set once the node has the metadata that it missed while it was down."""
 
     def begin(self) -> Leading:
+        state_budget = StateBudget(lambda: self.state)
+
         def make(stored: QueueState, metadata: MetadataWatch) -> Queue:
             if not self._time.was_confirmed:
                 raise unavailable("most nodes must first agree on the time")
@@ -179,6 +182,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
                 self._clock,
                 self._random,
                 self._limits,
+                state_budget,
             )
 
         return Leading(lambda: self.state, make, self._topic_access)

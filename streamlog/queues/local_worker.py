@@ -18,6 +18,7 @@ from streamlog.model.settings.queue import DURATION_MS_MAX
 from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher, Lease
 from streamlog.queues.core.open_messages import NEW, Lessee
 from streamlog.queues.core.reservation import LOCAL_ID
+from streamlog.queues.core.sessions import StoredSessions
 from streamlog.queues.core.state import DELAYED, LEASED, READY, Delivery, Message
 from streamlog.queues.deliveries import Delivered
 from streamlog.queues.intake import Intake
@@ -172,10 +173,10 @@ class LocalWorker(Receiver):
         found = await self._workers.deliveries.of([lease])
         return found[0] if found else None
 
-    def session_index(self, wake: Callable[[], None]) -> SessionIndex:
+    def session_index(self, stored: StoredSessions, wake: Callable[[], None]) -> SessionIndex:
         """Begin to index the messages by session. The index calls `wake` when one becomes ready."""
         self.commits.wake()  # The readers get more room.
-        return SessionIndex(self._queue, self._topic_access, wake)
+        return SessionIndex(self._queue, stored, self._topic_access, wake)
 
     @property
     def is_paused(self) -> bool:

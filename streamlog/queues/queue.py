@@ -31,6 +31,7 @@ from streamlog.queues.core.definition import (
     named_topics,
 )
 from streamlog.queues.core.dispatcher import Dispatcher, Now, allows_runs
+from streamlog.queues.core.sessions import StateBudget, StoredSessions
 from streamlog.queues.core.state import QueueState
 from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import CATCH_UP_S, Intake
@@ -65,6 +66,7 @@ class Queue:
         clock: Clock,
         random: Random,
         node_limits: NodeLimits,
+        state_budget: StateBudget,
     ) -> None:
         self._topic_access, self._metadata = topic_access, metadata
         self._now: Callable[[], Now] = lambda: Now(clock.monotonic_ms(), clock.wall_ms())
@@ -84,6 +86,7 @@ class Queue:
         self._is_deleted = False
         self._told_trip_ms = -inf
         self.name = stored.head.name
+        self.sessions = StoredSessions(stored, state_budget)
         self.group: Group | None = None
         """It is set if the queue is the consumer group of a Redis stream."""
         if queue.head.HasField("group"):
@@ -282,6 +285,7 @@ class Queue:
             return True
         change = queue.next_change(now, self.workers.early_lessees())
         change.deleted = self._is_deleted
+        self.sessions.add_changes(change)
         if self.group:
             self.group.pending.add_changes(change)
         return await self._commits.commit(change, now.monotonic_ms) and not change.deleted

@@ -16,6 +16,7 @@ from sortedcontainers import SortedList
 
 from streamlog.model.messaging.envelope import group_id
 from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher
+from streamlog.queues.core.sessions import StoredSessions
 from streamlog.queues.core.state import LEASED, READY
 from streamlog.queues.receipts import receipts_of
 from streamlog.queues.rows import numbered
@@ -40,10 +41,14 @@ class SessionIndex:
     """Follows a queue's open messages, and has the queue read ahead as far as max.open allows."""
 
     def __init__(
-        self, queue: Dispatcher, topic_access: TopicAccess, wake: Callable[[], None]
+        self,
+        queue: Dispatcher,
+        stored: StoredSessions,
+        topic_access: TopicAccess,
+        wake: Callable[[], None],
     ) -> None:
         self._queue, self._topic_access, self._wake = queue, topic_access, wake
-        self.stored = queue.sessions
+        self.stored = stored
         self._lines: dict[str, _Line] = {}
         self._line_of: dict[int, _Line] = {}
         rows = sorted(queue.open.messages.items())

@@ -120,7 +120,7 @@ from streamlog.protocols.stomp import subscriptions as stomp_subscriptions
 from streamlog.queues import allowance
 from streamlog.queues.core import definition, dispatcher, state
 from streamlog.queues.core.pending import HOLDERS_MAX
-from streamlog.queues.core.sessions import STATE_BYTES_MAX, STATES_BYTES_MAX
+from streamlog.queues.core.sessions import COORDINATOR_BYTES_MAX, STATE_BYTES_MAX, STATES_BYTES_MAX
 from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule import service as schedule_service
 from streamlog.queues.stream_groups import calls as group_calls
@@ -364,6 +364,7 @@ CONSTANTS = {
     "Characters of a Service Bus session id": ID_LENGTH_MAX,
     "State of a Service Bus session": STATE_BYTES_MAX,
     "States of all sessions of a queue": STATES_BYTES_MAX,
+    "Session states of all queues of a coordinator": COORDINATOR_BYTES_MAX,
     "Messages among which a queue finds sessions": UNSETTLED_MAX,
     "Size of an AMQP 1.0 message": envelope.BODY_BYTES_MAX,
     "Properties and annotations of an AMQP 1.0 message": amqp1_sections.METADATA_BYTES_MAX,

@@ -163,9 +163,7 @@ class Host:
             self._backlog, self._is_open = Backlog(self.queue, store, *parts), True
             self._paused_until_ms = self._clock.monotonic_ms() + 1_000 * store.grace_s
             if self._options.requires_session and isinstance(store, LogStore):
-                self._sessions = Sessions(
-                    self._options, store, self._backlog, self._clock, self.wake
-                )
+                self._sessions = Sessions(self.queue, store, self._backlog, self._clock, self.wake)
         self._check_store()
         if not self._is_measured and self._backlog.store.withholds:
             soon_ms = self._clock.monotonic_ms() + RETRY_MS

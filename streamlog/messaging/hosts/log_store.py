@@ -109,7 +109,7 @@ class LogStore(Store):
 
     def session_index(self, wake: Callable[[], None]) -> SessionIndex:
         """Begin to index the messages by session."""
-        return self._worker.session_index(wake)
+        return self._worker.session_index(self._queue.sessions, wake)
 
     @property
     def is_paused(self) -> bool:

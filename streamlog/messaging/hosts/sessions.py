@@ -19,7 +19,8 @@ from streamlog.messaging.hosts.log_store import LogStore
 from streamlog.messaging.hosts.store import Taken
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.arguments import QueueOptions
+from streamlog.model.messaging.arguments import queue_options
+from streamlog.model.messaging.entries import Queue
 from streamlog.model.messaging.envelope import group_id
 from streamlog.queues.session_index import NO_SESSION, session_named
 from streamlog.serving.error_mapping import to_proto
@@ -51,13 +52,14 @@ class Sessions:
 
     def __init__(
         self,
-        options: QueueOptions,
+        queue: Queue,
         store: LogStore,
         backlog: Backlog,
         clock: Clock,
         wake: Callable[[], None],
     ) -> None:
-        self._options, self._store, self._backlog, self._clock = options, store, backlog, clock
+        self._options, self._owner = queue_options(queue.arguments), queue.owner
+        self._store, self._backlog, self._clock = store, backlog, clock
         self._index = store.session_index(wake)
         self._locks: dict[int, _Lock] = {}
         """The locks by token, in the order of their ends."""
@@ -89,7 +91,7 @@ class Sessions:
         elif action == "get_state":
             response.bodies.append(self._index.stored.states.get(lock.session, b""))
         elif action == "set_state":
-            self._index.stored.set_state(lock.session, request.set_state)
+            self._index.stored.set_state(lock.session, request.set_state, self._owner)
         else:
             response = self._extend(token, lock.session)
         answer(response)

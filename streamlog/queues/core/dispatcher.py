@@ -33,7 +33,6 @@ from streamlog.model.settings.queue import DURATION_MS_MAX, PRIORITIES, QueueCon
 from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.open_messages import NEW, Lessee, OpenMessages
 from streamlog.queues.core.reservation import Reservation
-from streamlog.queues.core.sessions import StoredSessions
 from streamlog.queues.core.state import (
     DEAD,
     DELAYED,
@@ -98,7 +97,6 @@ class Dispatcher:
         self.open, self.throttle = OpenMessages(stored, self.config), Throttle(self.config)
         self.counted: Counter[str] = Counter()
         """The increments since the last change, keyed by the field names of QueueTotals."""
-        self.sessions = StoredSessions(stored)
         self._random = random
         self._moved: dict[PartitionId, tuple[int, ...]] = {}
         self._newly_resolved: dict[PartitionId, Resolved] = {}
@@ -130,7 +128,6 @@ class Dispatcher:
         change.closed.extend(closed)
         add_resolved(change, self._newly_resolved)
         self._newly_resolved.clear()
-        self.sessions.add_changes(change)
         if self._is_redefined:
             add_definition(change, self.definition, self.owner)
         self._moved, self.counted, self._is_redefined = {}, Counter(), False

@@ -5,10 +5,12 @@ The queue only stores these. `streamlog.messaging.hosts.sessions` decides who ma
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.queues.core.state import QueueState
+from streamlog.model.shares import Shares
+from streamlog.queues.core.state import QueueState, State
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 STATE_BYTES_MAX: Final = 256 << 10
@@ -16,16 +18,54 @@ STATES_BYTES_MAX: Final = 4 << 20
 """The limit for all states of one queue, which every replica keeps in memory."""
 ENTRY_BYTES: Final = 64
 """Each state counts as this much larger, in addition to its session's id."""
+COORDINATOR_BYTES_MAX: Final = 32 << 20
+"""The limit for the states of all queues of one coordinator, which are in one snapshot."""
+
+
+class StateBudget:
+    """Divides one coordinator's room for states among the users who declared its queues."""
+
+    def __init__(self, committed: Callable[[], State]) -> None:
+        self._committed, self._shares = committed, Shares(COORDINATOR_BYTES_MAX)
+        self._charged: dict[str, tuple[str, int]] = {}
+        self._has_counted = False
+
+    def note(self, queue: str, user: str, size_bytes: int) -> None:
+        """Take note of the present size of a queue's states."""
+        self._shares.give(*self._charged.pop(queue, (user, 0)))
+        if size_bytes:
+            self._charged[queue] = user, size_bytes
+            self._shares.take(user, size_bytes)
+
+    def check(self, user: str, added_bytes: int) -> None:
+        """Raise METADATA_TOO_LARGE unless the user's states may grow by this much."""
+        queues = self._committed()
+        if not self._has_counted:  # Some queues may not have started yet.
+            self._has_counted = True
+            for head in [each.head for each in queues.values() if each.session_states]:
+                self.note(head.name, head.session_user, head.session_bytes)
+        for deleted in [name for name in self._charged if name not in queues]:
+            self.note(deleted, "", 0)
+        if not self._shares.fits(user, added_bytes):
+            raise StreamlogError(
+                Reason.METADATA_TOO_LARGE,
+                f"the session states of all queues of this coordinator are limited to"
+                f" {self._shares.limit:,} bytes{self._shares.explain(user)}; clear the states of"
+                " finished sessions",
+            )
 
 
 class StoredSessions:
     """The locks and states by session id, including the changes that are not committed yet."""
 
-    def __init__(self, stored: QueueState) -> None:
+    def __init__(self, stored: QueueState, budget: StateBudget) -> None:
         self.locks, self.states = dict(stored.session_locks), dict(stored.session_states)
         self._size_bytes = sum([_size_bytes(*each) for each in self.states.items()])
         self._changed_locks: dict[str, int] = {}
         self._changed_states: dict[str, bytes] = {}
+        head = stored.head
+        self._budget, self._queue, self._user = budget, head.name, head.session_user
+        budget.note(self._queue, self._user, self._size_bytes)
 
     def set_lock(self, session: str, token: int) -> None:
         """Give a session to the holder with this token, or to nobody if it is 0."""
@@ -33,8 +73,11 @@ class StoredSessions:
         if not token:
             del self.locks[session]
 
-    def set_state(self, session: str, state: bytes) -> None:
-        """Replace a session's state. An empty one is deleted. Raises METADATA_TOO_LARGE."""
+    def set_state(self, session: str, state: bytes, user: str) -> None:
+        """Replace a session's state, or delete it if it is empty. Raises METADATA_TOO_LARGE.
+
+        All states of the queue count toward the share of `user`.
+        """
         added = _size_bytes(session, state) - _size_bytes(session, self.states.get(session, b""))
         if len(state) > STATE_BYTES_MAX:
             why = f"the session's state has {len(state):,} bytes"
@@ -45,13 +88,18 @@ class StoredSessions:
             why = f"the states of the queue's sessions would have {total:,} bytes"
             hint = f"the limit is {STATES_BYTES_MAX:,}; clear the states of finished sessions"
             raise StreamlogError(Reason.METADATA_TOO_LARGE, f"{why}, and {hint}")
-        self._size_bytes += added
+        if added > 0:
+            self._budget.check(user, added)
+        self._user, self._size_bytes = user, self._size_bytes + added
+        self._budget.note(self._queue, user, self._size_bytes)
         self.states[session] = self._changed_states[session] = state
         if not state:
             del self.states[session]
 
     def add_changes(self, change: QueueChange) -> None:
         """Move the changes since the last call into the queue's next record."""
+        if self._size_bytes or change.head.session_bytes:
+            change.head.session_user, change.head.session_bytes = self._user, self._size_bytes
         if self._changed_locks or self._changed_states:
             change.session_locks.update(self._changed_locks)
             change.session_states.update(self._changed_states)

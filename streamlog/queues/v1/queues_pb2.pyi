@@ -156,7 +156,7 @@ class Reservation(_message.Message):
     def __init__(self, offsets: _Optional[_Iterable[_Union[ReservedOffsets, _Mapping]]] = ..., consumers: _Optional[_Iterable[int]] = ..., duration_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., ids_end: _Optional[int] = ...) -> None: ...
 
 class QueueHead(_message.Message):
-    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs", "passed_over", "reservation", "unseen", "group")
+    __slots__ = ("name", "queue_id", "revision", "created_at_ms", "next_message_id", "totals", "outbox", "recovery_epochs", "passed_over", "reservation", "unseen", "group", "session_bytes", "session_user")
     class RecoveryEpochsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -190,6 +190,8 @@ class QueueHead(_message.Message):
     RESERVATION_FIELD_NUMBER: _ClassVar[int]
     UNSEEN_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
+    SESSION_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SESSION_USER_FIELD_NUMBER: _ClassVar[int]
     name: str
     queue_id: int
     revision: int
@@ -202,7 +204,9 @@ class QueueHead(_message.Message):
     reservation: Reservation
     unseen: _containers.ScalarMap[str, bool]
     group: StreamGroup
-    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ..., reservation: _Optional[_Union[Reservation, _Mapping]] = ..., unseen: _Optional[_Mapping[str, bool]] = ..., group: _Optional[_Union[StreamGroup, _Mapping]] = ...) -> None: ...
+    session_bytes: int
+    session_user: str
+    def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ..., reservation: _Optional[_Union[Reservation, _Mapping]] = ..., unseen: _Optional[_Mapping[str, bool]] = ..., group: _Optional[_Union[StreamGroup, _Mapping]] = ..., session_bytes: _Optional[int] = ..., session_user: _Optional[str] = ...) -> None: ...
 
 class QueueChange(_message.Message):
     __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved", "owner", "holders", "session_locks", "session_states")

@@ -101,9 +101,9 @@ class Client:
         self.do(consumer.start, prefetch)
         return consumer
 
-    def accept(self, session=None, prefetch=0, timeout_s=20):
-        """Lock a message session of "q", and start its consumer."""
-        held = self.do(HeldSession.accept, self.channel, "q", "", session, timeout_s, self.failed)
+    def accept(self, session=None, prefetch=0, timeout_s=20, queue="q"):
+        """Lock a message session, and start its consumer."""
+        held = self.do(HeldSession.accept, self.channel, queue, "", session, timeout_s, self.failed)
         self.do(held.consumer.start, prefetch)
         return held
 

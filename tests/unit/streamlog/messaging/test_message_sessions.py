@@ -57,6 +57,16 @@ def test_messages_under_way_do_not_overtake_an_abandoned_one(client, monkeypatch
     assert counted(client.take()) == [(b"1", 1), (b"2", 0)]
 
 
+def test_the_next_holder_gets_the_messages_that_were_under_way(client, monkeypatch):
+    client.queue(requires_session=True)
+    monkeypatch.setattr((held := client.accept("a")).consumer, "receive", lambda _: None)
+    client.publish(b"1", group_id="a")
+    client.take()
+    client.do(held.close)
+    client.accept("a")
+    assert counted(client.take()) == [(b"1", 0)]
+
+
 def test_a_lock_ends_unless_it_is_renewed(world, client):
     client.queue(requires_session=True, lock_duration=2_000)
     client.publish(b"1", b"2", group_id="a")
@@ -87,6 +97,26 @@ def test_states_are_bounded_and_go_with_their_queue(client):
     client.delete_queue("q")
     client.queue(requires_session=True)
     assert client.do(client.accept("a").state) == b""
+
+
+def test_users_share_a_coordinators_room_for_states(world, monkeypatch):
+    def store(user, queue, size):
+        client = world.connect(user=user)
+        client.queue(queue, requires_session=True)
+        reason = reason_of(client.do, client.accept("a", queue=queue).set_state, bytes(size))
+        client.close_and_wait()
+        return reason
+
+    monkeypatch.setattr("streamlog.queues.core.sessions.COORDINATOR_BYTES_MAX", 10_000)
+    world.user("ann", "CREATE topic mq.*", "READ topic mq.*")
+    assert store("admin", "q", 9_900) == "OK"
+    world.kill(1)
+    world.cluster.start(world.node(1))
+    world.run(5)
+    assert (store("admin", "r", 500), store("ann", "s", 500)) == ("METADATA_TOO_LARGE", "OK")
+    world.connect().delete_queue("q")
+    world.run(2)
+    assert store("admin", "r", 500) == "OK"
 
 
 @pytest.mark.parametrize("count", [READ_AHEAD + 1, pytest.param(49_999, marks=pytest.mark.long)])

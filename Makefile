@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install proto kafka-protocol pages proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
   test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults exhaustive-sqs \
-  test-engines test-kafka test-queues test-sqs test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-pairs test-console docs pictures wheels release sanitize crash-states storm fuzz bench bench-tiered cluster clean
+  test-engines test-kafka test-queues test-sqs test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs test-console docs pictures wheels release sanitize crash-states storm fuzz bench bench-tiered cluster clean
 
 help:
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
@@ -116,7 +116,7 @@ test: install  ## Run the quick tests, in under five minutes. Needs only Python 
 check: lint test  ## Run `lint` and `test`. Do this before each commit.
 
 test-long: test-faults test-simulated test-sqs test-console  ## Run the tests that CI adds: real processes, faults and simulated clusters.
-	$(MAKE) test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-pairs QUICK=1
+	$(MAKE) test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs QUICK=1
 
 test-faults: install
 	$(LONG) $(addprefix --ignore=,$(SIMULATED))
@@ -135,7 +135,7 @@ exhaustive-simulated: install
 	nice -n 19 $(PYTEST) -m exhaustive $(SIMULATED)
 
 exhaustive-real: install
-	$(MAKE) --keep-going --jobs=1 exhaustive-faults exhaustive-sqs test-lowest test-clients test-kafka test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats
+	$(MAKE) --keep-going --jobs=1 exhaustive-faults exhaustive-sqs test-lowest test-clients test-kafka test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus
 
 exhaustive-faults: install
 	$(PYTEST) -m exhaustive $(addprefix --ignore=,$(SIMULATED))
@@ -241,6 +241,11 @@ test-nats: install
 	$(BIN)/python -m tests.nats.install
 	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) \
 	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/nats
+
+# Run Microsoft's Service Bus client against streamlog, in a network with only loopback. Needs iproute2.
+test-servicebus: install
+	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) \
+	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/servicebus
 
 # Send a message between every pair of protocols, in a network with only loopback. Needs npm and iproute2.
 test-pairs: install

@@ -30,6 +30,7 @@ LONG_FOLDERS = {
     "pubsub",
     "queues",
     "redis",
+    "servicebus",
     "sqs",
     "stomp",
 }

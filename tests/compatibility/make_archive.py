@@ -43,6 +43,7 @@ from tests.compatibility.stored_history import COMPACTED, fill_compacted
 from tests.compatibility.stored_messaging import fill_messaging
 from tests.compatibility.stored_queue import DEAD_LETTERS, fill_queue
 from tests.compatibility.stored_redis import fill_redis
+from tests.compatibility.stored_servicebus import fill_servicebus
 from tests.compatibility.stored_transactions import (
     TRANSACTIONAL,
     fill_transactions,
@@ -90,7 +91,7 @@ TOPICS: Final[dict[str, tuple[int, dict[str, str]]]] = {
     "deleted": (1, {}),
     "kafka": (1, SMALL_SEGMENTS),
 }
-PROTOCOLS: Final = ["mqtt", "redis"]
+PROTOCOLS: Final = ["mqtt", "redis", "servicebus"]
 PASSWORD: Final = "of an archive"
 BASE_MS: Final = 1_700_000_000_000
 Contents = dict[str, Any]
@@ -381,6 +382,8 @@ async def make(directory: Path) -> Contents:
         fill_messaging(cluster)
         found["packet_ids"] = fill_devices(cluster)
         found["entry_ids"] = fill_redis(cluster)
+        fill_servicebus(cluster)
+        found["has_servicebus"] = True
         await fill(writer, cluster.bootstrap)
         await fill_transactions(cluster)
         committed = await _read(cluster.bootstrap, TRANSACTIONAL, 0)

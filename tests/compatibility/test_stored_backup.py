@@ -15,6 +15,7 @@ from tests.compatibility.stored_history import COMPACTED
 from tests.compatibility.stored_messaging import check_messaging
 from tests.compatibility.stored_queue import check_queue
 from tests.compatibility.stored_redis import check_redis
+from tests.compatibility.stored_servicebus import check_servicebus
 from tests.compatibility.stored_transactions import check_transactions
 from tests.support.processes.cli_shell import Shell
 
@@ -56,6 +57,8 @@ async def test_a_stored_backup_is_restored_whole(stored, tmp_path):
             check_messaging(cluster)
         if "entry_ids" in listed:
             check_redis(cluster, listed["entry_ids"])
+        if "has_servicebus" in listed:
+            check_servicebus(cluster)
         if "packet_ids" in listed:
             check_restored_devices(cluster)
 

@@ -28,6 +28,7 @@ from tests.compatibility.stored_history import COMPACTED, check_compacted
 from tests.compatibility.stored_messaging import check_messaging
 from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
 from tests.compatibility.stored_redis import check_redis
+from tests.compatibility.stored_servicebus import check_servicebus
 from tests.compatibility.stored_transactions import TRANSACTIONAL, check_transactions
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
@@ -87,6 +88,8 @@ async def test_stored_data_opens_whole(
             check_devices(cluster, listed["packet_ids"])
         if "entry_ids" in listed:
             check_redis(cluster, listed["entry_ids"])
+        if "has_servicebus" in listed:
+            check_servicebus(cluster)
         if DEAD_LETTERS in stored["topics"]:
             await check_queue(cluster.bootstrap)
         if stored["topics"].pop(COMPACTED, None):

@@ -55,7 +55,8 @@ class _Connection:
         while True:
             size = self._stream.read(4)
             _, frame, payload = decode_frame(size + self._stream.read(int.from_bytes(size) - 4))
-            assert not getattr(frame, "error", None), frame.error.description
+            error = getattr(frame, "error", None)
+            assert not error, error.description
             if frame and frame.kind == kind:
                 return frame, payload
 
@@ -65,11 +66,9 @@ class _Connection:
         self._read("attach")
         return handle
 
-    def _receiver(self, address, **source):
-        source, target = (
-            compose("source", address=address, **source),
-            compose("target", address=address),
-        )
+    def _receiver(self, address, **fields):
+        source = compose("source", address=address, **fields)
+        target = compose("target", address=address)
         return self._attach(is_receiver=True, source=source, target=target)
 
     def _send(self, address, data):

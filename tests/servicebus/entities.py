@@ -3,6 +3,7 @@
 import json
 import tempfile
 from pathlib import Path
+from typing import Any
 
 from tests.support.processes.cli_shell import Shell
 
@@ -28,7 +29,7 @@ def correlation(**conditions):
 
 def apply(cluster, *entities):
     """Apply a configuration in the format of Microsoft's emulator, and return the ended process."""
-    namespace = {"Name": "sbemulatorns", "Queues": [], "Topics": []}
+    namespace: dict[str, Any] = {"Name": "sbemulatorns", "Queues": [], "Topics": []}
     for each in entities:
         namespace["Topics" if "Subscriptions" in each else "Queues"].append(each)
     with tempfile.TemporaryDirectory() as directory:

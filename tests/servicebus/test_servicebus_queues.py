@@ -6,6 +6,7 @@ The pages are "Message transfers, locks, and settlement" (message-transfers-lock
 
 import time
 from datetime import timedelta
+from typing import Any
 from uuid import uuid4
 
 import pytest
@@ -18,7 +19,7 @@ from tests.servicebus.entities import create, entity, topic
 from tests.support.brokers import WAIT_S
 from tests.support.patience import wait_until
 
-PROPERTIES = {
+PROPERTIES: dict[str, Any] = {
     "message_id": "id-1",
     "correlation_id": "request-7",
     "content_type": "text/plain",
@@ -33,7 +34,7 @@ PROPERTIES = {
 
 
 def test_messages_keep_their_contents_and_get_numbers_and_times(bus, other, queue):
-    own = {b"text": b"a", b"count": -7, b"share": 0.5, b"flag": True, b"id": uuid4()}
+    own: Any = {b"text": b"a", b"count": -7, b"share": 0.5, b"flag": True, b"id": uuid4()}
     body, before = bytes(range(256)) * 800, in_seconds(-1)
     with bus.get_queue_sender(queue.upper()) as sender:
         sender.send_messages(

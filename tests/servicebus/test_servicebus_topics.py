@@ -5,6 +5,7 @@ The pages are "Topic filters and actions" (topic-filters) and "Subscription Rule
 """
 
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 from azure.servicebus import ServiceBusMessage
@@ -12,7 +13,7 @@ from azure.servicebus import ServiceBusMessage
 from tests.servicebus.client import messages, remaining, send, take, text
 from tests.servicebus.entities import correlation, create, entity, sql, topic
 
-SENT = {
+SENT: dict[str, Any] = {
     "a": {
         "application_properties": {"colour": "red", "size": 3, "rush": True, "unit price": 1.5},
         "subject": "order",

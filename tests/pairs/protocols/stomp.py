@@ -6,6 +6,14 @@ from tests.pairs.message import KEY, Message
 from tests.stomp.client import StompClient
 
 LISTENER = "stomp"
+OWN_HEADERS = (
+    "subscription",
+    "message-id",
+    "redelivered",
+    "content-length",
+    "persistent",
+    "amqp-message-id",
+)
 
 
 @contextmanager
@@ -19,9 +27,10 @@ def connect(cluster, client):
 
     def receive():
         headers = (got := script.receive()).headers
-        for name in ("subscription", "message-id", "redelivered", "content-length"):
+        for name in OWN_HEADERS:
             headers.pop(name, None)
-        key = headers.pop("destination")
+        # A message of Service Bus names its own topic as the exchange.
+        key = headers.pop("destination").removeprefix(f"/exchange/{KEY}/")
         kind, request = headers.pop("content-type", None), headers.pop("correlation-id", None)
         return Message(key.removeprefix("/topic/"), got.body, kind, request, headers)
 

@@ -78,7 +78,7 @@ def _at_host(host: Host, nodes: Sequence[NodeParts]) -> Iterator[str]:
     name = f"the host of {host.queue.name}"
     if host.attachments or host.consumers.all:
         yield f"{name} has {len(host.attachments)} links and {len(host.consumers.all)} consumers"
-    if host.queue.auto_delete and host._was_consumed:
+    if host.queue.auto_delete and host.lifetime.was_consumed:
         yield f"{name} has outlived its last consumer"
     if host.backlog is None or host.backlog.leaving:
         yield f"{name} is still opening its store or forwarding messages"

@@ -16,12 +16,13 @@ from typing import Final, Protocol
 
 from replication.ports import Clock
 from replication.tasks import TaskOwner
-from streamlog.messaging.catalog.leader import SILENCE_S, log_failure
+from streamlog.messaging.catalog.leader import log_failure
 from streamlog.messaging.forwarding import Forwarder
 from streamlog.messaging.hosts.backlog import Backlog
 from streamlog.messaging.hosts.consumers import Attachment, Consumers, deal, hand_over
-from streamlog.messaging.hosts.fences import EMPTY_MS, Fences
+from streamlog.messaging.hosts.fences import Fences
 from streamlog.messaging.hosts.groups import Groups
+from streamlog.messaging.hosts.lifetime import Lifetime
 from streamlog.messaging.hosts.log_store import LogStore
 from streamlog.messaging.hosts.sessions import Sessions
 from streamlog.messaging.hosts.store import Store
@@ -38,8 +39,6 @@ DELIVERY_MESSAGES: Final = 1_000
 RETRY_MS: Final = 100
 STORING_MS: Final = 1_000
 """A message does not expire in this time if a consumer was waiting for it, even with a TTL of 0."""
-RETURN_MS: Final = 1_000 * SILENCE_S
-"""After a failure, consumers have this time to return before their queue counts as unused."""
 TIMER_MS_MAX: Final = 60_000
 """The longest sleep until an expiry, because the wall clock may be corrected meanwhile."""
 
@@ -75,11 +74,11 @@ class Host:
         self.tasks = TaskOwner(log_failure)
         self._inbox: list[Callable[[], Awaitable[None]]] = []
         self._is_open = self._is_running = self._is_woken = self.is_sealed = False
-        self.has_ended, self._was_consumed, self._publishes = False, False, 0
+        self.has_ended, self._publishes = False, 0
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = self._waiting_since_ms = inf
-        self._used_ms = self._paused_until_ms = self._clock.monotonic_ms()
-        self._kept_until_ms = self._used_ms + RETURN_MS * queue.was_consumed
+        self._paused_until_ms = self._clock.monotonic_ms()
+        self.lifetime = Lifetime(queue, node.clock)
         self._is_measured = False
         self.wake()
 
@@ -182,7 +181,8 @@ class Host:
                 self._wake_at(self._clock.monotonic_ms() + next_ms - self._clock.wall_ms())
             self._end_if_unused()
             if self.queue.ends_when_empty:
-                await self._end_if_empty()
+                about = self._backlog.store, self._node.fences, len(self.consumers.all)
+                self._wake_at(await self.lifetime.review_list(self.queue, *about))
 
     def _check_store(self) -> None:
         if self._backlog.store.has_ended:
@@ -249,7 +249,7 @@ class Host:
                 await self._detach(earlier)
         await store.claim(told.held[:])
         refused = [each.id for each in told.consumers if not self._add(attachment, each)]
-        self._was_consumed |= bool(told.consumers)
+        self.lifetime.was_consumed |= bool(told.consumers)
         self._reply(attachment, request, pb.CarryResponse(topics=store.topics, cancelled=refused))
 
     async def _detach(self, attachment: Attachment) -> None:
@@ -259,8 +259,7 @@ class Host:
             await self._return_parked()
         for consumer in list(attachment.consumers.values()):
             self.consumers.remove(consumer)
-            self._used_ms = self._clock.monotonic_ms()
-            self._kept_until_ms = self._used_ms + RETURN_MS
+            self.lifetime.note_lost_consumer()
         if attachment.held:
             await self._backlog.settle(list(attachment.held), native.DISPOSITION_NACK)
         attachment.held = {}
@@ -275,7 +274,7 @@ class Host:
             await self._return_parked()
         for consumer in filter(None, map(attachment.consumers.get, update.cancelled)):
             self.consumers.remove(consumer)
-            self._used_ms = self._clock.monotonic_ms()
+            self.lifetime.note_use()
         for credit in update.credits:
             if (each := attachment.consumers.get(credit.consumer)) is not None:
                 each.messages_max, each.size_bytes_max = credit.messages, credit.size_bytes
@@ -399,7 +398,7 @@ class Host:
         if request.query == pb.QUERY_PURGE or request.HasField("seal"):
             await self._return_parked()
         if request.query == pb.QUERY_PURGE:
-            self._used_ms = self._clock.monotonic_ms()
+            self.lifetime.note_use()
             self._confirm(to, request, pb.CarryResponse(messages=backlog.purge()))
             return None
         if request.HasField("seal"):
@@ -408,7 +407,7 @@ class Host:
             self._check_sessions(are_wanted=bool(request.consume.session_token))
             if not self._add(to, request.consume):
                 raise self._refusal(Reason.RESOURCE_RESERVED, "in exclusive use")
-            self._was_consumed = True
+            self.lifetime.was_consumed = True
         elif request.query == pb.QUERY_GET or request.take:
             self._check_sessions(are_wanted=False)
             hand_over(to, response, 0, await backlog.take(request.take or 1, self._clock.wall_ms()))
@@ -417,7 +416,8 @@ class Host:
             response = await backlog.browse(request.browse)
         elif request.peek:
             response.bodies.extend([each.value for each, _ in await store.peek(request.peek)])
-        self._used_ms, response.messages = self._clock.monotonic_ms(), self.ready
+        self.lifetime.note_use()
+        response.messages = self.ready
         return response
 
     # The end of the queue.
@@ -441,26 +441,13 @@ class Host:
         if self.consumers.all or self.is_sealed:
             return
         if not self.queue.queue_id:  # Only its links keep a queue without an entry here.
-            if not self.attachments or (self.queue.node and self._was_consumed):
+            if not self.attachments or (self.queue.node and self.lifetime.was_consumed):
                 self.end(self._refusal(Reason.UNKNOWN_QUEUE, "has ended"))
             return
-        is_abandoned = self.queue.auto_delete and (self._was_consumed or self.queue.was_consumed)
-        unused_ms = 0 if is_abandoned else self._options.expires_ms or inf
-        end_ms = max(self._used_ms + unused_ms, self._kept_until_ms)
-        if end_ms <= self._clock.monotonic_ms():
+        if (end_ms := self.lifetime.end_ms(self.queue)) <= self._clock.monotonic_ms():
             self._seal(pb.Seal())
         else:
             self._wake_at(end_ms)
-
-    async def _end_if_empty(self) -> None:
-        store, fences, now_ms = self._backlog.store, self._node.fences, self._clock.monotonic_ms()
-        if self.queue.fence:
-            await fences.lift(self.queue)
-        if self.consumers.all or store.ready or store.has_leases:
-            self._used_ms = now_ms
-        elif now_ms >= self._used_ms + EMPTY_MS:
-            await fences.delete_if_empty(self.queue, store)
-        self._wake_at(self._used_ms + EMPTY_MS)
 
     def _seal(self, seal: pb.Seal) -> None:
         if seal.if_unused and self.consumers.all:

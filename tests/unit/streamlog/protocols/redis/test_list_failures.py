@@ -13,7 +13,7 @@ three_nodes = pytest.mark.parametrize("world", [3], indirect=True)
 
 @pytest.fixture(autouse=True)
 def short_lives(monkeypatch):
-    monkeypatch.setattr("streamlog.messaging.hosts.host.EMPTY_MS", 2_000)
+    monkeypatch.setattr("streamlog.messaging.hosts.lifetime.EMPTY_MS", 2_000)
 
 
 def mirror(world, node=1):

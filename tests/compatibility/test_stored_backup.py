@@ -21,7 +21,12 @@ from tests.support.processes.cli_shell import Shell
 
 
 @pytest.fixture(
-    params=["version-13", pytest.param("version-14", marks=pytest.mark.exhaustive), "version-15"]
+    params=[
+        "version-13",
+        pytest.param("version-14", marks=pytest.mark.exhaustive),
+        "version-15",
+        "version-16",
+    ]
 )
 def stored(request, tmp_path):
     """Unpack an archive, and return what its backup holds."""

@@ -130,6 +130,7 @@ def test_each_data_format_has_its_archive() -> None:
     at the first commit whose archives have a compacted topic. That of cluster version 11 is the first
     with transactions and schemas, and that of version 13 is the first with a backup. That of version 14
     is the first with a messaging catalog, and that of version 15 is the first with MQTT sessions.
+    That of version 16 is the first with the state of Redis and Service Bus.
     """
     told = {
         "format-1.tar.xz": "3487d84",
@@ -141,6 +142,7 @@ def test_each_data_format_has_its_archive() -> None:
         "version-13.tar.xz": "3fee46b9",
         "version-14.tar.xz": "71b9d781",
         "version-15.tar.xz": "44f58fa0",
+        "version-16.tar.xz": "bcc5c75f",
         "version-7.tar.xz": "6ca5eca3",
     }
     page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()

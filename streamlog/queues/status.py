@@ -81,6 +81,11 @@ class Status:
                 yield f"topic {name} does not exist"
         if status.unread and queue.open.is_blocked():
             yield self._why_full(status)
+        elif status.unread and queue.open.on_moved and not queue.open.room(0):
+            yield (
+                f"receivers can find message sessions only among the oldest {queue.open.limit:,}"
+                f" messages, so the later ones ({status.unread:,}) wait until some of those are settled"
+            )
         yield from self._intake.problems.values()
 
     def _why_no_hold(self) -> str:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from streamlog.messaging.hosts import storage
 from streamlog.messaging.session import list_sessions
 from streamlog.model.messaging.deaths import given_headers
 from streamlog.queues.core.open_messages import READ_AHEAD
@@ -179,3 +180,13 @@ def test_locks_and_states_outlive_their_host(three):
     client.do(held.renew)
     assert other.do(other.accept(timeout_s=30).state) == b"state"
     assert counted(other.take()) == [(b"1", 1), (b"2", 0)]
+
+
+def test_a_queue_reports_that_its_backlog_may_hide_sessions(world, client, monkeypatch):
+    monkeypatch.setitem(storage._QUEUE_SETTINGS, "max.open", "3")
+    client.queue(requires_session=True)
+    client.publish(*numbered(0, 3), group_id="long")
+    assert not world.ask("DescribeQueue", "mq.default.q").queue.status.problems
+    client.publish(b"m", group_id="hidden")
+    (problem,) = world.ask("DescribeQueue", "mq.default.q").queue.status.problems
+    assert "sessions only among the oldest 3 messages" in problem

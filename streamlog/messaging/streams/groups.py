@@ -21,6 +21,7 @@ from streamlog.messaging.waiting import OPERATION_S
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import TOPIC
+from streamlog.queues.core.pending import DELETED_AT_ONCE
 from streamlog.queues.stream_groups.pages import PAGE_ENTRIES, id_from, stored_id
 from streamlog.queues.v1 import stream_groups_pb2 as pb
 from streamlog.queues.v1.owner_pb2 import Owner
@@ -121,7 +122,11 @@ class Group:
 
     async def delete_consumer(self, name: bytes) -> int:
         """Delete a consumer with its pending entries, and return their number."""
-        return await self._change(self.request(pb.GROUP_VERB_DELETE_HOLDER, holder=name))
+        total = count = await self._change(self.request(pb.GROUP_VERB_DELETE_HOLDER, holder=name))
+        while count == DELETED_AT_ONCE:
+            count = (await self.call(self.request(pb.GROUP_VERB_DELETE_HOLDER, holder=name))).count
+            total += count
+        return total
 
     async def acknowledge(self, ids: list[EntryId]) -> int:
         """Finish with entries, and return how many of them were pending."""

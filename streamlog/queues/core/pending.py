@@ -12,6 +12,7 @@ Invariant: an offset is pending at most once.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 from sortedcontainers import SortedList
@@ -23,6 +24,7 @@ from streamlog.queues.v1.queues_pb2 import QueueChange
 
 HOLDERS_MAX: Final = 10_000
 """The consumers of one group. A further one replaces the longest idle one that holds nothing."""
+DELETED_AT_ONCE: Final = 1_000
 ANY_HOLDER: Final = 0
 
 Id = tuple[int, int]
@@ -84,12 +86,16 @@ class Pending:
         return holder.id
 
     def delete_holder(self, name: bytes) -> int:
-        """Delete a holder with its entries, and return their number."""
-        if (holder := self.holders.pop(name, None)) is None:
+        """Delete a holder with its entries, and return their number.
+
+        If that is DELETED_AT_ONCE, the holder stays with any further entries, so call this again.
+        """
+        if (holder := self.holders.get(name)) is None:
             return 0
-        del self.names[holder.id]
-        self._changed[name], self.must_commit = None, True
-        return sum(self.close(each, "purged") for each in list(self.ids(holder.id)))
+        if len(ids := list(islice(self.ids(holder.id), DELETED_AT_ONCE))) < DELETED_AT_ONCE:
+            del self.holders[name], self.names[holder.id]
+            self._changed[name], self.must_commit = None, True
+        return sum(self.close(each, "purged") for each in ids)
 
     def _make_room(self) -> None:
         if len(self.holders) < HOLDERS_MAX:

@@ -298,3 +298,10 @@ def test_different_groups_have_different_valid_queues():
     assert len(names) == 3 * len(groups)
     for name in names:
         check_queue_name(name)
+
+
+@pytest.mark.parametrize("count", [pending.DELETED_AT_ONCE, pending.DELETED_AT_ONCE + 1])
+def test_a_consumer_with_many_entries_is_deleted_whole(redis, count):
+    assert add(redis, count) == read(redis)
+    assert redis.ask("XGROUP DELCONSUMER s g ann") == count
+    assert (redis.ask("XINFO CONSUMERS s g"), redis.ask("XPENDING s g")[0]) == ([], 0)

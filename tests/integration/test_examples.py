@@ -56,10 +56,12 @@ PAGES = sorted(
     if "```python\n" in path.read_text()
     and path.parent.name != "tutorials"
     and path.stem not in ("exchanges-and-topics", "rabbitmq-clients")
+    and path.stem not in ("nats-clients", "pubsub-clients", "service-bus-clients")
 )
 """test_tutorials.py and test_readme_tour.py run the tutorials, together with their commands.
 
-test_exchanges_and_topics.py runs the two pages that need an AMQP listener.
+test_exchanges_and_topics.py runs the two pages that need an AMQP listener. tests/pairs runs the
+first programs for NATS, Pub/Sub and Service Bus, in an isolated network.
 """
 NOT_RUN = "# not run: "
 EVERYWHERE = "127.0.0.1:9092"

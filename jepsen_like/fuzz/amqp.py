@@ -35,7 +35,9 @@ def sample_arguments(rng: Random, method: str) -> dict[str, Any]:
 
 def sample_envelope(rng: Random) -> Envelope:
     """Return random properties and headers."""
-    values: dict[str, Any] = {name: rng.choice(_TEXTS) for name in TEXT_PROPERTIES}
+    values: dict[str, Any] = {
+        name: rng.choice(_TEXTS) for name in TEXT_PROPERTIES if not name.startswith("sb_")
+    }
     values |= {name: mutate_number(rng, 1, 0, end) for name, end in NUMBER_PROPERTIES.items()}
     for name in ("client_id", "qos", "retain", "group_id", "created_at_ms", "delay_ms"):
         del values[name]  # AMQP 0-9-1 does not have these.

@@ -102,6 +102,7 @@ OF_ADMIN: dict[str, tuple[Any, ...]] = {
         for verb in ("create", "alter", "delete", "purge", "describe")
     },
     "list_dead_letters": ("DescribeQueue Fetch", "g"),
+    "seek_queue": ("SeekQueue", "g", 0),
     "peek_queue": ("Peek", "g"),
     "queue_history": ("GetMetricHistory", "g"),
     "purge_dead_letters": ("ResolveDeadLetters", "g"),

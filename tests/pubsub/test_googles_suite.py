@@ -35,6 +35,7 @@ def test_googles_system_tests(cluster, selection, workers, count):
     command = [
         *(sys.executable, "-m", "pytest", str(SYSTEM_TESTS), "-q", "--tb=short"),
         *("-c", os.devnull, f"--rootdir={SYSTEM_TESTS.parent}", f"--numprocesses={workers}"),
+        "--import-mode=importlib",  # Google's package is named `tests`, as ours is.
         # With the plugin `flaky`, some tests would get five attempts.
         *("-p", "tests.pubsub.dummy_credentials", "-p", "no:flaky", "-p", "no:asyncio"),
         *("-k", f"({selection}) and not ({' or '.join(EXCLUDED)})"),

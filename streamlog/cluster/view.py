@@ -20,7 +20,8 @@ from streamlog.cluster.metadata.state import MetadataState, Node, Partition, Top
 from streamlog.cluster.remembered_nodes import RememberedAddress
 from streamlog.cluster.topic_changes import TopicChanges
 from streamlog.model.access.policy import Policy
-from streamlog.model.cluster_version import CONTROLLER_REPORTS
+from streamlog.model.cluster_version import CONTROLLER_REPORTS, version_needed
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.address import CLIENTS
 from streamlog.model.settings.node import NodeConfig
 
@@ -238,3 +239,9 @@ class ClusterView:
         removed = frozenset() if self._state is None else self._state.removed_nodes
         every = {*registered, *self._remembered, *self._configured} - {self._node_id} - removed
         self._others = tuple(sorted(every))
+
+
+def require_version(view: ClusterView, what: str, needed: int) -> None:
+    """Raise UNSUPPORTED_VERSION unless the cluster has the version that these things need."""
+    if (version := view.state.cluster_version if view.state else 0) < needed:
+        raise StreamlogError(Reason.UNSUPPORTED_VERSION, version_needed(what, needed, version))

@@ -10,6 +10,7 @@ from replication.ports import Clock, Ports
 from replication.tasks import TaskOwner
 from streamlog.access.access import Access
 from streamlog.cluster.cluster import Cluster
+from streamlog.cluster.view import require_version
 from streamlog.messaging.catalog.leader import CatalogReplicas, log_failure
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.topology import Topology
@@ -22,8 +23,7 @@ from streamlog.messaging.hub.uplink import Uplink
 from streamlog.messaging.live.relay import Relay
 from streamlog.messaging.streams.writers import Writers
 from streamlog.messaging.wires import Wires
-from streamlog.model.cluster_version import MESSAGING, version_needed
-from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.cluster_version import MESSAGING
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.shares import Shares
 from streamlog.partitions.data_plane import DataPlane
@@ -95,5 +95,4 @@ class Core:
     def require_version(self, what: str, needed: int) -> None:
         """Raise UNSUPPORTED_VERSION unless the cluster has the version that these things need."""
         assert self.view.state is not None
-        if (version := self.view.state.cluster_version) < needed:
-            raise StreamlogError(Reason.UNSUPPORTED_VERSION, version_needed(what, needed, version))
+        require_version(self.view, what, needed)

@@ -23,12 +23,12 @@ from google.protobuf.message import Message
 from replication.ports import Call, Random, ServerStream, Service
 from streamlog.access.owners import owner_of
 from streamlog.access.permit import UserPermit
-from streamlog.cluster.view import ClusterView
+from streamlog.cluster.view import ClusterView, require_version
 from streamlog.coordinators.forwarding import Forwarding
 from streamlog.coordinators.routing import CoordinatorRouting
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.access.rules import Right
-from streamlog.model.cluster_version import RETENTION_HOLDS, STREAMS, version_needed
+from streamlog.model.cluster_version import RETENTION_HOLDS, STREAMS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.leader_calls import LeaderCalls
@@ -145,7 +145,7 @@ class QueueService(Forwarding[QueueCoordinator]):
             self.check_unowned(queue)
         to = await self._partition_of(queue)
         if name == "SeekQueue":
-            self._require_version("seeks of queues", STREAMS)
+            require_version(self._view, "seeks of queues", STREAMS)
         known = self._topics.get(queue, ()) if _METHODS[name].reads_topics else ()
         topics = list(filter(call.permit.allows, known))
         owner = owner_of(call)
@@ -250,13 +250,9 @@ class QueueService(Forwarding[QueueCoordinator]):
     def _unchecked(self, definition: pb.QueueDefinition, asked: Forwarded) -> list[Permission]:
         """Return the permissions that the definition needs, unless the caller is known to have them."""
         if HOLD_RETENTION in definition.settings:
-            self._require_version(f"queues with {HOLD_RETENTION}", RETENTION_HOLDS)
+            require_version(self._view, f"queues with {HOLD_RETENTION}", RETENTION_HOLDS)
         needed = permissions_of(definition)
         return needed if asked.owner.user and needed != list(asked.permissions) else []
-
-    def _require_version(self, what: str, needed: int) -> None:
-        if (version := self._view.state.cluster_version if self._view.state else 0) < needed:
-            raise StreamlogError(Reason.UNSUPPORTED_VERSION, version_needed(what, needed, version))
 
     async def _answer_holds(self, at: Partition, _: HoldsRequest) -> Message:
         return await self._coordinator(at).read(partial(holds_in, view=self._view))

@@ -19,7 +19,7 @@ from streamlog.messaging.flow import Flow
 from streamlog.messaging.guard import Guard
 from streamlog.messaging.hosts.storage import NEW_TOPIC_MS
 from streamlog.messaging.streams.entries import FIELDS_MAX, record_of
-from streamlog.messaging.streams.names import key_of, topic_of
+from streamlog.messaging.streams.names import topic_of
 from streamlog.messaging.streams.stream import Stream, Trim
 from streamlog.messaging.streams.writers import Added, Addition
 from streamlog.messaging.waiting import retrying
@@ -66,13 +66,6 @@ class Streams:
         """Do what `exists` does, but with the controllers' latest metadata."""
         await retrying(self._core.cluster.operations.current_metadata)
         return self.exists(key)
-
-    def keys(self) -> list[bytes]:
-        """Return the keys of the topics that this node knows and the user may describe."""
-        assert self._core.view.state is not None
-        names = [each.name for each in self._core.view.state.topics.values()]
-        keys = (key_of(self._vhost, n) for n in names if self._guard.may("look at", TOPIC, n))
-        return [key for key in keys if key is not None]
 
     async def find(self, key: bytes, verb: str) -> Stream | None:
         """Check the permission for a verb, and return the stream if it exists."""

@@ -58,7 +58,7 @@ class Client(Protocol):
     version: int
     """The version of RESP, which is 2 or 3."""
     details: dict[str, str]
-    """What operators see of the connection."""
+    """The description of the connection that operators see."""
     commands: Mapping[str, Command]
     holding: Holding
     subscriptions: int

@@ -25,6 +25,7 @@ previous release.
 | 15 | MQTT, and ACLs on its topics (ADR 67); STOMP and AMQP 1.0 (ADR 68) |
 | 16 | seeks of queues (ADR 69), live subscriptions (ADR 70), lists and streams (ADR 71) |
 | 16 | the locks, rules and message sessions of Service Bus (ADR 72) |
+| 17 | API keys that verify shared access signatures (ADR 72) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -51,7 +52,8 @@ TIERED_STORAGE: Final = 13
 MESSAGING: Final = 14
 DEVICES: Final = 15
 STREAMS: Final = 16
-NEWEST: Final = 16
+SHARED_ACCESS: Final = 17
+NEWEST: Final = 17
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

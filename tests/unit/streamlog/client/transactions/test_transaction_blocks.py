@@ -16,6 +16,8 @@ from streamlog.client import (
     WrongUse,
 )
 from streamlog.client.produce.partition_queue import ProducerIdentity
+from streamlog.client.transactions.session import RENEW_AFTER_MS
+from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.transactions import machine
 from tests.support.simulated.client_world import PASSWORD, simulated
 from tests.support.simulated.closed_world import acl
@@ -322,7 +324,11 @@ async def expire(world, monkeypatch):
         await asyncio.sleep(1)
 
 
-SHORTEST_EXPIRY_S = 60
+SHORTEST_EXPIRY_S = NODE_SETTINGS["transactional.id.expiration.ms"].minimum / 1_000
+
+
+def test_an_idle_id_is_renewed_long_before_any_node_may_forget_it():
+    assert 2 * RENEW_AFTER_MS <= SHORTEST_EXPIRY_S * 1_000
 
 
 @pytest.mark.parametrize("has_empty_blocks", [False, True])

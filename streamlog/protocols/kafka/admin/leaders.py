@@ -39,14 +39,17 @@ async def await_elections(parts: Parts, topics: Iterable[Topic], wait_ms: float)
                     await asyncio.sleep(0)
 
 
-def is_starting(parts: Parts, leaderless: list[Partition]) -> bool:
-    """Return whether the topic of these partitions must be reported as LEADER_NOT_AVAILABLE.
+def is_starting(parts: Parts, topic: Topic, leaderless: list[Partition]) -> bool:
+    """Return whether the whole topic must be reported as LEADER_NOT_AVAILABLE.
 
-    That is so while a partition is electing its first leader. A partition that has lost its leader, or
-    that is offline, gets an error of its own instead, as in Kafka: after an error of the whole topic,
-    clients stop using its other partitions and consumer groups rebalance.
+    That is so while a partition of a new topic is electing its first leader. A partition that was
+    added later, has lost its leader or is offline gets an error of its own instead, as in Kafka: after
+    an error of the whole topic, clients stop using its other partitions and consumer groups rebalance.
     """
-    return any(_was_never_led(parts, each) and _can_elect(parts, each) for each in leaderless)
+    has_grown = topic.routing_epoch > 1
+    return not has_grown and any(
+        _was_never_led(parts, each) and _can_elect(parts, each) for each in leaderless
+    )
 
 
 def _was_never_led(parts: Parts, partition: Partition) -> bool:

@@ -227,7 +227,7 @@ class Describer:
                 leaderless.append(partition)
             leader_id = leader.node_id if leader and leader.node_id in self._reachable else -1
             leaders.append((partition, leader_id))
-        if is_starting(self._parts, leaderless):
+        if is_starting(self._parts, topic, leaderless):
             return ErrorCode.LEADER_NOT_AVAILABLE, []
         return ErrorCode.NONE, leaders
 

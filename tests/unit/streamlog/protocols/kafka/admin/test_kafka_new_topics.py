@@ -72,6 +72,20 @@ def test_a_new_topic_has_an_error_of_its_own_only_while_its_election_can_succeed
 
 
 @pytest.mark.long
+def test_a_topic_stays_usable_while_its_added_partitions_elect_their_leaders(world):
+    ask, view = world.kafka(1).ask, world.parts(1).cluster.view
+    assert not errors(ask(creating(on=[[1, 2]])))
+    world.fabric.block("node2", "node3")
+    world.fabric.block("node3", "node2")
+    world.run(10)
+    world.kafka(1).send(growing(2, [2, 3], name="new"))
+    world.wait(lambda: len(view.topic("new").partitions) == 2)
+    for topic in descriptions(ask):
+        assert topic.error_code == ErrorCode.NONE
+        assert [each.leader_id for each in topic.partitions] == [1, -1]
+
+
+@pytest.mark.long
 def test_a_restarted_node_does_not_mistake_an_offline_topic_for_a_new_one(world):
     """It has no replica, and has forgotten who the leader was. Seed 1000367 found this."""
     assert not errors(world.kafka(1).ask(creating(on=[[3]])))

@@ -133,12 +133,22 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
             await partition.transactions.begin(name, producer.producer_id, producer.epoch, question)
 
     async def stage_offsets(
-        self, at: Coordination[GroupCoordinator], writer: Writer, command: StageOffsets
+        self,
+        at: Coordination[GroupCoordinator],
+        writer: Writer,
+        command: StageOffsets,
+        check: Callable[[], None] | None = None,
     ) -> None:
-        """Store offsets that count once the writer's transaction commits. Also raises GroupError."""
+        """Store offsets that count once the writer's transaction commits. Also raises GroupError.
+
+        `check` may refuse the offsets by raising. It is called once the writer is confirmed, and no
+        other offsets are staged between it and these.
+        """
         producer_id = writer.producer.producer_id
         question = partial(self._join, writer, pb.JoinRequest(groups=[command.caller.group]))
         serial = await at.partition.transactions.questions.ask(producer_id, question)
+        if check is not None:
+            check()
         await at.coordinator.stage(
             replace(
                 command,

@@ -32,7 +32,7 @@ def apis(parts: Parts) -> list[AnyApi]:
         ),
         Api(
             TxnOffsetCommitRequest,
-            partial(producers.commit_offsets, parts),
+            partial(producers.commit_offsets, parts, producers.StagingConnections()),
             producers.commit_offsets_refused,
         ),
         Api(

@@ -9,6 +9,7 @@ Invariant: a request whose outcome is unknown gets a code that clients retry.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 from consumer_groups.commands import StageOffsets
@@ -33,6 +34,7 @@ from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerRespon
 OWN_EPOCHS_SINCE: Final = 5
 """The version of EndTxn and of TxnOffsetCommit with which the flow of KIP-890 begins."""
 EARLY_COMMITS_MAX: Final = 1_000
+STAGING_CONNECTIONS_MAX: Final = 10_000
 
 _Init = Request[init_producer_id.InitProducerIdRequest]
 _Initialized = init_producer_id.InitProducerIdResponse
@@ -124,7 +126,29 @@ def add_offsets_refused(request: _AddOffsets, error: StreamlogError) -> _Offsets
     return _OffsetsAdded(error_code=_code(request, error))
 
 
-async def commit_offsets(parts: Parts, request: _Commit) -> _Committed:
+class StagingConnections:
+    """Remembers the newest connection on which each producer of the older flow staged offsets.
+
+    A request that was delayed on an older one would replace the offsets of a later transaction.
+    """
+
+    def __init__(self) -> None:
+        self._connected_ms: dict[tuple[int, str], float] = {}
+
+    def check(self, request: _Commit) -> None:
+        """Note the request's connection, or close it if the producer has used a newer one."""
+        key = request.body.producer_id, request.body.group_id
+        if request.connected_ms < self._connected_ms.get(key, request.connected_ms):
+            raise CloseConnection("the producer has sent offsets on a newer connection")
+        self._connected_ms.pop(key, None)  # This keeps the least recently used key in front.
+        self._connected_ms[key] = request.connected_ms
+        if len(self._connected_ms) > STAGING_CONNECTIONS_MAX:
+            del self._connected_ms[next(iter(self._connected_ms))]
+
+
+async def commit_offsets(
+    parts: Parts, connections: StagingConnections, request: _Commit
+) -> _Committed:
     """Stage offsets at their group's coordinator, which receives this request."""
     body, groups = request.body, parts.native.group_coordinators
     producer = producer_of(body.producer_id, body.producer_epoch)
@@ -137,8 +161,11 @@ async def commit_offsets(parts: Parts, request: _Commit) -> _Committed:
         catalog, user = parts.consumer_groups.catalogs.current(), request.call.principal.user
         command = StageOffsets(caller, tuple(wanted), catalog, parts.clock.wall_ms(), user)
         writer = Writer(body.transactional_id, producer, request.version >= OWN_EPOCHS_SINCE)
+        check = None if writer.adds_itself else partial(connections.check, request)
         try:
-            await parts.transactions.writes.stage_offsets(routed, writer, command)
+            await parts.transactions.writes.stage_offsets(routed, writer, command, check)
+        except CloseConnection:
+            raise
         except Exception as failure:
             raise groups.explain(routed, failure) from failure
     return _offsets_committed(request, ErrorCode.NONE, refused)

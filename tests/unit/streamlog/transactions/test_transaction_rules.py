@@ -298,6 +298,15 @@ def test_an_end_from_an_abandoned_connection_does_not_end_the_next_transaction(w
     assert world.values() == [b"first"]
 
 
+def test_offsets_from_an_abandoned_connection_do_not_replace_those_of_the_next_transaction(world):
+    producer = world.producer()
+    abandoned = world.connect("__consumer_offsets")
+    assert (producer.add_group(), producer.stage(1), producer.commit()) == (OK, OK, OK)
+    assert (producer.add_group(), producer.stage(2)) == (OK, OK)
+    answer = abandoned.ask(*producer.staging(1))
+    assert (producer.commit(), group_offset(world), answer) == (OK, 2, None)
+
+
 def test_the_last_epoch_is_followed_by_a_new_producer_id(world, monkeypatch):
     monkeypatch.setattr(machine, "EPOCH_MAX", 1)
     producer, identities = world.producer(own_epochs=True), []

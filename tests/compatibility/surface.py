@@ -142,7 +142,7 @@ def of_signature(signature: inspect.Signature, skip: int = 0) -> Facts:
             demands.append(name)
         else:
             default = getattr(parameter.default, "__name__", repr(parameter.default))
-            default = re.sub(r"<[\w.]+\.(\w+) object at \w+>", r"a \1", default)
+            default = re.sub(r"<(?:[\w.]+\.)?(\w+) object at \w+>", r"a \1", default)
             offers.append(f"default of {name} is {default}")
     return Facts(offers, demands)
 

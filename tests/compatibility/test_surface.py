@@ -20,14 +20,13 @@ pytestmark = pytest.mark.quick
 
 RECORDED = {
     commit: json.loads((Path(__file__).parent / f"surface-{commit}.json").read_text())
-    for commit in ("3487d84", "1133edc")
+    for commit in ("3487d84", "1133edc", "f8101eb9")
 }
 SURFACES = {
     commit: {subject: Facts(*facts) for subject, facts in recorded["surface"].items()}
     for commit, recorded in RECORDED.items()
 }
 COMMANDS: dict[str, Any] = dict(leaves(typer.main.get_command(build())))
-
 
 NO_BREAKS = {
     "streamlog dev: no more: default of --nodes is 3": "it is, but for a directory that has others",
@@ -66,7 +65,10 @@ def test_commands_are_parsed(commit: str, path: str) -> None:
     for fact in SURFACES[commit][path].offers:
         name, _, told = fact.partition(" takes ")
         if told == "a value":
-            words[name] = [name, "1d" if name == "--expires-in" else "1"]
+            needs_unit = name == "--expires-in" or (
+                path == "streamlog backup create" and name in {"--keep", "--interval"}
+            )
+            words[name] = [name, "1d" if needs_unit else "1"]
         elif told:
             words[name] = [name]
         elif " accepts " in fact:

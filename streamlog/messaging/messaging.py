@@ -57,6 +57,10 @@ class Messaging:
         self.sessions[session.id] = session
         return session
 
+    async def has_vhost(self, name: str) -> bool:
+        """Implement `streamlog.messaging.session.Sessions`."""
+        return name in (await self.core.current()).vhosts
+
     async def _take_part(self) -> None:
         while (topic := self.core.replicas.topic.known) is None:
             await self.core.view.changed()

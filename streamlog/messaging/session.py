@@ -88,6 +88,10 @@ class Sessions(Protocol):
         """
         ...
 
+    async def has_vhost(self, name: str) -> bool:
+        """Return whether a virtual host exists. Raises StreamlogError."""
+        ...
+
 
 class Session(Definitions):
     """One client's connection to a virtual host."""

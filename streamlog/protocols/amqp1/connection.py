@@ -232,12 +232,9 @@ class Amqp1Connection(Connection[Amqp1Error]):
 
     async def _enter_virtual_host(self, frame: Composite) -> Session:
         details, host = details_of("AMQP 1.0", frame), frame.hostname or DEFAULT_VHOST
-        try:
-            return await self._open_session(host.removeprefix("vhost:"), details)
-        except StreamlogError as error:  # Most clients send the server's name.
-            if error.reason is not Reason.UNKNOWN_VIRTUAL_HOST or host.startswith("vhost:"):
-                raise
-        return await self._open_session(DEFAULT_VHOST, details)
+        if not host.startswith("vhost:"):  # Most clients send the server's name.
+            return await self._open_session(await self._vhost_or_default(host), details)
+        return await self._open_session(host.removeprefix("vhost:"), details)
 
     def _send_open(self, properties: dict[str, Any]) -> None:
         self._send(

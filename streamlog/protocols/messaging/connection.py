@@ -17,6 +17,7 @@ from typing import Any, Final, Generic, TypeVar, cast
 from replication.ports import ByteStream
 from streamlog.messaging.session import STOPPING, Session
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.names import DEFAULT_VHOST
 from streamlog.protocols.messaging.errors import HangUp, MemoryExceeded, Refusal, TooManyConnections
 from streamlog.protocols.messaging.login import Login
 from streamlog.protocols.messaging.output import Output
@@ -85,6 +86,23 @@ class Connection(ABC, Generic[RefusalT]):
         """Log the protocol's event for a connection that the node has closed."""
 
     # An adapter calls these methods.
+
+    async def _log_in_as(self, name: str, secret: str | None, client_id: str) -> str:
+        """Log in as `USER` or `VHOST:USER`, and return the virtual host. Raises StreamlogError.
+
+        A name that nobody checks may be any text, such as a MAC address. Its prefix counts only if
+        that virtual host exists, or if nothing follows the colon.
+        """
+        vhost, _, user = name.rpartition(":")
+        await self._login.start(user, secret, client_id)
+        if vhost and user and not self._login.has_checked_name:
+            return await self._vhost_or_default(vhost)
+        return vhost or DEFAULT_VHOST
+
+    async def _vhost_or_default(self, name: str) -> str:
+        """Return the name if a virtual host has it, or else the default. Raises StreamlogError."""
+        is_known = name == DEFAULT_VHOST or await self._resources.sessions.has_vhost(name)
+        return name if is_known else DEFAULT_VHOST
 
     async def _open_session(self, vhost: str, details: Mapping[str, str]) -> Session:
         """End the login, and open the session as `Sessions.open` does. Raises StreamlogError."""

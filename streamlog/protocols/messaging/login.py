@@ -52,6 +52,8 @@ class Login:
         self.user = ""
         """The verified user, or else the name that the client gave."""
         self.can_expire = False
+        self.has_checked_name = False
+        """Whether a password has proved the name that the client gave."""
         self.roles: tuple[str, ...] = ()
         """The roles that a token gives, sorted."""
         self._protocol, self._logins, self._config, self._call = (
@@ -64,6 +66,7 @@ class Login:
     async def start(self, user: str, secret: str | None, client_id: str = "") -> None:
         """Log in as far as the node requires it. Without a secret, the certificate is used."""
         self.user, authentication = user, self._config.authentication
+        self.has_checked_name = False
         if authentication == "required" or (authentication == "optional" and user != GUEST):
             await self.prove(secret, client_id)
 
@@ -94,6 +97,7 @@ class Login:
             else:
                 identity = await logins.by_password(call, self.user, secret)
         self.session.logged_in(call, identity)
+        self.has_checked_name = not is_token(secret)
         self.can_expire, self.roles = is_token(secret), tuple(sorted(identity.given_roles))
 
     def _takes_passwords(self) -> bool:

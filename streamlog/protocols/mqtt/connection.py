@@ -16,7 +16,6 @@ from replication.ports import ByteStream, Service
 from streamlog.messaging.session import Client, Filter, Session, Terms, Will
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.envelope import BODY_BYTES_MAX
-from streamlog.model.messaging.names import DEFAULT_VHOST
 from streamlog.protocols.connections import Connections
 from streamlog.protocols.messaging.connection import Connection
 from streamlog.protocols.messaging.errors import HangUp
@@ -152,11 +151,11 @@ class MqttConnection(Connection[MqttError]):
         if not answers.accepted(told, is_resumed=False):
             why = f"CONNACK does not fit in the Maximum Packet Size of {answers.packet_bytes_max}"
             raise MqttError(Code.PACKET_TOO_LARGE, why)
-        terms, (vhost, _, user) = self._terms(connect), connect.user.rpartition(":")
+        terms = self._terms(connect)
         self._give_up_if_gone()
-        await self._login.start(user, connect.password, name)
+        vhost = await self._log_in_as(connect.user, connect.password, name)
         details = {"protocol": requests.VERSIONS[answers.version], "name": name, "client": ""}
-        session = await self._open_session(vhost or DEFAULT_VHOST, details)
+        session = await self._open_session(vhost, details)
         self._give_up_if_gone()
         client = self._client = await session.connect(name, self, terms)
         self._output.add(answers.accepted(told, is_resumed=client.is_resumed))

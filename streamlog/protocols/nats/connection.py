@@ -16,7 +16,7 @@ from typing import Final
 from replication.ports import ByteStream, Service
 from streamlog.messaging.session import Session
 from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
-from streamlog.model.messaging.names import DEFAULT_VHOST, NAME_BYTES_MAX
+from streamlog.model.messaging.names import NAME_BYTES_MAX
 from streamlog.model.settings.address import host_of
 from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.protocols.connections import Connections
@@ -105,11 +105,11 @@ class NatsConnection(Connection[NatsError]):
             self._options = Options.of(*first.arguments)
         options, self.must_log_in = self._options, True
         name = options.name[:NAME_BYTES_MAX]
-        vhost, _, user = options.user.rpartition(":")
-        await self._login.start(user, options.password or options.auth_token or None, name)
+        secret = options.password or options.auth_token or None
+        vhost = await self._log_in_as(options.user, secret, name)
         client = f"{options.lang} {options.version}".strip()[:NAME_BYTES_MAX]
         details = {"protocol": "NATS", "name": name, "client": client}
-        session = await self._open_session(vhost or DEFAULT_VHOST, details)
+        session = await self._open_session(vhost, details)
         return PubSub(session, self._output, options, self.end)
 
     async def _handle(self, pubsub: PubSub, operation: Operation) -> None:

@@ -19,7 +19,6 @@ from replication.ports import ByteStream, Service
 from streamlog.messaging.session import STOPPING, Session
 from streamlog.model.cluster_version import STREAMS
 from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
-from streamlog.model.messaging.names import DEFAULT_VHOST
 from streamlog.protocols.connections import Connections
 from streamlog.protocols.messaging.connection import HOLD_STEP_BYTES, Connection
 from streamlog.protocols.messaging.errors import HangUp, TooManyConnections
@@ -218,14 +217,13 @@ class RedisConnection(Connection[RedisError]):
             raise RedisError("NOAUTH Authentication required.", Reason.AUTHENTICATION_REQUIRED)
         if secret is None and self._session is not None:
             return
-        vhost, _, user = user.rpartition(":")
         try:
-            await self._login.start(user, secret, self.details["name"])
+            vhost = await self._log_in_as(user, secret, self.details["name"])
         except StreamlogError as error:
             if error.reason.info.code != UNAUTHENTICATED:
                 raise
             raise RedisError(f"{_WRONG_PASSWORD} ({error.message})", error.reason) from None
-        await self._enter(vhost or DEFAULT_VHOST, self._login.session.user)
+        await self._enter(vhost, self._login.session.user)
         self._has_used_secret = bool(secret and self._user)
 
     async def _enter(self, vhost: str, user: str) -> None:

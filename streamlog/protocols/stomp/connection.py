@@ -118,12 +118,8 @@ class StompConnection(Connection[StompError]):
             frame.text("login", default=""), frame.headers.get("passcode") or None
         )
         details = {"protocol": f"STOMP {version}", "name": client_id, "client": ""}
-        try:
-            session = await self._open_session(frame.text("host", default=DEFAULT_VHOST), details)
-        except StreamlogError as error:  # Many clients send the server's name as the host.
-            if error.reason is not Reason.UNKNOWN_VIRTUAL_HOST:
-                raise
-            session = await self._open_session(DEFAULT_VHOST, details)
+        host = frame.text("host", default=DEFAULT_VHOST)  # Many clients send the server's name.
+        session = await self._open_session(await self._vhost_or_default(host), details)
         self._holding = Holding(self._resources.held, self._login.session.user)
         self._subscriptions = Subscriptions(channel := session.channel(self), version, client_id)
         self._sending = Sending(channel, self._subscriptions, self._holding, self._login.user)

@@ -76,7 +76,7 @@ def test_a_bad_connect_is_refused(world):
         (5, connect(maximum_packet_size=10), 0x95),
         (5, connect(authentication_method="SCRAM-SHA-256"), 0x8C),
         (5, connect(will="$SYS/a"), 0x87),
-        (5, connect(user="missing:ann"), 0x87),
+        (5, connect(user="missing:"), 0x87),
     ):
         got = (bad := world.mqtt_socket(version)).ask(data)
         assert (got and got.code, bad.next()) == (code, None), data

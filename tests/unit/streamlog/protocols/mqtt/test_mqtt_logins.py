@@ -1,5 +1,7 @@
 """Logins to a secured MQTT listener, permissions and quotas."""
 
+import pytest
+
 from streamlog.model.access.entries import Quota, User
 from streamlog.protocols.mqtt import packets
 from tests.support.simulated.closed_world import PASSWORD
@@ -75,3 +77,20 @@ def test_a_disconnect_counts_although_a_message_before_it_is_held_up(start):
     world.run(1)
     ann.drop()  # A listener cancels the handler some seconds after its client has left.
     assert watcher.is_quiet()
+
+
+@pytest.mark.parametrize("user", ["b8:27:eb:12:34:56", "urn:dev:7", "x" * 300 + ":y"])
+def test_a_name_that_is_not_checked_may_contain_colons(world, user):
+    reader = world.mqtt("t")
+    assert world.mqtt(user=user).ask(publish()).code == 0
+    assert reader.next().topic == "t"
+
+
+def test_a_prefix_must_name_a_virtual_host_if_it_stands_alone_or_the_name_is_checked(start):
+    world = start(SecuredMqttWorld)
+    world.call("CreateVirtualHost", world.admin, name="shop")
+    world.mqtt(user="shop:7", secret=world.admin)
+    world.mqtt(user="b8:27", secret=world.admin)
+    assert [each.vhost for each in world.parts(1).messaging.sessions.values()] == ["shop", "/"]
+    for user, secret in ("shpo:admin", PASSWORD), ("shpo:", world.admin):
+        assert "'shpo' not found" in world.mqtt_socket().ask(connect(user=user, secret=secret)).why

@@ -29,6 +29,13 @@ def test_operations_take_effect_in_their_order(world):
     assert got == ["MSG a 1 1\r\nx", "MSG b 3 1\r\ny"]
 
 
+def test_a_name_that_is_not_checked_may_contain_colons(world):
+    reader = world.nats(world.admin, user="a:b")
+    reader.do("SUB a 1")
+    world.nats().do(pub("a"))
+    assert reader.do() == ["MSG a 1 0\r\n"]
+
+
 def test_a_hash_is_no_wildcard(world):
     sent = map(pub, ("a", "a.b.c", "a.#", "a.#.c"))
     assert world.nats().do("SUB a.#.> 1", "SUB # 2", *sent) == ["MSG a.#.c 1 0\r\n"]

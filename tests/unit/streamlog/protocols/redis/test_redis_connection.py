@@ -65,6 +65,13 @@ def test_the_user_name_chooses_a_virtual_host(world):
     ]
 
 
+def test_a_name_that_is_not_checked_may_contain_colons(world):
+    reader = world.redis(user="a:b", version=3)
+    reader.ask("SUBSCRIBE a")
+    assert reader.ask("AUTH", "a:b", world.admin) == "OK", "a renewal keeps the subscription"
+    assert world.redis().ask("PUBLISH a m") == 1
+
+
 def test_operators_see_what_a_client_says_about_itself(world):
     client = world.redis()
     assert client.ask("HELLO 4").startswith("-NOPROTO")

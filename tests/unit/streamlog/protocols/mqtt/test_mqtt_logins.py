@@ -88,7 +88,7 @@ def test_a_name_that_is_not_checked_may_contain_colons(world, user):
 
 def test_a_prefix_must_name_a_virtual_host_if_it_stands_alone_or_the_name_is_checked(start):
     world = start(SecuredMqttWorld)
-    world.call("CreateVirtualHost", world.admin, name="shop")
+    world.call("CreateVirtualHost", world.admin, vhost="shop")
     world.mqtt(user="shop:7", secret=world.admin)
     world.mqtt(user="b8:27", secret=world.admin)
     assert [each.vhost for each in world.parts(1).messaging.sessions.values()] == ["shop", "/"]

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.flow import Flow
 from streamlog.messaging.guard import NATIVE_QUEUE, source_of
+from streamlog.messaging.hosts.fences import delete_sealed
 from streamlog.messaging.link import Link, Outcome
 from streamlog.messaging.publisher import Publisher
 from streamlog.messaging.subscription import (
@@ -291,13 +292,13 @@ class Channel:
 
     async def _flush(self, link: Link) -> None:
         try:
-            is_sealed = (await link.call(query=pb.QUERY_FLUSH)).is_sealed
+            response = await link.call(query=pb.QUERY_FLUSH)
         except StreamlogError as error:
             if error.reason is not Reason.UNKNOWN_QUEUE:
                 raise
         else:
-            if is_sealed:
-                await self._core.mirror.execute(catalog.ACTION_DELETE, link.queue)
+            if response.is_sealed:
+                await delete_sealed(self._core.mirror, link.queue, response.fence)
 
     # The end.
 

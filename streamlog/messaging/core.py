@@ -16,6 +16,7 @@ from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.destinations import Destinations
 from streamlog.messaging.forwarding import Forwarder
+from streamlog.messaging.hosts.fences import Fences
 from streamlog.messaging.hosts.hosts import Hosts, Switchboard
 from streamlog.messaging.hosts.storage import Storage
 from streamlog.messaging.hub.seat import Seat
@@ -78,7 +79,8 @@ class Core:
             cluster, self.replicas, calls, mirror, self.destinations, clock, ports.worker, space
         )
         forwarder = Forwarder(cluster.view, mirror, self.destinations, clock)
-        self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock, random)
+        fences = Fences(mirror, cluster.view, random)
+        self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock, fences)
         queues.service.check_unowned = self.hosts.check_unowned
         self.cluster, self.topic_access = cluster, queues.topic_access
         self.stream_writers = Writers(cluster, queues.topic_access, clock, tasks)

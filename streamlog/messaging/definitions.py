@@ -22,6 +22,7 @@ from streamlog.messaging.guard import (
     check_topic,
     source_of,
 )
+from streamlog.messaging.hosts.fences import delete_sealed
 from streamlog.messaging.v1 import catalog_pb2 as catalog
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import is_temporary, retrying
@@ -214,16 +215,29 @@ class Definitions:
         if (self.vhost, name) not in topology.queues:
             return 0
         await self.guard.wait(Usage.CHANGE)
-        link = self.core.destinations.link(queue := self._usable(topology, name))
-        try:
-            seal = pb.Seal(if_unused=if_unused, if_empty=if_empty)
-            messages = (await link.call(COUNT_S, seal=seal)).messages
-        except StreamlogError as error:
-            if (if_unused or if_empty) and error.reason is not Reason.UNKNOWN_QUEUE:
-                raise
+        queue, seal = self._usable(topology, name), pb.Seal(if_unused=if_unused, if_empty=if_empty)
+        if if_unused or if_empty:
+            messages = await retrying(lambda: self._delete_if(queue, seal))
+            self.guard.changed("Delete", queue)
+            return messages
+        with suppress(StreamlogError):
+            messages = (await self.core.destinations.link(queue).call(COUNT_S, seal=seal)).messages
         self.guard.changed("Delete", queue)
         await self.core.mirror.execute(catalog.ACTION_DELETE, queue)
         return messages
+
+    async def _delete_if(self, queue: Queue, seal: pb.Seal) -> int:
+        mirror, sealed = self.core.mirror, pb.CarryResponse()
+        try:
+            sealed = await self.core.destinations.link(queue).call(seal=seal)
+            await delete_sealed(mirror, queue, sealed.fence)
+        except StreamlogError as error:
+            if error.reason is not Reason.UNKNOWN_QUEUE:
+                raise
+            await mirror.execute(catalog.ACTION_UNSPECIFIED)  # This node's copy may be behind.
+        if (known := mirror.topology.queues.get(queue[:2])) and known.queue_id == queue.queue_id:
+            raise unavailable(f"queue {queue.name!r} moved to another node during its deletion")
+        return sealed.messages
 
     async def find(self, name: str, verb: str, *, may_be_native: bool = False) -> Queue:
         """Return a queue that the caller may use in this way."""

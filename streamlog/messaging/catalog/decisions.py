@@ -96,7 +96,7 @@ class Draft:
         """Change only what the action is about, because the caller's copy may be out of date."""
         if action == pb.ACTION_UPDATE:
             self._add(entry._replace(ends_when_empty=known.ends_when_empty, fence=known.fence))
-        elif action == pb.ACTION_FENCE and known.ends_when_empty:
+        elif action == pb.ACTION_FENCE and entry.ends_when_empty == known.ends_when_empty:
             self._add(known._replace(fence=entry.fence))
         elif action == pb.ACTION_DELETE_IF_UNUSED and entry.fence == known.fence != 0:
             self._remove(key_of(known))

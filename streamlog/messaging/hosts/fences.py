@@ -1,23 +1,28 @@
-"""Deletes a list that is empty and unused, without losing a message that arrives meanwhile.
+"""Deletes a stored queue that is empty or unused, without losing what arrives meanwhile.
 
 A seal in the host's memory would not be enough. After a failover, the next host could confirm messages
-while the deletion is still on its way. So the host takes three steps:
+and accept consumers while the deletion is still on its way. So a deletion has three steps:
 
-1. It puts a *fence* on the queue's entry in the catalog. No node confirms a message after that.
-2. It reads to the end of the queue's topic, and checks that the queue is still empty.
-3. It deletes the entry, on the condition that it still has this fence.
+1. The host puts a *fence* on the queue's entry in the catalog. No node serves the queue after that.
+2. It proves that it is still the host, reads to the end of the topic, and checks its condition again.
+3. The entry is deleted, on the condition that it still has this fence.
 
 A host that finds a fence at any other time lifts it, which makes the third step fail.
 """
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Callable
 from typing import Final
 
 from replication.ports import Random
+from streamlog.cluster.view import ClusterView
+from streamlog.messaging.catalog.leader import LAPSED_S
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.hosts.store import Store
-from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE_IF_UNUSED, ACTION_FENCE
+from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE, ACTION_DELETE_IF_UNUSED, ACTION_FENCE
+from streamlog.model.cluster_version import QUEUE_FENCES
 from streamlog.model.messaging.entries import Queue
 from streamlog.partitions.leader_calls import unavailable
 
@@ -25,25 +30,61 @@ EMPTY_MS: Final = 60_000
 """How long an empty, unused list is kept. Creating it again costs a topic and a native queue."""
 
 
+async def delete_sealed(mirror: Mirror, queue: Queue, fence: int) -> None:
+    """Take the third step. A queue that was sealed without a fence is deleted in any case."""
+    action = ACTION_DELETE_IF_UNUSED if fence else ACTION_DELETE
+    await mirror.execute(action, queue._replace(fence=fence))
+
+
 class Fences:
     """Sets and checks fences for the hosts of one node. Its methods raise StreamlogError."""
 
-    def __init__(self, mirror: Mirror, random: Random) -> None:
-        self._mirror, self._random = mirror, random
+    def __init__(self, mirror: Mirror, view: ClusterView, random: Random) -> None:
+        self._mirror, self._view, self._random = mirror, view, random
+
+    def _is_clear(self, queue: Queue) -> bool:
+        is_stored = queue.queue_id and not queue.node
+        return not is_stored or (self._mirror.is_current and not queue.fence)
 
     def check(self, queue: Queue) -> None:
-        """Raise a retriable error unless the messages that are stored by now may be confirmed."""
-        if queue.ends_when_empty and (queue.fence or not self._mirror.is_current):
-            raise unavailable(f"the list {queue.name!r} may be about to be deleted")
+        """Raise a retriable error unless this node knows that the queue has no fence."""
+        if not self._is_clear(queue):
+            raise unavailable(f"queue {queue.name!r} may be about to be deleted")
+
+    async def wait(self, current: Callable[[], Queue]) -> None:
+        """Wait until the messages that are stored by now may be confirmed.
+
+        Failing at once would make the publisher repeat them, which some queues store twice.
+        """
+        if not self._is_clear(current()):
+            await self._mirror.changes.until(lambda: self._is_clear(current()), 2 * LAPSED_S)
+            self.check(current())
 
     async def lift(self, queue: Queue) -> None:
         """Call off a deletion."""
         await self._mirror.execute(ACTION_FENCE, queue._replace(fence=0))
 
-    async def delete_if_empty(self, queue: Queue, store: Store) -> None:
-        """Take the three steps. The host must deliver nothing meanwhile."""
-        fenced = queue._replace(fence=self._random.getrandbits(63) + 1)
-        await self._mirror.execute(ACTION_FENCE, fenced)
+    async def put(self, queue: Queue, store: Store) -> int:
+        """Take the first two steps, except for checking the condition, and return the fence.
+
+        Return 0 for a transient queue, which never gets another host, and in an older cluster.
+        """
+        assert self._view.state is not None
+        is_supported = queue.ends_when_empty or self._view.state.cluster_version >= QUEUE_FENCES
+        if queue.node or not is_supported:
+            return 0
+        fence, committed = self._random.getrandbits(63) + 1, asyncio.Event()
+        if not await self._mirror.execute(ACTION_FENCE, queue._replace(fence=fence)):
+            raise unavailable(f"queue {queue.name!r} has changed since its host found it unused")
+        store.when_committed(committed.set, at_once=True)
+        await committed.wait()
         await store.catch_up()
-        if not (store.has_ended or store.ready or store.has_leases):
-            await self._mirror.execute(ACTION_DELETE_IF_UNUSED, fenced)
+        if store.has_ended:
+            raise unavailable(f"queue {queue.name!r} is moving to another node")
+        return fence
+
+    async def delete_if_empty(self, queue: Queue, store: Store) -> None:
+        """Take all three steps for a list. The host must deliver nothing meanwhile."""
+        fence = await self.put(queue, store)
+        if not (store.ready or store.has_leases):
+            await delete_sealed(self._mirror, queue, fence)

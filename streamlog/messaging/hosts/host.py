@@ -54,7 +54,7 @@ class Surroundings(Protocol):
 
     def fullest_subscription(self, user: str) -> Host: ...
 
-    def delete_soon(self, queue: Queue) -> None: ...
+    def delete_soon(self, queue: Queue, fence: int = 0) -> None: ...
 
     def ended(self, host: Host, error: StreamlogError) -> None: ...
 
@@ -75,6 +75,8 @@ class Host:
         self._inbox: list[Callable[[], Awaitable[None]]] = []
         self._is_open = self._is_running = self._is_woken = self.is_sealed = False
         self.has_ended, self._publishes = False, 0
+        self._fence = 0
+        """The fence behind which this host has sealed the queue, if it needed one."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = self._waiting_since_ms = inf
         self._paused_until_ms = self._clock.monotonic_ms()
@@ -164,6 +166,7 @@ class Host:
             if self._options.requires_session and isinstance(store, LogStore):
                 self._sessions = Sessions(self.queue, store, self._backlog, self._clock, self.wake)
         self._check_store()
+        await self._review_fence()
         if not self._is_measured and self._backlog.store.withholds:
             soon_ms = self._clock.monotonic_ms() + RETRY_MS
             self._paused_until_ms = max(self._paused_until_ms, soon_ms)
@@ -179,7 +182,7 @@ class Host:
             await self._deliver()
             if (next_ms := await self._backlog.tidy()) < inf:
                 self._wake_at(self._clock.monotonic_ms() + next_ms - self._clock.wall_ms())
-            self._end_if_unused()
+            await self._end_if_unused()
             if self.queue.ends_when_empty:
                 about = self._backlog.store, self._node.fences, len(self.consumers.all)
                 self._wake_at(await self.lifetime.review_list(self.queue, *about))
@@ -335,12 +338,13 @@ class Host:
 
     def _reply(self, to: Attachment, request: pb.CarryRequest, response: pb.CarryResponse) -> None:
         response.link, response.call, response.is_sealed = to.link, request.call, self.is_sealed
-        response.consumers = len(self.consumers.all)
+        response.consumers, response.fence = len(self.consumers.all), self._fence
         to.send(response)
 
     def _check_usable(self, *, needs_counts: bool) -> None:
         if self.is_sealed:
             raise unavailable(f"queue {self.queue.name!r} is being deleted")
+        self._node.fences.check(self.queue)
         if needs_counts and not self._is_measured:
             raise unavailable(f"queue {self.queue.name!r} waits for its consumers after a failover")
 
@@ -348,9 +352,8 @@ class Host:
         self._check_usable(needs_counts=self._backlog.is_limited)
         self._publishes += 1
         try:
-            self._node.fences.check(self.queue)
             response = await self._backlog.publish(request.publish)
-            self._node.fences.check(self.queue)
+            await self._node.fences.wait(lambda: self.queue)
         except StreamlogError as error:
             if error.reason is Reason.QUEUE_FULL and self.is_subscription:
                 self._node.fullest_subscription(self.queue.owner).give_up()
@@ -384,7 +387,7 @@ class Host:
     async def _answer(self, to: Attachment, request: pb.CarryRequest) -> pb.CarryResponse | None:
         backlog, store, response = self._backlog, self._backlog.store, pb.CarryResponse()
         if request.query == pb.QUERY_FLUSH:
-            self._end_if_unused()
+            await self._end_if_unused()
             self._confirm(to, request, response)
             return None
         if request.HasField("verify"):
@@ -402,7 +405,7 @@ class Host:
             self._confirm(to, request, pb.CarryResponse(messages=backlog.purge()))
             return None
         if request.HasField("seal"):
-            self._seal(request.seal)
+            await self._seal_if(request.seal)
         elif request.HasField("consume"):
             self._check_sessions(are_wanted=bool(request.consume.session_token))
             if not self._add(to, request.consume):
@@ -435,9 +438,9 @@ class Host:
         """Have the queue deleted, which cancels its consumers."""
         if not self.is_sealed:
             self._node.forwarder.counters["dropped"] += self.ready
-            self._seal(pb.Seal())
+            self._seal()
 
-    def _end_if_unused(self) -> None:
+    async def _end_if_unused(self) -> None:
         if self.consumers.all or self.is_sealed:
             return
         if not self.queue.queue_id:  # Only its links keep a queue without an entry here.
@@ -445,17 +448,36 @@ class Host:
                 self.end(self._refusal(Reason.UNKNOWN_QUEUE, "has ended"))
             return
         if (end_ms := self.lifetime.end_ms(self.queue)) <= self._clock.monotonic_ms():
-            self._seal(pb.Seal())
+            self._seal(await self._node.fences.put(self.queue, self._backlog.store))
         else:
             self._wake_at(end_ms)
 
-    def _seal(self, seal: pb.Seal) -> None:
+    async def _seal_if(self, seal: pb.Seal) -> None:
+        fence = 0
+        if seal.if_unused or seal.if_empty:
+            self._check_conditions(seal)
+            fence = await self._node.fences.put(self.queue, self._backlog.store)
+            self._check_conditions(seal)
+        self._seal(fence)
+
+    def _check_conditions(self, seal: pb.Seal) -> None:
         if seal.if_unused and self.consumers.all:
             raise self._refusal(Reason.DECLARATION_CONFLICT, "in use")
         if seal.if_empty and (self._backlog.store.ready or self._publishes):
             raise self._refusal(Reason.DECLARATION_CONFLICT, "not empty")
-        self.is_sealed = True
-        self._node.delete_soon(self.queue)
+        if seal.if_unused and self.lifetime.awaits_consumers(self._backlog.store):
+            raise unavailable(f"queue {self.queue.name!r} waits for its consumers after a failure")
+
+    def _seal(self, fence: int = 0) -> None:
+        self.is_sealed, self._fence = True, fence
+        self._node.delete_soon(self.queue, fence)
+
+    async def _review_fence(self) -> None:
+        """Resume if this host's fence is gone, and lift any other fence."""
+        if self._fence and self._fence != self.queue.fence:
+            self.is_sealed, self._fence = False, 0
+        if self.queue.fence and not self.is_sealed:
+            await self._node.fences.lift(self.queue)
 
     def _refusal(self, reason: Reason, why: str) -> StreamlogError:
         queue = self.queue

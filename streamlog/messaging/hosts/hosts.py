@@ -12,20 +12,19 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from replication.ports import Clock, Random
+from replication.ports import Clock
 from replication.tasks import TaskOwner
 from streamlog.messaging.catalog.leader import log_failure
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.topology import unknown_queue
 from streamlog.messaging.forwarding import Forwarder
 from streamlog.messaging.hosts.consumers import Attachment
-from streamlog.messaging.hosts.fences import Fences
+from streamlog.messaging.hosts.fences import Fences, delete_sealed
 from streamlog.messaging.hosts.host import Host
 from streamlog.messaging.hosts.memory_store import NODE_BYTES_MAX, MemoryStore
 from streamlog.messaging.hosts.storage import Storage, native_name
 from streamlog.messaging.hosts.store import Store
 from streamlog.messaging.live.relay import Relay
-from streamlog.messaging.v1 import catalog_pb2
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import Changes, retrying
 from streamlog.model.errors import Reason, StreamlogError
@@ -47,11 +46,10 @@ class Hosts:
     """The hosts of one node, by the names of their native queues."""
 
     def __init__(
-        self, mirror: Mirror, storage: Storage, forwarder: Forwarder, clock: Clock, random: Random
+        self, mirror: Mirror, storage: Storage, forwarder: Forwarder, clock: Clock, fences: Fences
     ) -> None:
         self._mirror, self._storage = mirror, storage
-        self.forwarder, self.clock = forwarder, clock
-        self.fences = Fences(mirror, random)
+        self.forwarder, self.clock, self.fences = forwarder, clock, fences
         self.running: dict[str, Host] = {}
         self.failures: dict[str, str] = {}
         """Why each of this node's stored queues that has no host has lost it."""
@@ -127,12 +125,12 @@ class Hosts:
         }
         return max(sizes, key=sizes.__getitem__)
 
-    def delete_soon(self, queue: Queue) -> None:
-        """Delete a queue from the catalog, however long that takes."""
+    def delete_soon(self, queue: Queue, fence: int = 0) -> None:
+        """Delete a queue from the catalog, however long that takes, unless its fence is lifted."""
 
         async def delete() -> None:
             with suppress(StreamlogError):
-                await retrying(lambda: self._mirror.execute(catalog_pb2.ACTION_DELETE, queue), None)
+                await retrying(lambda: delete_sealed(self._mirror, queue, fence), None)
 
         self._tasks.start(delete(), "delete an unused queue")
 

@@ -25,7 +25,7 @@ class Lifetime:
     def __init__(self, queue: Queue, clock: Clock) -> None:
         self._now_ms, self.was_consumed = clock.monotonic_ms, False
         self._expires_ms = queue_options(queue.arguments).expires_ms or inf
-        self._used_ms = self._now_ms()
+        self._used_ms = self._started_ms = self._now_ms()
         self._kept_until_ms = self._used_ms + RETURN_MS * queue.was_consumed
 
     def note_use(self) -> None:
@@ -37,6 +37,11 @@ class Lifetime:
         self.note_use()
         self._kept_until_ms = self._used_ms + RETURN_MS
 
+    def awaits_consumers(self, store: Store) -> bool:
+        """Return whether a consumer may still be on its way back after a failure."""
+        inherited_until_ms = self._started_ms + RETURN_MS * store.is_inherited
+        return self._now_ms() < max(self._kept_until_ms, inherited_until_ms)
+
     def end_ms(self, queue: Queue) -> float:
         """Return when the queue ends if it stays without consumers."""
         is_abandoned = queue.auto_delete and (self.was_consumed or queue.was_consumed)
@@ -47,8 +52,6 @@ class Lifetime:
     ) -> float:
         """Delete a list that has stayed empty and unused. Return the time for the next review."""
         now_ms = self._now_ms()
-        if queue.fence:
-            await fences.lift(queue)
         if consumers or store.ready or store.has_leases:
             self._used_ms = now_ms
         elif now_ms >= self._used_ms + EMPTY_MS:

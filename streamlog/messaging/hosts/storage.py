@@ -101,7 +101,7 @@ class Storage:
             raise unavailable(f"the topic {topic_name} is being restored from a backup")
         if not queue.source_topic and (native is None or self._view.topic(name) is None):
             await self._create_topic(name, queue.owner)
-        if native is None:
+        if not (is_inherited := native is not None):
             native = await self._native(name, queue)
         if native is None or (topic := self._view.topic(topic_name)) is None:
             raise unavailable(f"the topic {topic_name} or its queue does not exist")
@@ -109,7 +109,9 @@ class Storage:
             why = f"the native queue {name} must read the topic {topic_name} and no other"
             raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
         own = None if queue.source_topic else (topic.topic_id, 0)
-        return LogStore(native, self._topic_access, self._pace, own, wake)
+        store = LogStore(native, self._topic_access, self._pace, own, wake)
+        store.is_inherited = is_inherited
+        return store
 
     async def _native(self, name: str, new: Queue | None = None) -> NativeQueue | None:
         """Return a running native queue, after creating it if `new` is given."""

@@ -31,6 +31,8 @@ class Store(ABC):
 
     topics: Sequence[str] = ()
     """The topics that a consumer of a native queue must be allowed to read."""
+    is_inherited = False
+    """Whether the queue may have had another host before this one."""
     grace_s = 0.0
     """How long to wait for the consumers of the former host, before delivering to anybody."""
 

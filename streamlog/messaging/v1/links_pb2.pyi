@@ -230,7 +230,7 @@ class Delivery(_message.Message):
     def __init__(self, consumer: _Optional[int] = ..., receipts: _Optional[_Iterable[bytes]] = ..., records: _Optional[_Iterable[_Union[_record_pb2.Record, _Mapping]]] = ..., redelivered: bool = ..., size_bytes: _Optional[int] = ..., failures: _Optional[int] = ..., sequence_numbers: _Optional[_Iterable[int]] = ..., enqueued_at_ms: _Optional[_Iterable[int]] = ..., buckets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CarryResponse(_message.Message):
-    __slots__ = ("link", "call", "error", "deliveries", "settled", "committed", "lost", "ended", "browsed", "next_number", "messages", "consumers", "refusal", "is_sealed", "topics", "cancelled", "sessions", "missed", "length", "bodies")
+    __slots__ = ("link", "call", "error", "deliveries", "settled", "committed", "lost", "ended", "browsed", "next_number", "messages", "consumers", "refusal", "is_sealed", "fence", "topics", "cancelled", "sessions", "missed", "length", "bodies")
     LINK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
@@ -245,6 +245,7 @@ class CarryResponse(_message.Message):
     CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     IS_SEALED_FIELD_NUMBER: _ClassVar[int]
+    FENCE_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
@@ -265,10 +266,11 @@ class CarryResponse(_message.Message):
     consumers: int
     refusal: _error_pb2.Error
     is_sealed: bool
+    fence: int
     topics: _containers.RepeatedScalarFieldContainer[str]
     cancelled: _containers.RepeatedScalarFieldContainer[int]
     sessions: _containers.RepeatedScalarFieldContainer[str]
     missed: _containers.RepeatedScalarFieldContainer[int]
     length: int
     bodies: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., committed: _Optional[_Iterable[bytes]] = ..., lost: _Optional[_Iterable[bytes]] = ..., ended: _Optional[_Iterable[bytes]] = ..., browsed: _Optional[_Iterable[_Union[Browsed, _Mapping]]] = ..., next_number: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ..., sessions: _Optional[_Iterable[str]] = ..., missed: _Optional[_Iterable[int]] = ..., length: _Optional[int] = ..., bodies: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., settled: _Optional[int] = ..., committed: _Optional[_Iterable[bytes]] = ..., lost: _Optional[_Iterable[bytes]] = ..., ended: _Optional[_Iterable[bytes]] = ..., browsed: _Optional[_Iterable[_Union[Browsed, _Mapping]]] = ..., next_number: _Optional[int] = ..., messages: _Optional[int] = ..., consumers: _Optional[int] = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., is_sealed: bool = ..., fence: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., cancelled: _Optional[_Iterable[int]] = ..., sessions: _Optional[_Iterable[str]] = ..., missed: _Optional[_Iterable[int]] = ..., length: _Optional[int] = ..., bodies: _Optional[_Iterable[bytes]] = ...) -> None: ...

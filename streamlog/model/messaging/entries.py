@@ -74,7 +74,7 @@ class Queue(NamedTuple):
     ends_when_empty: bool = False
     """Whether the queue was created as a list, and nobody has declared or bound it since."""
     fence: int = 0
-    """A random number while such a queue is about to be deleted. No host confirms messages then."""
+    """A random number while a conditional deletion is under way. No host serves the queue then."""
 
     @property
     def ends_with_owner(self) -> bool:

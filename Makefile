@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install proto kafka-protocol pages proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
   test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults exhaustive-sqs \
-  test-engines test-kafka test-queues test-sqs test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs test-console docs pictures wheels release sanitize crash-states storm fuzz bench bench-tiered cluster clean
+  test-engines test-kafka test-queues test-sqs test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs test-console compatibility docs pictures wheels release sanitize crash-states storm fuzz bench bench-tiered cluster clean
 
 help:
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
@@ -229,7 +229,7 @@ test-pubsub: install
 	$(BIN)/python -m tests.support.processes.isolated $(VENV)/pubsub/bin/pytest -p no:xdist -p no:flaky $(REPORT) \
 	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/pubsub
 
-# Run redis-py, its own tests and redis-cli against Redis and against streamlog, in a network with
+# Run redis-py and redis-cli against Redis and against streamlog, in a network with
 # only loopback. Needs micromamba and iproute2.
 test-redis: install
 	$(BIN)/python -m tests.redis.install
@@ -251,6 +251,9 @@ test-servicebus: install
 test-pairs: install
 	$(BIN)/python -m tests.pairs.install
 	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) tests/pairs
+
+compatibility: install  ## Run other projects' test suites against real clusters: SUITE=name, QUICK=1, ONLY=regex, ORIGINAL=1.
+	$(BIN)/python -m tests.outside $(SUITE) $(if $(QUICK),--quick) $(if $(ORIGINAL),--original) $(if $(ONLY),--only '$(value ONLY)')
 
 # Test the console in a browser. Needs Chromium and nginx.
 test-console: install

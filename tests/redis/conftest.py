@@ -12,12 +12,6 @@ from tests.support.brokers import STREAMLOG, running_peer, running_streamlog
 from tests.support.processes.isolated import require_isolation
 
 
-def pytest_itemcollected(item):
-    # These runs check only the harness, because both the tests and the server are pinned.
-    if "own_tests[original" in item.name:
-        item.add_marker(pytest.mark.exhaustive)
-
-
 @pytest.fixture(scope="session")
 def original(tmp_path_factory):
     """Yield a list with the address of a real Redis."""

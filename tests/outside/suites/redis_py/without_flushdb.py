@@ -1,27 +1,10 @@
-"""A pytest plugin that selects among redis-py's tests, and cleans up after them without FLUSHDB.
-
-It cannot import this project's `tests`, because redis-py has a package of the same name.
-"""
-
-import re
+"""A pytest plugin that cleans up after redis-py's tests with DEL, because FLUSHDB is not served."""
 
 import pytest
 from redis.commands.core import ListCommands, ManagementCommands, StreamCommands
 
 KEYS = set()
 """The keys that the running test may have created."""
-
-
-def pytest_addoption(parser):
-    parser.addoption("--wanted", help="Run the tests whose ids match this regular expression.")
-    parser.addoption("--unwanted", help="Leave out the tests whose ids match this one.")
-
-
-def pytest_collection_modifyitems(config, items):
-    wanted, unwanted = map(re.compile, (config.option.wanted, config.option.unwanted))
-    items[:] = [
-        each for each in items if wanted.search(each.nodeid) and not unwanted.search(each.nodeid)
-    ]
 
 
 def recording_its_key(command):

@@ -12,8 +12,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from streamlog.model.hosts import is_unspecified
+from streamlog.model.hosts import is_loopback, is_unspecified
 from streamlog.model.settings.address import (
+    CLEAR_TEXT,
     CLIENTS,
     GRPC,
     GRPC_TLS,
@@ -205,9 +206,9 @@ class NodeConfig:
     )
     loopback_passwords: bool = setting(
         BooleanSetting(False),
-        "Whether an AMQP, MQTT, STOMP, Redis or NATS listener on a loopback address accepts passwords without"
-        " TLS. These clients send the password itself. Turn this on for applications or a TLS"
-        " proxy on the node's own machine.",
+        "Whether a listener on a loopback address accepts passwords without TLS. AMQP, MQTT, STOMP,"
+        " Redis and NATS clients send the password itself, and so do Kafka clients with PLAIN. Turn"
+        " this on for applications or a TLS proxy on the node's own machine.",
     )
     websocket_origins: str = setting(
         OriginsSetting(""),
@@ -658,6 +659,12 @@ class NodeConfig:
             ListenerConfig(CLIENTS, self.bind_protocol, self.bind, self.advertised),
             *self.listeners,
         )
+
+    def takes_passwords(self, listener_name: str) -> bool:
+        """Return whether clients may send the password itself to this one of `listeners`."""
+        listener = next(each for each in self.listeners if each.name == listener_name)
+        is_local = self.loopback_passwords and is_loopback(host_of(listener.bind))
+        return is_local or listener.protocol not in CLEAR_TEXT
 
     @property
     def is_controller(self) -> bool:

@@ -3,7 +3,7 @@
 | mechanism | what the client sends | it is checked against |
 |---|---|---|
 | SCRAM-SHA-256, SCRAM-SHA-512 | two messages of RFC 5802 | the user's stored credential |
-| PLAIN, with TLS only | user and password (RFC 4616) | the same; or the password is an API key |
+| PLAIN, with TLS or loopback.passwords | user and password (RFC 4616) | the same; or the password is an API key |
 | OAUTHBEARER | a JWT or an API key (RFC 7628) | as the token of a native call |
 
 Clients give up after a refused login. So a temporary failure, such as an unreachable identity
@@ -65,13 +65,13 @@ class Handshake:
         clock: Clock,
         refused: Callable[[str, str], None],
         *,
-        tls: bool,
+        takes_passwords: bool,
         cluster_version: Callable[[], int],
     ) -> None:
         self._cluster_version = cluster_version
         self._refused = refused
         self._session, self._logins, self._clock = session, logins, clock
-        self._offered = [*scram.MECHANISMS, OAUTHBEARER, *([PLAIN] if tls else [])]
+        self._offered = [*scram.MECHANISMS, OAUTHBEARER, *([PLAIN] if takes_passwords else [])]
         self._challenge: Challenge | None = None
         own: list[AnyApi] = [
             Api(ApiVersionsRequest, self._api_versions),
@@ -119,7 +119,7 @@ class Handshake:
         elif wanted not in self._offered:
             code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
             self.refusal = f"the mechanism {wanted[:20]!r} is none of {', '.join(self._offered)}"
-            self.refusal += ": it needs TLS" if wanted == PLAIN else ""
+            self.refusal += ": it needs TLS, or loopback.passwords" if wanted == PLAIN else ""
         self.mechanism = wanted
         self._bare_client_id = request.call.client_id if request.version == 0 else None
         return SaslHandshakeResponse(code, self._offered)

@@ -10,7 +10,6 @@ from replication.errors import invariant
 from replication.ports import FramedStream, ServerStream, Service
 from streamlog.access.access import Access
 from streamlog.model.access.rules import KAFKA_RULES
-from streamlog.model.settings.address import CLEAR_TEXT
 from streamlog.protocols.connections import Connections
 from streamlog.protocols.kafka.admin.apis import apis as admin_apis
 from streamlog.protocols.kafka.api import Parts
@@ -64,9 +63,6 @@ class KafkaService:
             ByteBudget(ANSWER_BYTES_MAX),
         )
         self._shared = Shared(settings, parts.clock, methods, counted, requests, answers)
-        self._has_tls = {
-            each.name: each.protocol not in CLEAR_TEXT for each in settings.now.listeners
-        }
         self._connections = Connections(settings, parts.clock, access.logins.is_queued)
         settings.on_change(lambda now: requests.set_limit(now.node_inflight_bytes))
         parts.cluster.view.on_policy_changed(self._connections.close_revoked)
@@ -84,14 +80,14 @@ class KafkaService:
 
     async def _serve(self, stream: ServerStream) -> None:
         call, access, shared = stream.call, self._access, self._shared
-        session, tls = access.session(call), self._has_tls[call.listener]
+        session = access.session(call)
         handshake = Handshake(
             self._apis,
             session,
             access.logins,
             shared.clock,
             self._refused,
-            tls=tls,
+            takes_passwords=shared.settings.now.takes_passwords(call.listener),
             cluster_version=self._cluster_version,
         )
         framed = stream if isinstance(stream, FramedStream) else _WholeFrames(stream)

@@ -16,8 +16,6 @@ from streamlog.access.access import Access
 from streamlog.model.access.entries import API_KEY
 from streamlog.model.access.rules import Rule
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.hosts import is_loopback
-from streamlog.model.settings.address import CLEAR_TEXT, host_of
 from streamlog.model.settings.node import NodeConfig
 
 GUEST: Final = "guest"
@@ -85,7 +83,7 @@ class Login:
 
     async def _prove_secret(self, call: Call, secret: str) -> None:
         logins = self._logins
-        if not is_token(secret) and not self._takes_passwords():
+        if not is_token(secret) and not self._config.takes_passwords(self._call.listener):
             raise StreamlogError(
                 Reason.AUTHENTICATION_REQUIRED,
                 "a password needs TLS. Connect to a listener with TLS, or set loopback.passwords"
@@ -99,9 +97,3 @@ class Login:
         self.session.logged_in(call, identity)
         self.has_checked_name = not is_token(secret)
         self.can_expire, self.roles = is_token(secret), tuple(sorted(identity.given_roles))
-
-    def _takes_passwords(self) -> bool:
-        config = self._config
-        listener = next(each for each in config.listeners if each.name == self._call.listener)
-        is_local = config.loopback_passwords and is_loopback(host_of(listener.bind))
-        return is_local or listener.protocol not in CLEAR_TEXT

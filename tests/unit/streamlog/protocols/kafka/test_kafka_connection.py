@@ -269,6 +269,14 @@ def test_logins_of_an_address_take_turns(make, monkeypatch):
     assert world.scheduler.now - began_s > 2
 
 
+@pytest.mark.parametrize("is_local", [True, False])
+def test_plain_works_without_tls_only_on_loopback(make, monkeypatch, is_local):
+    world = make(ClosedKafkaWorld, loopback_passwords=True)
+    monkeypatch.setattr("streamlog.model.settings.node.is_loopback", lambda _: is_local)
+    assert ("PLAIN" in world.kafka().ask(SaslHandshakeRequest("PLAIN")).mechanisms) == is_local
+    assert not is_local or log_in(world.kafka(), "PLAIN", "admin").error_code == 0
+
+
 def test_nothing_is_served_before_or_within_a_login(make, begun):
     world = make(ClosedKafkaWorld)
     assert world.kafka().ask(produce()) is None

@@ -100,7 +100,7 @@ def _check(rng: Random) -> str:
 def _decode(first: int, fields: bytes, version: int) -> None:
     if (kind := first >> 4) == packets.CONNECT:
         reader = Reader(fields)
-        requests.read_connect(reader, requests.read_version(reader))
+        requests.read_connect(reader, requests.read_version(reader)[0])
     elif kind == packets.PUBLISH:
         topic, _, data, _ = requests.split_publish(first & 15, fields, version)
         given = Reader(data).properties(kind) if data else {}

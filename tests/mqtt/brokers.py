@@ -4,6 +4,7 @@ import ssl
 import subprocess
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from benchmarks.peers.mosquitto import PREFIX, Mosquitto
@@ -18,6 +19,8 @@ MOSQUITTO = "mosquitto"
 BROKERS = MOSQUITTO, STREAMLOG
 LOGIN = USER, PASSWORD = "device", "a-password-for-tests"
 """On a secured broker, this user may read and write `allowed/#`, and read `read-only/#`."""
+BRIDGE_STATES = "$SYS/broker/connection/+/state"
+"""The user may also read and write these topics."""
 
 
 @dataclass(frozen=True)
@@ -58,8 +61,9 @@ def _streamlog(directory, secure):
             (file := directory / "password").write_text(PASSWORD)
             file.chmod(0o600)
             shell.ok("user", "create", USER, "--new-password-file", str(file))
-            for operations, topics in ("read,write", "allowed/#"), ("read", "read-only/#"):
-                shell.ok("acl", "allow", USER, "--operation", operations, "--mqtt-topic", topics)
+            allow = partial(shell.ok, "acl", "allow", USER, "--operation")
+            allow("read,write", "--mqtt-topic", "allowed/#", "--mqtt-topic", BRIDGE_STATES)
+            allow("read", "--mqtt-topic", "read-only/#")
         tcp, web = (list(cluster.listeners[each].values()) for each in ("mqtt", "mqtt-ws"))
         yield Broker(
             STREAMLOG, {"mqtt": tcp, "ws": web}, cluster.ca_file if secure else None, cluster
@@ -89,7 +93,8 @@ def _security(directory):
     init(directory / "certs", {1: [HOST]})
     users, acls, node = directory / "users", directory / "acls", directory / "certs" / "node-1"
     subprocess.run([PREFIX / "bin" / "mosquitto_passwd", "-c", "-b", users, *LOGIN], check=True)
-    acls.write_text(f"user {USER}\ntopic readwrite allowed/#\ntopic read read-only/#\n")
+    topics = "readwrite allowed/#", f"readwrite {BRIDGE_STATES}", "read read-only/#"
+    acls.write_text(f"user {USER}\n" + "".join(f"topic {each}\n" for each in topics))
     return [
         f"certfile {node}/server.crt",
         f"keyfile {node}/server.key",

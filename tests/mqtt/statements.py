@@ -38,7 +38,7 @@ UNTESTED = {
         V5: "3.2.2-9..10 3.2.2-12..13",
     },
     "streamlog refuses enhanced authentication.": {V5: "3.15.2-1..3 4.12.0-2..5 4.12.1-1..2"},
-    "streamlog has no bridges, so it is never a client.": {V3: "7.0.0-1"},
+    "streamlog never connects to another broker, so it is never a client.": {V3: "7.0.0-1"},
     "The format cannot express a longer topic.": {V3: "4.7.3-3", V5: "4.7.3-3"},
 }
 """The statements that have no test, by reason."""

@@ -61,7 +61,15 @@ class MqttConnection(Connection[MqttError]):
     """One MQTT connection. It is the listener of the core's client."""
 
     # With too many attributes outside of slots, each instance would get a dictionary of 1.6 KB.
-    __slots__ = ("_answers", "_client", "_delivering", "_order", "_publishing", "_shared")
+    __slots__ = (
+        "_answers",
+        "_client",
+        "_delivering",
+        "_is_bridge",
+        "_order",
+        "_publishing",
+        "_shared",
+    )
 
     # These exist only while `_is_connected`.
     _client: Client
@@ -72,7 +80,7 @@ class MqttConnection(Connection[MqttError]):
         super().__init__(SERVICE, stream, shared.resources)
         self._shared, self._answers, self._order = shared, Answers(), InOrder(self._output)
         self._client_id, self._keep_alive_s = "", 0
-        self._is_connected = self._is_persistent = False
+        self._is_connected = self._is_persistent = self._is_bridge = False
 
     async def _serve(self) -> None:
         flow, buffer, order = (await self._connect()).flow, self._stream.buffer, self._order
@@ -131,7 +139,7 @@ class MqttConnection(Connection[MqttError]):
         start, stop = await self._fill_packet()
         reader = packets.Reader(bytes(buffer[start:stop]))
         del buffer[:stop]
-        answers.version = requests.read_version(reader)
+        answers.version, self._is_bridge = requests.read_version(reader)
         connect = requests.read_connect(reader, answers.version)
         answers.packet_bytes_max = connect.properties.get("maximum_packet_size", _NEVER)
         answers.wants_reasons = connect.properties.get("request_problem_information") != 0
@@ -223,6 +231,8 @@ class MqttConnection(Connection[MqttError]):
         packet_id = requests.decode_packet_id(data)
         asked = requests.decode_filters(kind, data[2:], self._answers.version)
         valid = [each for each in asked if isinstance(each, Filter)]
+        if self._is_bridge:
+            valid = [*map(requests.for_bridge, valid)]
         await self._until_stored()
         results: list[int | MqttError]
         if kind == packets.SUBSCRIBE:

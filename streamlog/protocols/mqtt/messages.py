@@ -6,6 +6,7 @@ also kept in the envelope's `original`, in MQTT's own encoding, and MQTT subscri
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import quote, unquote
@@ -30,6 +31,8 @@ QUEUE_REPLY: Final = "$reply/"
 ORIGINAL: Final = b"mqtt:"
 CORRELATION_HEADER: Final = "x-correlation-id"
 """Holds correlation data that is too long for a correlation id, as in RabbitMQ."""
+_BRIDGE_STATE: Final = re.compile(r"\$SYS/broker/connection/[^/]*/state")
+"""A Mosquitto bridge reports here whether it is connected, and names this topic in its will."""
 _FORWARDED: Final = ("payload_format", "content_type", "response_topic", "correlation_data", "user")
 
 
@@ -39,7 +42,9 @@ def envelope_of(client_id: str, flags: int, topic: str, given: Properties) -> En
     if (size := len(topic.encode())) > TEXT_BYTES_MAX:
         why = f"the topic has {size:,} bytes, and the limit is {TEXT_BYTES_MAX}"
         raise MqttError(Code.TOPIC_NAME_INVALID, why)
-    if (level := topic.partition("/")[0]) in ("$SYS", "$share"):
+    if (level := topic.partition("/")[0]) in ("$SYS", "$share") and not _BRIDGE_STATE.fullmatch(
+        topic
+    ):
         raise MqttError(Code.NOT_AUTHORIZED, f"clients may not publish to {level} topics")
     properties: dict[str, Any] = {"qos": flags >> 1 & 3, "client_id": client_id}
     envelope = Envelope(TOPIC_EXCHANGE, key_of_topic(topic), properties)

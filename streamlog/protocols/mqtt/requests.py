@@ -16,6 +16,8 @@ from streamlog.protocols.mqtt.packets import Properties, Reader, check_count, va
 VERSIONS: Final = {3: "MQTT 3.1", 4: "MQTT 3.1.1", 5: "MQTT 5"}
 FIELDS_BYTES_MAX: Final = 128 << 10
 """The limit on the properties of a PUBLISH, and on every other packet."""
+_BRIDGE: Final = 0x80
+"""Mosquitto's bridges add this to the protocol level. Their setting `try_private` turns it on."""
 _RECEIPT_CODES: Final = b"\x00\x10\x80\x83\x87\x90\x91\x97\x99"
 CLIENT_CODES: Final = {
     packets.PUBACK: _RECEIPT_CODES,
@@ -41,16 +43,16 @@ class Connect:
     password: str | None = field(repr=False)
 
 
-def read_version(reader: Reader) -> int:
-    """Read the protocol's name and level, with which a CONNECT begins."""
-    name, level = reader.field("text"), int(reader.field(1))
+def read_version(reader: Reader) -> tuple[int, bool]:
+    """Return the protocol level with which a CONNECT begins, and whether the client is a bridge."""
+    name, byte = reader.field("text"), int(reader.field(1))
+    level = byte & ~_BRIDGE
     if name not in ("MQTT", "MQIsdp"):
         raise malformed(f"the protocol name is {name[:20]!a}, and must be MQTT")
     if level not in VERSIONS or (level == 3) != (name == "MQIsdp"):
-        what = "the bridge protocol" if level & 0x80 else f"level {level} of {name}"
-        why = f"{what} is not supported; use one of {', '.join(VERSIONS.values())}"
+        why = f"level {byte} of {name} is not supported; use one of {', '.join(VERSIONS.values())}"
         raise MqttError(Code.UNSUPPORTED_PROTOCOL_VERSION, why)
-    return level
+    return level, byte != level
 
 
 def read_connect(reader: Reader, version: int) -> Connect:
@@ -137,6 +139,11 @@ def decode_filters(packet_type: int, data: bytes, version: int) -> list[Filter |
     if not filters:
         raise violation("a SUBSCRIBE or UNSUBSCRIBE needs at least one topic filter")
     return filters
+
+
+def for_bridge(asked: Filter) -> Filter:
+    """Add the options that keep a bridge's messages from returning to it, and keep retain flags."""
+    return asked._replace(no_local=not asked.group, retain_as_published=True)
 
 
 def _filter(text: str, options: int, identifier: int) -> Filter | MqttError:

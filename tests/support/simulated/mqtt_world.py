@@ -33,15 +33,17 @@ def connect(
 ):
     """Return a CONNECT. `will` is the topic of a will."""
     flags = 0x80 * (user is not None) | 0x40 * (secret is not None) | 4 * bool(will) | 2 * clean
-    start = text("MQIsdp" if version == 3 else "MQTT") + bytes([version, flags, 0, keep_alive_s])
+    start = text("MQIsdp" if version & 0x7F == 3 else "MQTT") + bytes(
+        [version, flags, 0, keep_alive_s]
+    )
     last_words = _properties(version, {}) + text(will) + text("gone") if will else b""
     rest = text(name) + last_words + text(user) + text(secret)
     return packet(packets.CONNECT, start + _properties(version, properties) + rest)
 
 
-def publish(topic="t", body=b"m", qos=1, packet_id=1, version=5, **properties):
+def publish(topic="t", body=b"m", qos=1, packet_id=1, version=5, retain=False, **properties):
     start = text(topic) + packet_id.to_bytes(2) * bool(qos) + _properties(version, properties)
-    return bytes([0x30 | qos << 1]) + sized(start + body)
+    return bytes([0x30 | qos << 1 | retain]) + sized(start + body)
 
 
 def subscribe(*filters, options=1, version=5, **properties):
@@ -55,6 +57,7 @@ class Packet:
     def __init__(self, first, fields, version):
         reader, kind = Reader(fields), first >> 4
         self.type, self.qos, self.code, self.properties = kind, first >> 1 & 3, 0, {}
+        self.retain = first & 1
         self.topic = reader.field("text") if kind == packets.PUBLISH else None
         self.is_resumed = kind == packets.CONNACK and reader.field(1)
         self.id = reader.field(2) if self.qos or packets.PUBACK <= kind <= packets.UNSUBACK else 0

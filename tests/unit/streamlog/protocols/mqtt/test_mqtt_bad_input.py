@@ -68,7 +68,7 @@ def test_a_bad_connect_is_refused(world):
         (4, b"GET / HTTP/1.1\r\n", None),
         (4, b"\x10\xff\xff\x7f", None),
         (4, connect(version=4, secret="alone"), None),
-        (4, connect(version=0x84), 1),
+        (4, connect(version=0x86), 1),
         (4, connect(version=4, clean=False), 2),
         (3, connect(version=3), 2),
         (5, connect("x" * 256), 0x85),

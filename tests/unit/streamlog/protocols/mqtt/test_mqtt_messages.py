@@ -5,11 +5,13 @@ import asyncio
 import pytest
 
 from streamlog.messaging.messaging import Messaging
+from streamlog.protocols.mqtt import packets
 from tests.support.simulated.amqp_world import message
 from tests.support.simulated.mqtt_world import (
     GOODBYE,
     connect,
     publish,
+    subscribe,
 )
 
 
@@ -103,3 +105,19 @@ def test_a_connect_is_given_up_when_its_client_has_gone(world, monkeypatch):
     assert stale.next() is None
     may_open.set()
     assert client.is_quiet()
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_a_bridge_reports_its_state_and_gets_retain_flags_but_no_echo(world, version):
+    state, bridge = "$SYS/broker/connection/edge.up/state", world.mqtt_socket(version)
+    watcher = world.mqtt("$SYS/#")
+    assert bridge.ask(connect("edge.up", 0x80 | version, will=state)).code == 0
+    assert bridge.ask(subscribe("#", "$share/g/other", version=version)).body == b"\1\1"
+    assert bridge.ask(publish(version=version)).type == packets.PUBACK
+    assert bridge.is_quiet()
+    world.mqtt().ask(publish(retain=True))
+    assert bridge.next().retain
+    bridge.hang_up()
+    assert watcher.next().topic == state
+    for topic in (f"{state}/more", "$SYS/broker/connection/a/b/state", "$SYS/broker/uptime"):
+        assert world.mqtt().ask(publish(topic)).code == 0x87

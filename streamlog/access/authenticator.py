@@ -1,4 +1,4 @@
-"""Identifies a caller by its session token, API key, JWT or client certificate.
+"""Identifies a caller by its session token, API key, signature, JWT or client certificate.
 
 A session token has the form "sls_MECHANISM:USER:EXPIRY:MAC". The MAC covers the user's stored key,
 so a change of password invalidates the token. The MAC's key exists only in this process, so a disk
@@ -22,9 +22,11 @@ from streamlog.access.ports import AccessPorts, Claims, KeysUnavailable, TokenEx
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import API_KEY, OIDC, USER, ApiKey, token_hash
 from streamlog.model.access.scram import ScramCredential
+from streamlog.model.access.signatures import Signature
 from streamlog.model.errors import Reason, StreamlogError
 
 SESSION: Final = "sls_"
+_SIGNATURE: Final = "shared access signature"
 REMEMBERED_MAX: Final = 10_000
 """The most verified JWTs, and the most audited logins, that a node remembers."""
 REMEMBERED_CHARACTERS_MAX: Final = 16 << 20
@@ -99,6 +101,26 @@ class Authenticator:
             identity = self._of_api_key(call, token)
         else:
             identity = await self._of_jwt(call, token)
+        return self._accepted(call, identity)
+
+    def identify_signer(self, call: Call, signature: Signature) -> Identity:
+        """Authenticate by a shared access signature.
+
+        The identity lasts as long as the key. The caller must enforce the signature's resource, and
+        must stop using the identity when the signature expires.
+        """
+        self.check_ready()
+        if (key := self._view.policy.api_keys.get(signature.key_id)) is None:
+            raise self.refusal(call, "there is no such API key")
+        if not signature.is_made_with(key):
+            raise self.refusal(call, f"wrong signature for the {key.key}", key.user)
+        if not key.shared_access:
+            raise self.refusal(call, f"the {key.key} was created without shared access", key.user)
+        if signature.expires_at_ms <= self._clock.wall_ms():
+            raise self.refusal(call, f"the signature of the {key.key} has expired", key.user)
+        return self._accepted(call, Identity(key.user, _SIGNATURE, key))
+
+    def _accepted(self, call: Call, identity: Identity) -> Identity:
         self.verify(call, identity)
         key_id = identity.proof.key_id if isinstance(identity.proof, ApiKey) else ""
         if (login := (call.peer, identity.user, identity.mechanism, key_id)) not in self._audited:
@@ -127,6 +149,8 @@ class Authenticator:
                     raise self.refusal(call, f"the {proved.key} was deleted", user)
                 if key.expires_at_ms and key.expires_at_ms <= self._clock.wall_ms():
                     raise self.refusal(call, f"the {key.key} has expired", user)
+                if identity.mechanism == _SIGNATURE and not key.shared_access:
+                    raise self.refusal(call, f"the {key.key} has lost its shared access", user)
 
     def credential_of(self, user: str, mechanism: str) -> ScramCredential | None:
         """Return the user's stored credential for this mechanism, if there is one."""

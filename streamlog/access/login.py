@@ -30,6 +30,7 @@ from streamlog.model.access.scram import (
     ScramServer,
     decoy,
 )
+from streamlog.model.access.signatures import Signature
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.shares import Shares
@@ -179,6 +180,10 @@ class Logins:
     async def by_token(self, call: Call, token: str) -> Identity:
         """Log in a client that sends its token once instead of with every call."""
         return await self._authenticator.identify(replace(call, authorization=f"Bearer {token}"))
+
+    def by_signature(self, call: Call, signature: Signature) -> Identity:
+        """Log in a Service Bus client. See `Authenticator.identify_signer` for the caller's duties."""
+        return self._authenticator.identify_signer(call, signature)
 
     def _is_full(self, address: str) -> bool:
         return self._open.held(address) >= LOGINS_PER_ADDRESS_MAX or not self._open.fits(address)

@@ -16,6 +16,7 @@ from streamlog.access.authenticator import Authenticator, Identity, has_credenti
 from streamlog.access.permit import UserPermit
 from streamlog.access.quotas import Quotas, UserQuotas
 from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import USER
 from streamlog.model.access.rules import Rule
 
 
@@ -81,6 +82,11 @@ class Session:
     def audit_change(self, call: Call, request: Mapping[str, object], outcome: str) -> None:
         """Write a change to the audit log that no native method has made."""
         self._audit.change(call, request, outcome)
+
+    def audit_refusal(self, event: str, method: str, why: str) -> None:
+        """Write a refusal to the audit log that the protocol's own rules have made."""
+        call = replace(self._connection, method=method)
+        self._audit.refusal(event, call, self.user and USER + self.user, why)
 
     def call(self, method: str, rule: Rule, client_id: str) -> Call:
         """Return the `Call` for a handler, with the user's principal and permit."""

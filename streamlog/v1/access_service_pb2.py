@@ -24,17 +24,17 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!streamlog/v1/access_service.proto\x12\x0cstreamlog.v1\"2\n\x0cLoginRequest\x12\x11\n\tmechanism\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\x0c\"L\n\rLoginResponse\x12\x0f\n\x07message\x18\x01 \x01(\x0c\x12\x15\n\rsession_token\x18\x02 \x01(\t\x12\x13\n\x0blifetime_ms\x18\x03 \x01(\x04\"\x0f\n\rWhoAmIRequest\"]\n\x0eWhoAmIResponse\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x11\n\tmechanism\x18\x02 \x01(\t\x12\r\n\x05roles\x18\x03 \x03(\t\x12\x16\n\x0e\x61uthentication\x18\x04 \x01(\t\"n\n\x0fScramCredential\x12\x11\n\tmechanism\x18\x01 \x01(\t\x12\x12\n\niterations\x18\x02 \x01(\r\x12\x0c\n\x04salt\x18\x03 \x01(\x0c\x12\x12\n\nstored_key\x18\x04 \x01(\x0c\x12\x12\n\nserver_key\x18\x05 \x01(\x0c\"H\n\x04User\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x32\n\x0b\x63redentials\x18\x02 \x03(\x0b\x32\x1d.streamlog.v1.ScramCredential\"f\n\x06\x41piKey\x12\x0e\n\x06key_id\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x12\n\ntoken_hash\x18\x03 \x01(\x0c\x12\x15\n\rexpires_at_ms\x18\x04 \x01(\x04\x12\x13\n\x0b\x64\x65scription\x18\x05 \x01(\t\"(\n\nRoleMember\x12\x0c\n\x04role\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\"\xa5\x01\n\x03\x41\x63l\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12*\n\toperation\x18\x02 \x01(\x0e\x32\x17.streamlog.v1.Operation\x12\x31\n\rresource_type\x18\x03 \x01(\x0e\x32\x1a.streamlog.v1.ResourceType\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x10\n\x08prefixed\x18\x05 \x01(\x08\x12\x0c\n\x04\x64\x65ny\x18\x06 \x01(\x08\"\x8d\x01\n\x05Quota\x12\x0c\n\x04user\x18\x01 \x01(\t\x12 \n\x18produce_bytes_per_second\x18\x02 \x01(\x04\x12\x1e\n\x16\x66\x65tch_bytes_per_second\x18\x03 \x01(\x04\x12\x18\n\x10\x63\x61lls_per_second\x18\x04 \x01(\x04\x12\x1a\n\x12\x63hanges_per_second\x18\x05 \x01(\x04\"\xdc\x01\n\x0b\x41\x63\x63\x65ssEntry\x12\"\n\x04user\x18\x01 \x01(\x0b\x32\x12.streamlog.v1.UserH\x00\x12\'\n\x07\x61pi_key\x18\x02 \x01(\x0b\x32\x14.streamlog.v1.ApiKeyH\x00\x12/\n\x0brole_member\x18\x03 \x01(\x0b\x32\x18.streamlog.v1.RoleMemberH\x00\x12 \n\x03\x61\x63l\x18\x04 \x01(\x0b\x32\x11.streamlog.v1.AclH\x00\x12$\n\x05quota\x18\x05 \x01(\x0b\x32\x13.streamlog.v1.QuotaH\x00\x42\x07\n\x05\x65ntry\">\n\x15\x44\x65scribeAccessRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\"]\n\x16\x44\x65scribeAccessResponse\x12*\n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"\xbf\x01\n\x12\x41lterAccessRequest\x12&\n\x03put\x18\x01 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12)\n\x06remove\x18\x02 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12\x15\n\rreplace_users\x18\x03 \x01(\x08\x12\x15\n\rvalidate_only\x18\x04 \x01(\x08\x12\r\n\x05\x66orce\x18\x05 \x01(\x08\x12\x19\n\x11merge_credentials\x18\x06 \x01(\x08\"\x89\x01\n\x13\x41lterAccessResponse\x12(\n\x05\x61\x64\x64\x65\x64\x18\x01 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12*\n\x07removed\x18\x02 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12\x1c\n\x14unconfirmed_node_ids\x18\x03 \x03(\r\"c\n\x12\x43heckAccessRequest\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x31\n\rresource_type\x18\x02 \x01(\x0e\x32\x1a.streamlog.v1.ResourceType\x12\x0c\n\x04name\x18\x03 \x01(\t\"\x80\x01\n\x0e\x41\x63\x63\x65ssDecision\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12*\n\toperation\x18\x02 \x01(\x0e\x32\x17.streamlog.v1.Operation\x12\x0f\n\x07\x61llowed\x18\x03 \x01(\x08\x12\x1e\n\x03\x61\x63l\x18\x04 \x01(\x0b\x32\x11.streamlog.v1.Acl\"F\n\x13\x43heckAccessResponse\x12/\n\tdecisions\x18\x01 \x03(\x0b\x32\x1c.streamlog.v1.AccessDecision*\xf3\x01\n\x0cResourceType\x12\x1d\n\x19RESOURCE_TYPE_UNSPECIFIED\x10\x00\x12\x17\n\x13RESOURCE_TYPE_TOPIC\x10\x02\x12\x17\n\x13RESOURCE_TYPE_GROUP\x10\x03\x12\x19\n\x15RESOURCE_TYPE_CLUSTER\x10\x04\x12\"\n\x1eRESOURCE_TYPE_TRANSACTIONAL_ID\x10\x05\x12\x19\n\x15RESOURCE_TYPE_SUBJECT\x10\x64\x12\x1a\n\x16RESOURCE_TYPE_EXCHANGE\x10\x65\x12\x1c\n\x18RESOURCE_TYPE_MQTT_TOPIC\x10\x66*\xd8\x01\n\tOperation\x12\x19\n\x15OPERATION_UNSPECIFIED\x10\x00\x12\x11\n\rOPERATION_ALL\x10\x02\x12\x12\n\x0eOPERATION_READ\x10\x03\x12\x13\n\x0fOPERATION_WRITE\x10\x04\x12\x14\n\x10OPERATION_CREATE\x10\x05\x12\x14\n\x10OPERATION_DELETE\x10\x06\x12\x13\n\x0fOPERATION_ALTER\x10\x07\x12\x16\n\x12OPERATION_DESCRIBE\x10\x08\x12\x1b\n\x17OPERATION_ALTER_CONFIGS\x10\x0b\x32\x9f\x03\n\rAccessService\x12\x44\n\x05Login\x12\x1a.streamlog.v1.LoginRequest\x1a\x1b.streamlog.v1.LoginResponse(\x01\x30\x01\x12\x43\n\x06WhoAmI\x12\x1b.streamlog.v1.WhoAmIRequest\x1a\x1c.streamlog.v1.WhoAmIResponse\x12[\n\x0e\x44\x65scribeAccess\x12#.streamlog.v1.DescribeAccessRequest\x1a$.streamlog.v1.DescribeAccessResponse\x12R\n\x0b\x41lterAccess\x12 .streamlog.v1.AlterAccessRequest\x1a!.streamlog.v1.AlterAccessResponse\x12R\n\x0b\x43heckAccess\x12 .streamlog.v1.CheckAccessRequest\x1a!.streamlog.v1.CheckAccessResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!streamlog/v1/access_service.proto\x12\x0cstreamlog.v1\"2\n\x0cLoginRequest\x12\x11\n\tmechanism\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\x0c\"L\n\rLoginResponse\x12\x0f\n\x07message\x18\x01 \x01(\x0c\x12\x15\n\rsession_token\x18\x02 \x01(\t\x12\x13\n\x0blifetime_ms\x18\x03 \x01(\x04\"\x0f\n\rWhoAmIRequest\"]\n\x0eWhoAmIResponse\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x11\n\tmechanism\x18\x02 \x01(\t\x12\r\n\x05roles\x18\x03 \x03(\t\x12\x16\n\x0e\x61uthentication\x18\x04 \x01(\t\"n\n\x0fScramCredential\x12\x11\n\tmechanism\x18\x01 \x01(\t\x12\x12\n\niterations\x18\x02 \x01(\r\x12\x0c\n\x04salt\x18\x03 \x01(\x0c\x12\x12\n\nstored_key\x18\x04 \x01(\x0c\x12\x12\n\nserver_key\x18\x05 \x01(\x0c\"H\n\x04User\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x32\n\x0b\x63redentials\x18\x02 \x03(\x0b\x32\x1d.streamlog.v1.ScramCredential\"}\n\x06\x41piKey\x12\x0e\n\x06key_id\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x12\n\ntoken_hash\x18\x03 \x01(\x0c\x12\x15\n\rexpires_at_ms\x18\x04 \x01(\x04\x12\x13\n\x0b\x64\x65scription\x18\x05 \x01(\t\x12\x15\n\rshared_access\x18\x06 \x01(\x08\"(\n\nRoleMember\x12\x0c\n\x04role\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\"\xa5\x01\n\x03\x41\x63l\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12*\n\toperation\x18\x02 \x01(\x0e\x32\x17.streamlog.v1.Operation\x12\x31\n\rresource_type\x18\x03 \x01(\x0e\x32\x1a.streamlog.v1.ResourceType\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x10\n\x08prefixed\x18\x05 \x01(\x08\x12\x0c\n\x04\x64\x65ny\x18\x06 \x01(\x08\"\x8d\x01\n\x05Quota\x12\x0c\n\x04user\x18\x01 \x01(\t\x12 \n\x18produce_bytes_per_second\x18\x02 \x01(\x04\x12\x1e\n\x16\x66\x65tch_bytes_per_second\x18\x03 \x01(\x04\x12\x18\n\x10\x63\x61lls_per_second\x18\x04 \x01(\x04\x12\x1a\n\x12\x63hanges_per_second\x18\x05 \x01(\x04\"\xdc\x01\n\x0b\x41\x63\x63\x65ssEntry\x12\"\n\x04user\x18\x01 \x01(\x0b\x32\x12.streamlog.v1.UserH\x00\x12\'\n\x07\x61pi_key\x18\x02 \x01(\x0b\x32\x14.streamlog.v1.ApiKeyH\x00\x12/\n\x0brole_member\x18\x03 \x01(\x0b\x32\x18.streamlog.v1.RoleMemberH\x00\x12 \n\x03\x61\x63l\x18\x04 \x01(\x0b\x32\x11.streamlog.v1.AclH\x00\x12$\n\x05quota\x18\x05 \x01(\x0b\x32\x13.streamlog.v1.QuotaH\x00\x42\x07\n\x05\x65ntry\">\n\x15\x44\x65scribeAccessRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\"]\n\x16\x44\x65scribeAccessResponse\x12*\n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"\xbf\x01\n\x12\x41lterAccessRequest\x12&\n\x03put\x18\x01 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12)\n\x06remove\x18\x02 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12\x15\n\rreplace_users\x18\x03 \x01(\x08\x12\x15\n\rvalidate_only\x18\x04 \x01(\x08\x12\r\n\x05\x66orce\x18\x05 \x01(\x08\x12\x19\n\x11merge_credentials\x18\x06 \x01(\x08\"\x89\x01\n\x13\x41lterAccessResponse\x12(\n\x05\x61\x64\x64\x65\x64\x18\x01 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12*\n\x07removed\x18\x02 \x03(\x0b\x32\x19.streamlog.v1.AccessEntry\x12\x1c\n\x14unconfirmed_node_ids\x18\x03 \x03(\r\"c\n\x12\x43heckAccessRequest\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x31\n\rresource_type\x18\x02 \x01(\x0e\x32\x1a.streamlog.v1.ResourceType\x12\x0c\n\x04name\x18\x03 \x01(\t\"\x80\x01\n\x0e\x41\x63\x63\x65ssDecision\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12*\n\toperation\x18\x02 \x01(\x0e\x32\x17.streamlog.v1.Operation\x12\x0f\n\x07\x61llowed\x18\x03 \x01(\x08\x12\x1e\n\x03\x61\x63l\x18\x04 \x01(\x0b\x32\x11.streamlog.v1.Acl\"F\n\x13\x43heckAccessResponse\x12/\n\tdecisions\x18\x01 \x03(\x0b\x32\x1c.streamlog.v1.AccessDecision*\xf3\x01\n\x0cResourceType\x12\x1d\n\x19RESOURCE_TYPE_UNSPECIFIED\x10\x00\x12\x17\n\x13RESOURCE_TYPE_TOPIC\x10\x02\x12\x17\n\x13RESOURCE_TYPE_GROUP\x10\x03\x12\x19\n\x15RESOURCE_TYPE_CLUSTER\x10\x04\x12\"\n\x1eRESOURCE_TYPE_TRANSACTIONAL_ID\x10\x05\x12\x19\n\x15RESOURCE_TYPE_SUBJECT\x10\x64\x12\x1a\n\x16RESOURCE_TYPE_EXCHANGE\x10\x65\x12\x1c\n\x18RESOURCE_TYPE_MQTT_TOPIC\x10\x66*\xd8\x01\n\tOperation\x12\x19\n\x15OPERATION_UNSPECIFIED\x10\x00\x12\x11\n\rOPERATION_ALL\x10\x02\x12\x12\n\x0eOPERATION_READ\x10\x03\x12\x13\n\x0fOPERATION_WRITE\x10\x04\x12\x14\n\x10OPERATION_CREATE\x10\x05\x12\x14\n\x10OPERATION_DELETE\x10\x06\x12\x13\n\x0fOPERATION_ALTER\x10\x07\x12\x16\n\x12OPERATION_DESCRIBE\x10\x08\x12\x1b\n\x17OPERATION_ALTER_CONFIGS\x10\x0b\x32\x9f\x03\n\rAccessService\x12\x44\n\x05Login\x12\x1a.streamlog.v1.LoginRequest\x1a\x1b.streamlog.v1.LoginResponse(\x01\x30\x01\x12\x43\n\x06WhoAmI\x12\x1b.streamlog.v1.WhoAmIRequest\x1a\x1c.streamlog.v1.WhoAmIResponse\x12[\n\x0e\x44\x65scribeAccess\x12#.streamlog.v1.DescribeAccessRequest\x1a$.streamlog.v1.DescribeAccessResponse\x12R\n\x0b\x41lterAccess\x12 .streamlog.v1.AlterAccessRequest\x1a!.streamlog.v1.AlterAccessResponse\x12R\n\x0b\x43heckAccess\x12 .streamlog.v1.CheckAccessRequest\x1a!.streamlog.v1.CheckAccessResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamlog.v1.access_service_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_RESOURCETYPE']._serialized_start=1958
-  _globals['_RESOURCETYPE']._serialized_end=2201
-  _globals['_OPERATION']._serialized_start=2204
-  _globals['_OPERATION']._serialized_end=2420
+  _globals['_RESOURCETYPE']._serialized_start=1981
+  _globals['_RESOURCETYPE']._serialized_end=2224
+  _globals['_OPERATION']._serialized_start=2227
+  _globals['_OPERATION']._serialized_end=2443
   _globals['_LOGINREQUEST']._serialized_start=51
   _globals['_LOGINREQUEST']._serialized_end=101
   _globals['_LOGINRESPONSE']._serialized_start=103
@@ -48,29 +48,29 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_USER']._serialized_start=405
   _globals['_USER']._serialized_end=477
   _globals['_APIKEY']._serialized_start=479
-  _globals['_APIKEY']._serialized_end=581
-  _globals['_ROLEMEMBER']._serialized_start=583
-  _globals['_ROLEMEMBER']._serialized_end=623
-  _globals['_ACL']._serialized_start=626
-  _globals['_ACL']._serialized_end=791
-  _globals['_QUOTA']._serialized_start=794
-  _globals['_QUOTA']._serialized_end=935
-  _globals['_ACCESSENTRY']._serialized_start=938
-  _globals['_ACCESSENTRY']._serialized_end=1158
-  _globals['_DESCRIBEACCESSREQUEST']._serialized_start=1160
-  _globals['_DESCRIBEACCESSREQUEST']._serialized_end=1222
-  _globals['_DESCRIBEACCESSRESPONSE']._serialized_start=1224
-  _globals['_DESCRIBEACCESSRESPONSE']._serialized_end=1317
-  _globals['_ALTERACCESSREQUEST']._serialized_start=1320
-  _globals['_ALTERACCESSREQUEST']._serialized_end=1511
-  _globals['_ALTERACCESSRESPONSE']._serialized_start=1514
-  _globals['_ALTERACCESSRESPONSE']._serialized_end=1651
-  _globals['_CHECKACCESSREQUEST']._serialized_start=1653
-  _globals['_CHECKACCESSREQUEST']._serialized_end=1752
-  _globals['_ACCESSDECISION']._serialized_start=1755
-  _globals['_ACCESSDECISION']._serialized_end=1883
-  _globals['_CHECKACCESSRESPONSE']._serialized_start=1885
-  _globals['_CHECKACCESSRESPONSE']._serialized_end=1955
-  _globals['_ACCESSSERVICE']._serialized_start=2423
-  _globals['_ACCESSSERVICE']._serialized_end=2838
+  _globals['_APIKEY']._serialized_end=604
+  _globals['_ROLEMEMBER']._serialized_start=606
+  _globals['_ROLEMEMBER']._serialized_end=646
+  _globals['_ACL']._serialized_start=649
+  _globals['_ACL']._serialized_end=814
+  _globals['_QUOTA']._serialized_start=817
+  _globals['_QUOTA']._serialized_end=958
+  _globals['_ACCESSENTRY']._serialized_start=961
+  _globals['_ACCESSENTRY']._serialized_end=1181
+  _globals['_DESCRIBEACCESSREQUEST']._serialized_start=1183
+  _globals['_DESCRIBEACCESSREQUEST']._serialized_end=1245
+  _globals['_DESCRIBEACCESSRESPONSE']._serialized_start=1247
+  _globals['_DESCRIBEACCESSRESPONSE']._serialized_end=1340
+  _globals['_ALTERACCESSREQUEST']._serialized_start=1343
+  _globals['_ALTERACCESSREQUEST']._serialized_end=1534
+  _globals['_ALTERACCESSRESPONSE']._serialized_start=1537
+  _globals['_ALTERACCESSRESPONSE']._serialized_end=1674
+  _globals['_CHECKACCESSREQUEST']._serialized_start=1676
+  _globals['_CHECKACCESSREQUEST']._serialized_end=1775
+  _globals['_ACCESSDECISION']._serialized_start=1778
+  _globals['_ACCESSDECISION']._serialized_end=1906
+  _globals['_CHECKACCESSRESPONSE']._serialized_start=1908
+  _globals['_CHECKACCESSRESPONSE']._serialized_end=1978
+  _globals['_ACCESSSERVICE']._serialized_start=2446
+  _globals['_ACCESSSERVICE']._serialized_end=2861
 # @@protoc_insertion_point(module_scope)

@@ -103,18 +103,20 @@ class User(_message.Message):
     def __init__(self, name: _Optional[str] = ..., credentials: _Optional[_Iterable[_Union[ScramCredential, _Mapping]]] = ...) -> None: ...
 
 class ApiKey(_message.Message):
-    __slots__ = ("key_id", "user", "token_hash", "expires_at_ms", "description")
+    __slots__ = ("key_id", "user", "token_hash", "expires_at_ms", "description", "shared_access")
     KEY_ID_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     TOKEN_HASH_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    SHARED_ACCESS_FIELD_NUMBER: _ClassVar[int]
     key_id: str
     user: str
     token_hash: bytes
     expires_at_ms: int
     description: str
-    def __init__(self, key_id: _Optional[str] = ..., user: _Optional[str] = ..., token_hash: _Optional[bytes] = ..., expires_at_ms: _Optional[int] = ..., description: _Optional[str] = ...) -> None: ...
+    shared_access: bool
+    def __init__(self, key_id: _Optional[str] = ..., user: _Optional[str] = ..., token_hash: _Optional[bytes] = ..., expires_at_ms: _Optional[int] = ..., description: _Optional[str] = ..., shared_access: bool = ...) -> None: ...
 
 class RoleMember(_message.Message):
     __slots__ = ("role", "user")

@@ -113,6 +113,7 @@ from streamlog.protocols.redis import resp as redis_resp
 from streamlog.protocols.servicebus import connection as servicebus_connection
 from streamlog.protocols.servicebus import messages as servicebus_messages
 from streamlog.protocols.servicebus import requests as servicebus_requests
+from streamlog.protocols.servicebus.scopes import SCOPES_MAX
 from streamlog.protocols.stomp import connection as stomp_connection
 from streamlog.protocols.stomp import frames as stomp_frames
 from streamlog.protocols.stomp import sending as stomp_sending
@@ -359,6 +360,7 @@ CONSTANTS = {
     "Size of a Service Bus management request": servicebus_requests.REQUEST_BYTES_MAX,
     "Rules of a Service Bus subscription": entities.RULES_MAX,
     "Characters in a Service Bus SQL filter": sql_filters.FILTER_CHARACTERS_MAX,
+    "Resources for which a Service Bus connection has signatures": SCOPES_MAX,
     "Frames before a Service Bus login": servicebus_connection.FRAMES_BEFORE_LOGIN_MAX,
     "Silence of a Service Bus client": servicebus_connection.IDLE_MS,
     "Characters of a Service Bus session id": ID_LENGTH_MAX,

@@ -35,7 +35,9 @@ def apply(cluster, *entities):
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory, "Config.json")
         file.write_text(json.dumps({"UserConfig": {"Namespaces": [namespace]}}))
-        return Shell(cluster.bootstrap, file.parent).decided("servicebus", "apply", str(file))
+        shell = Shell(cluster.bootstrap, file.parent)
+        shell.environment |= cluster.client_environment
+        return shell.decided("servicebus", "apply", str(file))
 
 
 def create(cluster, *entities):

@@ -18,7 +18,7 @@ from streamlog.cli.command import Command, Group
 from streamlog.cli.options import DryRun, Yes
 from streamlog.cli.output import Output, OutputOption, show
 from streamlog.cli.target import Target
-from streamlog.model.access.entries import API_KEY_RANDOM_BYTES, ApiKey, new_api_key
+from streamlog.model.access.entries import API_KEY_RANDOM_BYTES, KEY_ID, ApiKey, new_api_key
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.quantity import parse_quantity
 
@@ -51,6 +51,14 @@ def create(
     description: Annotated[
         str, typer.Option(metavar="TEXT", help="A note on the key's purpose.")
     ] = "",
+    shared_access: Annotated[
+        bool,
+        typer.Option(
+            "--shared-access",
+            help="Let Service Bus clients use the key as a SharedAccessKey. Anyone who can read a"
+            " node's disk or a backup can then log in to Service Bus as this key.",
+        ),
+    ] = False,
     save_to: SaveTo = None,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
@@ -61,8 +69,14 @@ def create(
     """
     key, token = new_api_key(name, secrets.token_bytes(API_KEY_RANDOM_BYTES))
     until_ms = time.time_ns() // 1_000_000 + expires_in if expires_in else 0
-    alter = altering(put=[replace(key, expires_at_ms=until_ms, description=description)])
-    change(target, alter, output, dry_run=dry_run, secret=NewSecret("token", token, save_to))
+    key = replace(key, expires_at_ms=until_ms, description=description, shared_access=shared_access)
+    change(
+        target,
+        altering(put=[key]),
+        output,
+        dry_run=dry_run,
+        secret=NewSecret("token", token, save_to),
+    )
 
 
 async def list_keys(
@@ -89,7 +103,7 @@ def delete(
     output: OutputOption = Output.TABLE,
 ) -> None:
     """Revoke API keys and end the streams that use them."""
-    if not all(re.fullmatch("[0-9a-f]{16}", each) for each in ids):
+    if not all(re.fullmatch(KEY_ID, each) for each in ids):
         # The value may be a whole token, so it is neither printed nor sent.
         raise CommandFailed(
             "a key id has 16 hexadecimal digits; it is the ID in slk_ID_SECRET", EXIT_USAGE

@@ -36,6 +36,7 @@ def row_of(entry: AccessEntry) -> dict[str, Any]:
                 "user": entry.user,
                 "expires_at_ms": entry.expires_at_ms or Cell(None, "never"),
                 "description": entry.description,
+                "shared_access": entry.shared_access,
             }
         case RoleMember():
             return {"role": entry.role, "user": entry.user}

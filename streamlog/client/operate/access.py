@@ -187,6 +187,7 @@ class AccessOperations:
         *,
         expires_at_ms: TimeMs = 0,
         description: str = "",
+        shared_access: bool = False,
         validate_only: bool = False,
     ) -> NewApiKey:
         """Create an API key, which is a token with the permissions of a user.
@@ -196,6 +197,9 @@ class AccessOperations:
             expires_at_ms: The time at which the key expires, as Unix milliseconds or a datetime
                 with a time zone. The default, 0, means never.
             description: A note on what the key is for.
+            shared_access: If True, Service Bus clients may use the token as their SharedAccessKey,
+                with the key's id as its name. Anyone who can read a node's disk or a backup can
+                then log in to Service Bus as this key. It needs cluster version 17.
             validate_only: If True, check the request but change nothing.
 
         Returns:
@@ -205,7 +209,9 @@ class AccessOperations:
         random = self._metadata.environment.random_bytes(API_KEY_RANDOM_BYTES)
         key, token = new_api_key(user, random)
         until_ms = expiry_ms("expires_at_ms", expires_at_ms)
-        key = replace(key, expires_at_ms=until_ms, description=description)
+        key = replace(
+            key, expires_at_ms=until_ms, description=description, shared_access=shared_access
+        )
         change = await self.alter_access(put=[key], validate_only=validate_only)
         return NewApiKey(key.key_id, token, change)
 

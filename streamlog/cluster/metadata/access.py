@@ -7,7 +7,7 @@ that name.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -22,6 +22,7 @@ from streamlog.model.access.entries import (
     USER,
     AccessEntry,
     Acl,
+    ApiKey,
     Operation,
     ResourceType,
     User,
@@ -33,6 +34,7 @@ from streamlog.model.cluster_version import (
     DEVICES,
     MESSAGING,
     SCHEMA_REGISTRY,
+    SHARED_ACCESS,
     TRANSACTIONS,
     version_needed,
 )
@@ -59,14 +61,8 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
     Even a request that changes nothing produces a record. Otherwise a late retry of it could undo a
     change that was made in between.
     """
-    if state.cluster_version < ACCESS:
-        raise StreamlogError(
-            Reason.UNSUPPORTED_VERSION,
-            version_needed("users and ACLs", ACCESS, state.cluster_version),
-        )
-    used = {entry.resource_type for entry in command.put if isinstance(entry, Acl)}
-    for resource_type, what, needed in _LATER_RESOURCE_TYPES:
-        if resource_type in used and state.cluster_version < needed:
+    for what, needed in _features_of(command.put):
+        if state.cluster_version < needed:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION, version_needed(what, needed, state.cluster_version)
             )
@@ -87,6 +83,15 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
     decoy_key = b"" if state.decoy_key else command.decoy_key
     record = replace(change, decoy_key=decoy_key, request_id=command.request_id)
     return Decision(() if command.validate_only else (record,), change)
+
+
+def _features_of(entries: tuple[AccessEntry, ...]) -> Iterator[tuple[str, int]]:
+    """Yield the features that these entries use, each with the cluster version that it needs."""
+    yield "users and ACLs", ACCESS
+    used = {entry.resource_type for entry in entries if isinstance(entry, Acl)}
+    yield from ((what, needed) for each, what, needed in _LATER_RESOURCE_TYPES if each in used)
+    if any(isinstance(entry, ApiKey) and entry.shared_access for entry in entries):
+        yield "API keys with shared access", SHARED_ACCESS
 
 
 def _merged(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> AccessEntry:

@@ -110,7 +110,12 @@ def acl_to_proto(value: Acl, message: pb.Acl) -> None:
 def api_key_from_proto(message: pb.ApiKey) -> ApiKey:
     """The inverse."""
     return ApiKey(
-        message.key_id, message.user, message.token_hash, message.expires_at_ms, message.description
+        message.key_id,
+        message.user,
+        message.token_hash,
+        message.expires_at_ms,
+        message.description,
+        message.shared_access,
     )
 
 
@@ -121,6 +126,7 @@ def api_key_to_proto(value: ApiKey, message: pb.ApiKey) -> None:
     message.token_hash = value.token_hash
     message.expires_at_ms = value.expires_at_ms
     message.description = value.description
+    message.shared_access = value.shared_access
 
 
 def quota_from_proto(message: pb.Quota) -> Quota:

@@ -10,6 +10,7 @@ from typing import Final, assert_never
 from streamlog.model.access import scram, topic_filters
 from streamlog.model.access.entries import (
     ANY,
+    KEY_ID,
     OIDC,
     OPERATIONS,
     ROLE,
@@ -71,7 +72,7 @@ def check_entry(entry: AccessEntry) -> None:
                 left.remove(each.mechanism)
                 _check_credential(each)
         case ApiKey():
-            _match("key_id", entry.key_id, "[0-9a-f]{16}", "16 lower-case hexadecimal digits")
+            _match("key_id", entry.key_id, KEY_ID, "16 lower-case hexadecimal digits")
             _match("user", entry.user, _NAME, _NAME_FORM)
             _within("the length of token_hash", len(entry.token_hash), 32, 32)
             _within("expires_at_ms", entry.expires_at_ms, 0, EXPIRY_MS_MAX)

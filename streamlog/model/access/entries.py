@@ -24,6 +24,8 @@ OIDC: Final = "oidc:"
 API_KEY: Final = "slk_"
 """The prefix of an API key's token. It is followed by the key's id, "_" and the secret."""
 API_KEY_RANDOM_BYTES: Final = 40
+KEY_ID: Final = "[0-9a-f]{16}"
+"""The form of an API key's id, as a regular expression."""
 
 
 class ResourceType(IntEnum):
@@ -132,6 +134,8 @@ class ApiKey:
     expires_at_ms: int = 0
     """When the key expires, in Unix milliseconds, or 0 if it never does."""
     description: str = ""
+    shared_access: bool = False
+    """Whether Service Bus clients may sign with the key. Whoever has `token_hash` then can too."""
 
     @property
     def key(self) -> str:

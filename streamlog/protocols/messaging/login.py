@@ -15,6 +15,7 @@ from replication.ports import Call
 from streamlog.access.access import Access
 from streamlog.model.access.entries import API_KEY
 from streamlog.model.access.rules import Rule
+from streamlog.model.access.signatures import Signature
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.node import NodeConfig
 
@@ -76,6 +77,14 @@ class Login:
         else:
             await self._prove_secret(call, secret)
         self.user = self.session.user
+
+    async def prove_signature(self, signature: Signature) -> None:
+        """Check a shared access signature. The caller must enforce its resource and its expiry."""
+        call = replace(self._call, method=f"/{self._protocol}/Login")
+        async with self._logins.queued(call):
+            identity = self._logins.by_signature(call, signature)
+        self.session.logged_in(call, identity)
+        self.user, self.can_expire = identity.user, True
 
     def session_call(self, client_id: str) -> Call:
         """Return the connection with its user's permit, with which the core checks each use."""

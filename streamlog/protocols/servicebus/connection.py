@@ -1,20 +1,24 @@
 """Runs the connection of a Service Bus client, which logs in after the connection has opened.
 
 The SDKs send a token to `$cbs` for each entity, and send it again before it expires. The first token
-decides the connection's user, whose ACLs apply to all entities. Nodes keep no secrets, so they cannot
-verify a signature, and a signed token counts as no login.
+decides the connection's user, whose ACLs apply to all entities. A token is an API key, a JWT, or a
+signature that names an API key by its id. Any other signature counts as no login.
+
+Invariant: a connection that logged in with a signature has links only to the addresses that its
+signatures cover, and all those signatures come from the key that its login is verified against.
 """
 
 from __future__ import annotations
 
-import re
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 from urllib.parse import unquote
 
 from replication.ports import ByteStream, Service
 from streamlog.messaging.session import Endpoints
+from streamlog.model.access.signatures import Signature, fields_of, signature_in
 from streamlog.model.cluster_version import STREAMS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.names import DEFAULT_VHOST
@@ -30,6 +34,7 @@ from streamlog.protocols.messaging.service import service_of
 from streamlog.protocols.servicebus import operations, rules
 from streamlog.protocols.servicebus.errors import NO_DEFERRAL, invalid
 from streamlog.protocols.servicebus.requests import CBS, MANAGEMENT, Operation, Request, Response
+from streamlog.protocols.servicebus.scopes import Scopes, scope_of
 from streamlog.protocols.servicebus.session import ServiceBusSession
 from streamlog.protocols.servicebus.sessions import OPERATIONS as SESSION_OPERATIONS
 
@@ -43,10 +48,12 @@ OPERATIONS: Final[dict[str, Operation]] = {
     **operations.OPERATIONS,
 }
 """The operations of `$management`, by their names."""
-_SIGNATURE: Final = re.compile(r"[ &]sig=([^&]*)")
-_NO_SIGNATURES: Final = (
-    "the token is neither an API key nor a JWT. A secured cluster cannot verify a SharedAccessKey,"
-    " so pass one of those as sig in a SharedAccessSignature, or through a token credential"
+_HOW_TO_SIGN: Final = (
+    "SharedAccessKey must be an API key from `streamlog key create USER --shared-access`, and"
+    " SharedAccessKeyName must be that key's id"
+)
+_NO_LOGIN: Final = (
+    "the token is neither an API key, nor a JWT, nor a signature that names an API key"
 )
 _NO_HTTP: Final = (
     b"<Error><Code>400</Code><Detail>The administration API and WebSockets are not supported."
@@ -75,6 +82,8 @@ class ServiceBusConnection(Amqp1Connection):
         super().__init__(resources, stream)
         self._client: Client | None = None
         self._details: dict[str, str] = {}
+        self._scopes: Scopes | None = None
+        """The connection's signatures, or None if its login is not a signature."""
         self._awaits_token, self._frames, self._idle_ms = False, 0, IDLE_MS
 
     async def _shake_hands(self) -> Composite:
@@ -126,7 +135,7 @@ class ServiceBusConnection(Amqp1Connection):
         """Carry out a request to `$cbs` or `$management`. Raises Amqp1Error and StreamlogError."""
         assert self._client is not None
         if address == CBS and operation == "put-token":
-            await self._put_token(self._client, _secret_in(body))
+            await self._put_token(self._client, _credential_in(body))
             return {}
         if operation == "com.microsoft:receive-by-sequence-number":
             raise unsupported(NO_DEFERRAL)
@@ -135,46 +144,103 @@ class ServiceBusConnection(Amqp1Connection):
         if not isinstance(body, dict):
             raise invalid(f"the body of {operation} must be a map")
         entity = address.removesuffix(MANAGEMENT)
-        sessions = [each for each in self._sessions.values() if isinstance(each, ServiceBusSession)]
-        receivers = [link for each in sessions for link in each.receivers_of(entity)]
+        receivers = [link for each in self._bus_sessions() for link in each.receivers_of(entity)]
         return await OPERATIONS[operation](Request(self._client, entity, body, receivers))
 
-    async def _put_token(self, client: Client, secret: str | None) -> None:
+    def _bus_sessions(self) -> list[ServiceBusSession]:
+        return [each for each in self._sessions.values() if isinstance(each, ServiceBusSession)]
+
+    # Tokens.
+
+    async def _put_token(self, client: Client, credential: Signature | str | None) -> None:
         login, roles = self._login, self._login.roles
         if self.must_log_in:
-            await self._log_in_with(secret)
+            await self._log_in_with(credential)
             try:
                 await self._admit(client)
             except StreamlogError as error:
                 self.end(Amqp1Error.of(error))
                 raise
-        elif secret and login.session.user:
-            await login.prove(secret)
+        elif isinstance(credential, str) and login.session.user:
+            await login.prove(credential)
+            self._scopes = None
             if login.roles != roles:  # The core's session keeps the roles with which it was opened.
-                why = "the new token has other roles; connect again"
-                self.end(Amqp1Error(Condition.CONNECTION_FORCED, why))
-        elif secret and self._awaits_token:
+                self._ask_to_reconnect("the new token has other roles")
+        elif isinstance(credential, Signature) and self._scopes is not None:
+            if credential.key_id != self._scopes.key_id:
+                raise self._ask_to_reconnect("the new token is signed with another key")
+            await self._add_signature(credential)
+        elif credential and self._awaits_token and not login.session.user:
             why = "the connection began without a login; use a new connection for this token"
             raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
 
-    async def _log_in_with(self, secret: str | None) -> None:
-        try:
-            await self._login.start("" if secret else GUEST, secret)
-        except StreamlogError as error:
-            if secret or Amqp1Error.of(error).code is not Condition.UNAUTHORIZED_ACCESS:
-                raise
-            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, _NO_SIGNATURES) from None
+    async def _log_in_with(self, credential: Signature | str | None) -> None:
+        if isinstance(credential, Signature):
+            await self._add_signature(credential)
+        elif credential:
+            await self._login.start("", credential)
+        else:
+            with _advising(_NO_LOGIN):
+                await self._login.start(GUEST, None)
+
+    async def _add_signature(self, signature: Signature) -> None:
+        scope = scope_of(signature)
+        with _advising():
+            await self._login.prove_signature(signature)
+        if self._scopes is None:
+            self._scopes = Scopes(signature.key_id)
+        self._scopes.add(scope, signature.expires_at_ms)
+
+    def _ask_to_reconnect(self, why: str) -> Amqp1Error:
+        self.end(error := Amqp1Error(Condition.CONNECTION_FORCED, f"{why}; connect again"))
+        return Amqp1Error.of(error)
+
+    def require_token(self, address: str) -> None:
+        """Raise Amqp1Error unless the connection has sent a token for this address."""
+        if self.must_log_in:
+            why = f"the cluster is secured, so first send a token to {CBS}"
+            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
+        if self._scopes is not None and not self._scopes.cover(address, self._wall_ms()):
+            why = f"no signature covers {address!a:.260}; send one whose sr names it or its parent"
+            self._login.session.audit_refusal("access_denied", f"/{self.method}", why)
+            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
+
+    def check_time(self, now_ms: float) -> None:
+        super().check_time(now_ms)
+        scopes = self._scopes
+        if scopes is not None and self._session and scopes.expire(wall_ms := self._wall_ms()):
+            used = (address for each in self._bus_sessions() for address in each.addresses())
+            if not (scopes and all(scopes.cover(each, wall_ms) for each in used)):
+                why = f"a signature of the API key {scopes.key_id} has expired"
+                self._login.session.audit_refusal("login_refused", f"/{self.method}", why)
+                self._ask_to_reconnect(why)
+
+    def _wall_ms(self) -> float:
+        assert self._session is not None
+        return self._session.core.clock.wall_ms()
 
     def _release(self) -> None:
         super()._release()
         self._client = None
 
 
-def _secret_in(token: Any) -> str | None:
-    """Return the API key or the JWT that a token is, or that it has in place of its signature."""
+@contextmanager
+def _advising(why: str = "") -> Iterator[None]:
+    """Add to a refused login how a connection string must look. `why` replaces the node's reason."""
+    try:
+        yield
+    except StreamlogError as error:
+        if (code := Amqp1Error.of(error).code) is not Condition.UNAUTHORIZED_ACCESS:
+            raise
+        raise Amqp1Error(code, f"{why or error.message}. {_HOW_TO_SIGN}") from None
+
+
+def _credential_in(token: Any) -> Signature | str | None:
+    """Return a token's signature, or the API key or JWT that it is or has in place of a signature."""
     if isinstance(token, bytes):
         token = token.decode(errors="replace")
     if not isinstance(token, str) or len(token) > HANDSHAKE_BYTES_MAX:
         raise invalid(f"a token must be a string of at most {HANDSHAKE_BYTES_MAX:,} characters")
-    secret = unquote(found[1]) if (found := _SIGNATURE.search(token)) else token
-    return secret if is_token(secret) else None
+    fields = fields_of(token)
+    secret = unquote(fields["sig"]) if "sig" in fields else token
+    return secret if is_token(secret) else signature_in(fields)

@@ -1,7 +1,7 @@
 """Chooses the links of an AMQP session by their addresses, and answers the client's settlements.
 
 Invariants:
-- Before the login, only the links of `$cbs` can be attached.
+- A link is attached only to `$cbs`, or to an address that the connection's tokens allow.
 - A settlement is confirmed only after it has been committed.
 """
 
@@ -35,7 +35,8 @@ from streamlog.serving.error_mapping import to_streamlog_error
 class Owner(Protocol):
     """The connection, as its sessions see it."""
 
-    must_log_in: bool
+    def require_token(self, address: str) -> None:
+        """Raise Amqp1Error unless the connection has sent a token for this address."""
 
     async def respond(self, address: str, operation: str, body: Any) -> Response:
         """Carry out a request to `$cbs` or `$management`."""
@@ -71,6 +72,8 @@ class ServiceBusSession(AmqpSession):
     def __init__(self, client: Client, channel: int, begin: Composite, owner: Owner) -> None:
         super().__init__(client, Transactions(), channel, begin)
         self._owner, self._answers = owner, list[_Answer]()
+        self._addresses: dict[int, str] = {}
+        """The address of each link that is not for `$cbs`, by its handle."""
         self._attaching: dict[Link, asyncio.Task[None]] = {}
         self._early_flows: dict[Link, Composite] = {}
         self._tasks = TaskOwner(partial(_end_for_defect, client), handles_defects=True)
@@ -81,11 +84,18 @@ class ServiceBusSession(AmqpSession):
         found = [each for each in self._links.values() if isinstance(each, Receiver)]
         return [each for each in found if each.entity == entity and not each.is_ended]
 
+    def addresses(self) -> list[str]:
+        """Return the addresses of the open links that need a token."""
+        handles = (handle for handle, link in self._links.items() if not link.is_ended)
+        return [self._addresses[each] for each in handles if each in self._addresses]
+
     def _link_for(self, handle: int, attach: Composite) -> Link:
         try:
             address, window = self._address_of(attach), self._window
         except Amqp1Error as error:
             return _Refused(self._window, handle, Amqp1Error.of(error))
+        if address != CBS:
+            self._addresses[handle] = address
         if address == CBS or address.endswith(MANAGEMENT):
             if attach.is_receiver:
                 return Responses(window, handle, address)
@@ -103,9 +113,8 @@ class ServiceBusSession(AmqpSession):
         address = entity_name(terminus.address or "") if kind == wanted else ""
         if not 0 < len(address.removesuffix(MANAGEMENT).encode()) <= TEXT_BYTES_MAX:
             raise invalid(f"the {wanted} {address!a:.60} must have 1 to {TEXT_BYTES_MAX} bytes")
-        if address != CBS and self._owner.must_log_in:
-            why = f"the cluster is secured, so first send an API key or a JWT to {CBS}"
-            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
+        if address != CBS:
+            self._owner.require_token(address)
         return address
 
     # Attaches that wait.
@@ -140,6 +149,7 @@ class ServiceBusSession(AmqpSession):
     async def _detach(self, link: Link, frame: Composite) -> None:
         await end(self._attaching.get(link))
         await super()._detach(link, frame)
+        self._addresses.pop(link.handle, None)
 
     # Settlements.
 

@@ -1,0 +1,62 @@
+"""Parses and verifies the shared access signatures of Azure Service Bus.
+
+A token has the form `SharedAccessSignature sr=RESOURCE&sig=SIGNATURE&se=EXPIRY&skn=KEY_ID`. The
+signature is the HMAC-SHA256 of the resource, a line feed and the expiry, as they stand in the token.
+
+HMAC replaces a key of more than 64 bytes by its SHA-256 hash (RFC 2104, section 2). An API key has
+85 bytes, so its stored hash verifies a signature. That hash can also make one, and so only a key
+with `shared_access` is accepted.
+"""
+
+from __future__ import annotations
+
+import hmac
+import re
+from base64 import b64encode
+from dataclasses import dataclass, field
+from typing import Final
+from urllib.parse import unquote, unquote_plus
+
+from streamlog.model.access.entries import KEY_ID, ApiKey
+from streamlog.model.errors import Reason, StreamlogError
+
+_FIELD: Final = re.compile(r"[ &](sr|sig|se|skn)=([^&]*)")
+_RESOURCE: Final = re.compile(r"[a-zA-Z]+://[^/]+.*")
+
+
+@dataclass(frozen=True, slots=True)
+class Signature:
+    """A signature that names an API key. It has not been verified."""
+
+    key_id: str
+    resource: str
+    """The URL of a namespace or of an entity."""
+    expires_at_ms: int
+    signed: bytes
+    digest: bytes = field(repr=False)
+    """The claimed HMAC of `signed`, in base64."""
+
+    def is_made_with(self, key: ApiKey) -> bool:
+        """Return whether this key made the signature. The comparison takes constant time."""
+        expected = hmac.digest(key.token_hash, self.signed, "sha256")
+        return hmac.compare_digest(b64encode(expected), self.digest)
+
+
+def fields_of(token: str) -> dict[str, str]:
+    """Return the fields of a token, which are still URL-encoded. Other text has none."""
+    return dict(_FIELD.findall(token))
+
+
+def signature_in(fields: dict[str, str]) -> Signature | None:
+    """Return the signature, or None if it names no key by its id. Raises StreamlogError."""
+    resource, digest, expiry, key_id = (fields.get(each, "") for each in ("sr", "sig", "se", "skn"))
+    if not re.fullmatch(KEY_ID, key_id):
+        return None
+    if not re.fullmatch("[0-9]{1,19}", expiry):
+        why = f"se is {expiry!a:.40}, but must be a time in Unix seconds"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    if not _RESOURCE.fullmatch(url := unquote_plus(resource)):
+        why = f"sr is {url!a:.40}, but must be a URL such as sb://HOST or sb://HOST/QUEUE"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    signed = f"{resource}\n{expiry}".encode()
+    return Signature(key_id, url, int(expiry) * 1_000, signed, unquote(digest).encode())

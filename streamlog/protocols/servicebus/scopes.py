@@ -1,0 +1,60 @@
+"""Keeps the resources for which a connection has sent shared access signatures.
+
+A signature covers the address that its URL names, and every address below that one. The URL's host
+is ignored, because a node does not know its names behind a load balancer.
+"""
+
+from __future__ import annotations
+
+import math
+from itertools import accumulate
+from typing import Final
+
+from streamlog.model.access.signatures import Signature
+from streamlog.model.messaging.entities import entity_name
+from streamlog.model.messaging.envelope import TEXT_BYTES_MAX
+from streamlog.protocols.amqp1.errors import exceeded
+from streamlog.protocols.servicebus.errors import invalid
+from streamlog.protocols.servicebus.requests import MANAGEMENT
+
+SCOPES_MAX: Final = 4_096
+
+
+def scope_of(signature: Signature) -> str:
+    """Return the address that a signature names, or "" for the namespace. Raises Amqp1Error."""
+    scope = entity_name(signature.resource)
+    if len(scope.removesuffix(MANAGEMENT).encode()) > TEXT_BYTES_MAX:
+        raise invalid(f"the path {scope!a:.60} of sr must have at most {TEXT_BYTES_MAX} bytes")
+    return scope
+
+
+class Scopes:
+    """The verified signatures of one connection, which one API key has made."""
+
+    def __init__(self, key_id: str) -> None:
+        self.key_id = key_id
+        self._expiries_ms: dict[str, int] = {}
+        self._first_expiry_ms = math.inf
+
+    def __bool__(self) -> bool:
+        return bool(self._expiries_ms)
+
+    def add(self, scope: str, expires_at_ms: int) -> None:
+        """Add a scope, or renew it. Raises Amqp1Error."""
+        if scope not in self._expiries_ms and len(self._expiries_ms) >= SCOPES_MAX:
+            raise exceeded(SCOPES_MAX, "signed resources for a connection")
+        self._expiries_ms[scope] = max(expires_at_ms, self._expiries_ms.get(scope, 0))
+        self._first_expiry_ms = min(self._first_expiry_ms, expires_at_ms)
+
+    def cover(self, address: str, now_ms: float) -> bool:
+        """Return whether a signature that is still valid allows this address."""
+        paths = accumulate(address.split("/"), "{}/{}".format)
+        return any(self._expiries_ms.get(each, 0) > now_ms for each in ("", *paths))
+
+    def expire(self, now_ms: float) -> bool:
+        """Forget the signatures that have expired, and return whether there may have been any."""
+        if now_ms < self._first_expiry_ms:
+            return False
+        self._expiries_ms = {key: at for key, at in self._expiries_ms.items() if at > now_ms}
+        self._first_expiry_ms = min(self._expiries_ms.values(), default=math.inf)
+        return True

@@ -28,9 +28,10 @@ from streamlog.messaging.subscription import (
 from streamlog.messaging.v1 import catalog_pb2 as catalog
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.access.rules import Usage
+from streamlog.model.cluster_version import DELAYED_RETRIES
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
-from streamlog.model.messaging.arguments import argument
+from streamlog.model.messaging.arguments import consumer_options
 from streamlog.model.messaging.entries import QUEUE, TOPIC, Queue
 from streamlog.model.messaging.values import Table
 from streamlog.v1.record_pb2 import Record
@@ -99,9 +100,7 @@ class Channel:
         session_token: int = 0,
     ) -> Subscription:
         """Add a consumer to a queue. The tag is only a label for the adapter and for operators."""
-        core, given = self._core, arguments or {}
-        priority = argument(given, "x-priority", range(-(1 << 63), 1 << 63), 0)
-        timeout_ms = argument(given, "x-consumer-timeout", range(1, 1 << 63))
+        core, (priority, timeout_ms) = self._core, consumer_options(arguments or {})
         self.flow.check_room_for_consumer()
         if name == names.REPLY_TO:
             queue = self._reply_queue(auto_ack=auto_ack)
@@ -269,16 +268,24 @@ class Channel:
             if consumer:
                 consumer.unsettled -= len(receipts)
                 link.renew_credit(consumer)
-                if outcome in ("requeued", "unseen"):
+                if outcome in ("requeued", "returned", "unseen"):
                     consumer.rewind()
         if was_limited:
             self.review_credit()
 
     def _settle_at(self, link: Link, receipts: list[bytes], outcome: Outcome) -> None:
-        link.settle(receipts, outcome)
+        usual = "requeued" if outcome == "returned" else outcome
+        link.settle(receipts, outcome if self.accepts_returns(link) else usual)
         self._unflushed[link] = None
         if outcome != "rejected":  # The host counts those, with the other dead messages.
-            self._core.destinations.counters[outcome] += len(receipts)
+            self._core.destinations.counters[usual] += len(receipts)
+
+    def accepts_returns(self, link: Link) -> bool:
+        """Return whether a queue has the outcome "returned". Any other takes it for "requeued"."""
+        if not link.options.retry_type:
+            return False
+        assert self._core.view.state is not None
+        return self._core.view.state.cluster_version >= DELAYED_RETRIES
 
     async def flush(self) -> None:
         """Wait until all messages so far are stored, and all settlements are committed."""

@@ -33,7 +33,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import (
     arguments_text,
-    check_entity_arguments,
+    check_new_queue,
     exchange_options,
     queue_options,
 )
@@ -166,8 +166,9 @@ class Definitions:
         """Create a queue whose name and permissions have been checked. Adapters do not call this."""
         mirror = self.core.mirror
         if queue[:2] not in mirror.topology.queues:
-            for name in check_entity_arguments(queue.arguments, is_transient=bool(queue.node)):
-                self.core.require_version(f"queues with the argument {name}", STREAMS)
+            versions = check_new_queue(queue.arguments, is_transient=bool(queue.node))
+            for name, version in versions.items():
+                self.core.require_version(f"queues with the argument {name}", version)
 
         async def attempt() -> QueueCounts:
             if (known := mirror.topology.queues.get(queue[:2])) is None and not queue.node:

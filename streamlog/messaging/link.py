@@ -24,7 +24,7 @@ from streamlog.partitions.leader_calls import unavailable
 from streamlog.serving.error_mapping import from_proto
 
 CALLS_MAX: Final = 10_000
-Outcome = Literal["acknowledged", "requeued", "rejected", "unseen"]
+Outcome = Literal["acknowledged", "requeued", "returned", "rejected", "unseen"]
 """These are the fields of `Update` that settle messages."""
 
 
@@ -289,6 +289,7 @@ class Link(Outlet):
         for each in self._unconfirmed:
             del each.verdicts[:]
             told.held.extend([*each.acknowledged, *each.requeued, *each.rejected, *each.unseen])
+            told.held.extend(each.returned)
         for verdict, _ in self._verdicts.values():  # A dead letter can outlast its update.
             self._unconfirmed[0].verdicts.append(verdict)
         self._wire, self._id = wire, next(self._node.ids)

@@ -26,7 +26,7 @@ previous release.
 | 16 | seeks of queues (ADR 69), live subscriptions (ADR 70), lists and streams (ADR 71) |
 | 16 | the locks, rules and message sessions of Service Bus (ADR 72) |
 | 17 | API keys that verify shared access signatures (ADR 72) |
-| 17 | fences before the conditional deletion of stored queues (ADR 66) |
+| 17 | fences before the conditional deletion of stored queues (ADR 66), and their delayed retries |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -55,6 +55,7 @@ DEVICES: Final = 15
 STREAMS: Final = 16
 SHARED_ACCESS: Final = 17
 QUEUE_FENCES: Final = 17
+DELAYED_RETRIES: Final = 17
 NEWEST: Final = 17
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.

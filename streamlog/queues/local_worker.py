@@ -201,12 +201,14 @@ class LocalWorker(Receiver):
         for ids, number in leases:
             self._queue.take_over(ids, number, _LESSEE, self._workers.moment())
 
-    def settle(self, receipts: Sequence[bytes], disposition: pb.Disposition) -> None:
-        """Settle messages without a delay. An acknowledgement counts even after another delivery."""
+    def settle(
+        self, receipts: Sequence[bytes], disposition: pb.Disposition, delay_ms: int = 0
+    ) -> None:
+        """Settle messages. An acknowledgement counts even after another delivery."""
         queue, now = self._queue, self._workers.moment()
         if disposition == pb.DISPOSITION_REJECT and not queue.config.dead_letter_topic:
             disposition = pb.DISPOSITION_ACK
-        how = pb.Settlement(disposition=disposition, duration_ms=0)
+        how = pb.Settlement(disposition=disposition, duration_ms=delay_ms)
         for ids, number in leases_in(receipts, queue.head.queue_id):
             results = queue.settle(ids, number, how, now)
             if disposition == pb.DISPOSITION_ACK and pb.SETTLE_RESULT_LEASE_ENDED in results:

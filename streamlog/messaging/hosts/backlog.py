@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from itertools import accumulate, takewhile
 from math import inf
-from typing import Final
+from typing import Final, Literal
 
 from replication.ports import Clock
 from replication.tasks import TaskOwner
@@ -45,6 +45,8 @@ RETRY_MS: Final = 1_000
 OVERFLOW_MAX: Final = 1_000
 """Publishers are slowed down while this many messages have yet to leave a limited queue."""
 OVERFLOW_LOOK_MS: Final = 10
+RETURN: Final = "return"
+"""A message that a client has seen returns to its queue, but its delivery does not count."""
 
 Source = Callable[[int], Awaitable[list[Taken]]]
 """Takes other messages from the store than the next ones."""
@@ -188,33 +190,42 @@ class Backlog:
         data = replace(envelope, headers=headers).record(taken.record.value)
         return taken._replace(record=Record.FromString(data))
 
-    async def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
+    async def settle(self, receipts: Sequence[bytes], how: Disposition | Literal["return"]) -> None:
         """Apply a consumer's settlement. It may be repeated after an error."""
-        is_plain = self._options.delivery_limit < 0 and self._bytes_max == inf
+        options = self._options
+        is_plain = options.delivery_limit < 0 and self._bytes_max == inf and not options.retry_type
         for first in range(0, len(receipts), STEP):
             if first:
                 await asyncio.sleep(0)
             part = receipts[first : first + STEP]
             if how == DISPOSITION_REJECT:
                 self._send_away(part, REJECTED)
-            elif how == DISPOSITION_ACK or is_plain:
+            elif how != RETURN and (how == DISPOSITION_ACK or is_plain):
                 self.store.settle(part, how)
             else:
                 await self._return(part, how)
 
-    async def _return(self, receipts: Sequence[bytes], how: Disposition) -> None:
-        """Return messages to a queue that limits their deliveries or their size."""
-        limit, spent, sizes = self._options.delivery_limit, [], {}
-        for receipt in receipts:
+    async def _return(self, receipts: Sequence[bytes], how: Disposition | str) -> None:
+        """Return messages to a queue that delays them, or limits their deliveries or their size."""
+        options, has_failed = self._options, how == DISPOSITION_NACK
+        spent, sizes, by_delay_ms = [], {}, dict[int, list[bytes]]()
+        for receipt in dict.fromkeys(receipts):
             taken = await self.store.taken(receipt)
-            if taken and how == DISPOSITION_NACK and 0 <= limit < taken.deliveries:
+            if taken and has_failed and 0 <= options.delivery_limit < taken.deliveries:
                 spent.append(receipt)
             elif taken:
                 sizes[receipt] = len(taken.record.value)
+                failures = taken.deliveries - (not has_failed)
+                delay_ms = options.retry_delay_ms(failures, has_failed=has_failed)
+                by_delay_ms.setdefault(delay_ms, []).append(receipt)
         self._send_away(spent, DELIVERY_LIMIT)
         self._ready_bytes += sum(sizes.values())
         self._counted += len(sizes)
-        self.store.settle(list(sizes), how)
+        if how == DISPOSITION_RELEASE:
+            self.store.settle(list(sizes), DISPOSITION_RELEASE)
+            return
+        for delay_ms, delayed in by_delay_ms.items():
+            self.store.retry(delayed, delay_ms, has_failed=has_failed)
 
     async def tidy(self) -> float:
         """Remove what has overflowed or expired, and return the time at which to look again."""

@@ -1,7 +1,7 @@
 """Keeps the consumers of one queue, and divides messages among them.
 
 Consumers of the highest priority that have credit take turns. With a single active consumer, only
-the one that came first gets messages.
+the one that came first gets messages. In a quorum queue, it gives way to one of a higher priority.
 """
 
 from __future__ import annotations
@@ -62,8 +62,11 @@ class Consumer:
 class Consumers:
     """The consumers of one queue, on all nodes."""
 
-    def __init__(self, *, single_active: bool) -> None:
+    def __init__(self, *, single_active: bool, yields_to_priority: bool = False) -> None:
         self._single_active = single_active
+        self._yields_to_priority = single_active and yields_to_priority
+        self._highest: Consumer | None = None
+        """The first consumer of the highest priority, or None if that must be worked out again."""
         self.all: dict[Consumer, None] = {}
         self._lines: dict[int, dict[Consumer, None]] = {}
         """The consumers that have credit, by priority and in turn."""
@@ -79,12 +82,12 @@ class Consumers:
         consumer.has_positions = told.has_positions
         if told.was_active and self._single_active and not any(c.messages for c in self.all):
             self.all = {consumer: None, **self.all}
-        self.all[consumer] = None
+        self.all[consumer], self._highest = None, None
         return True
 
     def remove(self, consumer: Consumer) -> None:
         """Remove a consumer. Its messages stay with its attachment."""
-        consumer.messages_max = 0
+        consumer.messages_max, self._highest = 0, None
         self.review(consumer)
         del self.all[consumer], consumer.attachment.consumers[consumer.id]
 
@@ -114,6 +117,13 @@ class Consumers:
 
     def next(self, count: int) -> list[Consumer]:
         """Return up to `count` consumers whose turn it is."""
+        if self._yields_to_priority and self.all:
+            active = next(iter(self.all))
+            self._highest = self._highest or max(self.all, key=attrgetter("priority"))
+            if self._highest is not active:
+                if active.attachment.held:  # The next one must not overtake these messages.
+                    return []
+                self.all = {self._highest: None, **self.all}
         if self._single_active:
             return [each for each in islice(self.all, 1) if each.credit]
         return list(islice(self._lines[max(self._lines)], count)) if self._lines else []

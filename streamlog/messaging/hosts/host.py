@@ -18,7 +18,7 @@ from replication.ports import Clock
 from replication.tasks import TaskOwner
 from streamlog.messaging.catalog.leader import log_failure
 from streamlog.messaging.forwarding import Forwarder
-from streamlog.messaging.hosts.backlog import Backlog
+from streamlog.messaging.hosts.backlog import RETURN, Backlog
 from streamlog.messaging.hosts.consumers import Attachment, Consumers, deal, hand_over
 from streamlog.messaging.hosts.fences import Fences
 from streamlog.messaging.hosts.groups import Groups
@@ -67,7 +67,10 @@ class Host:
     def __init__(self, queue: Queue, node: Surroundings) -> None:
         self.queue, self._node, self._clock = queue, node, node.clock
         self._options = queue_options(queue.arguments)
-        self.consumers = Consumers(single_active=self._options.single_active_consumer)
+        self.consumers = Consumers(
+            single_active=self._options.single_active_consumer,
+            yields_to_priority=self._options.type == "quorum",
+        )
         self.groups: Groups | None = None
         self._sessions: Sessions | None = None
         self.attachments: dict[Attachment, None] = {}
@@ -273,7 +276,9 @@ class Host:
             return
         if update.verdicts:
             self._backlog.verdicts.admit(attachment, update)
-        if self.groups and (update.cancelled or update.requeued or update.unseen):
+        if self.groups and (
+            update.cancelled or update.requeued or update.returned or update.unseen
+        ):
             await self._return_parked()
         for consumer in filter(None, map(attachment.consumers.get, update.cancelled)):
             self.consumers.remove(consumer)
@@ -287,6 +292,7 @@ class Host:
         for told, how in (
             (update.acknowledged, native.DISPOSITION_ACK),
             (update.requeued, native.DISPOSITION_NACK),
+            (update.returned, RETURN),
             (update.unseen, native.DISPOSITION_RELEASE),
             (update.rejected, native.DISPOSITION_REJECT),
         ):

@@ -23,7 +23,7 @@ from streamlog.queues.rows import numbered, priority_of
 from streamlog.queues.session_index import SessionIndex
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.queues_pb2 import Outbox
-from streamlog.v1.queue_service_pb2 import DISPOSITION_RELEASE, Disposition
+from streamlog.v1.queue_service_pb2 import DISPOSITION_NACK, DISPOSITION_RELEASE, Disposition
 from streamlog.v1.record_pb2 import Record
 
 TRIM_S: Final = 5.0
@@ -166,6 +166,11 @@ class LogStore(Store):
             self._seen.difference_update(receipts)
         self._worker.settle(receipts, how)
         self._trim_soon()
+
+    def retry(self, receipts: Sequence[bytes], delay_ms: int, *, has_failed: bool) -> None:
+        self._seen.difference_update(receipts)
+        how = DISPOSITION_NACK if has_failed else DISPOSITION_RELEASE
+        self._worker.settle(receipts, how, delay_ms)
 
     def purge(self) -> None:
         self._unseen.clear()

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from streamlog.messaging.v1.links_pb2 import Browsed
-from streamlog.v1.queue_service_pb2 import Disposition
+from streamlog.v1.queue_service_pb2 import DISPOSITION_NACK, Disposition
 from streamlog.v1.record_pb2 import Record
 
 
@@ -106,6 +106,11 @@ class Store(ABC):
     @abstractmethod
     def close(self) -> None:
         """Release everything, because the host has ended."""
+
+    def retry(self, receipts: Sequence[bytes], delay_ms: int, *, has_failed: bool) -> None:
+        """Return messages that a client has seen. Only a store with a log can delay them."""
+        del delay_ms, has_failed
+        self.settle(receipts, DISPOSITION_NACK)
 
     def when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
         """Call a function when the settlements so far are safe, or when the store has ended."""

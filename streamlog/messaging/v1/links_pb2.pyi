@@ -138,12 +138,13 @@ class Credit(_message.Message):
     def __init__(self, consumer: _Optional[int] = ..., messages: _Optional[int] = ..., size_bytes: _Optional[int] = ...) -> None: ...
 
 class Update(_message.Message):
-    __slots__ = ("cancelled", "released", "credits", "acknowledged", "requeued", "rejected", "unseen", "verdicts", "number")
+    __slots__ = ("cancelled", "released", "credits", "acknowledged", "requeued", "returned", "rejected", "unseen", "verdicts", "number")
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
     RELEASED_FIELD_NUMBER: _ClassVar[int]
     CREDITS_FIELD_NUMBER: _ClassVar[int]
     ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
     REQUEUED_FIELD_NUMBER: _ClassVar[int]
+    RETURNED_FIELD_NUMBER: _ClassVar[int]
     REJECTED_FIELD_NUMBER: _ClassVar[int]
     UNSEEN_FIELD_NUMBER: _ClassVar[int]
     VERDICTS_FIELD_NUMBER: _ClassVar[int]
@@ -153,11 +154,12 @@ class Update(_message.Message):
     credits: _containers.RepeatedCompositeFieldContainer[Credit]
     acknowledged: _containers.RepeatedScalarFieldContainer[bytes]
     requeued: _containers.RepeatedScalarFieldContainer[bytes]
+    returned: _containers.RepeatedScalarFieldContainer[bytes]
     rejected: _containers.RepeatedScalarFieldContainer[bytes]
     unseen: _containers.RepeatedScalarFieldContainer[bytes]
     verdicts: _containers.RepeatedCompositeFieldContainer[Verdict]
     number: int
-    def __init__(self, cancelled: _Optional[_Iterable[int]] = ..., released: _Optional[_Iterable[int]] = ..., credits: _Optional[_Iterable[_Union[Credit, _Mapping]]] = ..., acknowledged: _Optional[_Iterable[bytes]] = ..., requeued: _Optional[_Iterable[bytes]] = ..., rejected: _Optional[_Iterable[bytes]] = ..., unseen: _Optional[_Iterable[bytes]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., number: _Optional[int] = ...) -> None: ...
+    def __init__(self, cancelled: _Optional[_Iterable[int]] = ..., released: _Optional[_Iterable[int]] = ..., credits: _Optional[_Iterable[_Union[Credit, _Mapping]]] = ..., acknowledged: _Optional[_Iterable[bytes]] = ..., requeued: _Optional[_Iterable[bytes]] = ..., returned: _Optional[_Iterable[bytes]] = ..., rejected: _Optional[_Iterable[bytes]] = ..., unseen: _Optional[_Iterable[bytes]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., number: _Optional[int] = ...) -> None: ...
 
 class Verdict(_message.Message):
     __slots__ = ("receipt", "outcome", "headers")

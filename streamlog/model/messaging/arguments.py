@@ -1,7 +1,8 @@
 """Validates and reads the arguments of exchanges, queues and bindings, which have RabbitMQ's names.
 
 Unknown arguments are kept and have no effect, as in RabbitMQ. The functions raise
-StreamlogError(INVALID_REQUEST) for a known argument with a wrong value.
+StreamlogError(INVALID_REQUEST) for a known argument with a wrong value, and for one that would change
+what RabbitMQ delivers or drops but could have no effect here.
 """
 
 from __future__ import annotations
@@ -12,9 +13,11 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
+from streamlog.model.cluster_version import DELAYED_RETRIES, STREAMS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.names import check_name
 from streamlog.model.messaging.values import DEPTH_MAX, Table, plain
+from streamlog.model.settings.queue import DURATION_MS_MAX
 
 ARGUMENTS_BYTES_MAX: Final = 16 << 10
 TTL_MS_MAX: Final = 315_360_000_000
@@ -26,7 +29,11 @@ EXCHANGE_TYPES: Final = ("direct", "fanout", "topic", "headers")
 DELAYED_TYPE: Final = "x-delayed-message"
 DELAY_HEADER: Final = "x-delay"
 
-_DURATIONS: Final = ("x-message-ttl", "x-expires", "x-consumer-timeout", "x-lock-duration")
+_DURATIONS: Final = (
+    *("x-message-ttl", "x-expires", "x-consumer-timeout", "x-lock-duration"),
+    *("x-delayed-retry-min", "x-delayed-retry-max"),
+)
+_STREAM_READING: Final = ("x-stream-offset", "x-stream-filter", "x-stream-match-unfiltered")
 _Allowed = range | tuple[str, ...] | type
 ENTITY_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-lock-duration": range(1, LOCK_DURATION_MS_MAX + 1),
@@ -34,6 +41,12 @@ ENTITY_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-dead-letter-expired": bool,
 }
 """The queue arguments for Service Bus. Before cluster version 16, they were stored unchecked."""
+_RETRY_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
+    "x-delayed-retry-type": ("disabled", "all", "failed", "returned"),
+    "x-delayed-retry-min": range(DURATION_MS_MAX + 1),
+    "x-delayed-retry-max": range(1 << 63),
+}
+"""The queue arguments of RabbitMQ 4.3. Before cluster version 17, they were stored unchecked."""
 _QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-queue-type": ("classic", "quorum"),
     "x-message-ttl": range(TTL_MS_MAX + 1),
@@ -48,6 +61,7 @@ _QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-delivery-limit": range(-1, 1 << 63),
     "x-consumer-timeout": range(1, 1 << 63),
     **ENTITY_ARGUMENTS,
+    **_RETRY_ARGUMENTS,
 }
 """The arguments of a queue, in the order of the fields of QueueOptions."""
 
@@ -73,6 +87,16 @@ class QueueOptions(NamedTuple):
     requires_session: bool = False
     dead_letter_expired: bool = True
     """Whether expired messages go to the dead-letter exchange. Otherwise they are dropped."""
+    retry_type: str | None = None
+    """Which returned messages are delayed. With any value, only failures count as deliveries."""
+    retry_min_ms: int = 0
+    retry_max_ms: int = DURATION_MS_MAX
+
+    def retry_delay_ms(self, failures: int, *, has_failed: bool) -> int:
+        """Return how long a returned message waits. `failures` includes this delivery, if it failed."""
+        if self.retry_type not in ("all", "failed" if has_failed else "returned"):
+            return 0
+        return min(self.retry_min_ms * max(1, failures), self.retry_max_ms, DURATION_MS_MAX)
 
     def by_argument(self) -> dict[str, object]:
         """Return the values by the names of their arguments."""
@@ -109,9 +133,9 @@ def _depth(value: object) -> int:
 
 @lru_cache(maxsize=256)
 def queue_options(arguments: str) -> QueueOptions:
-    """Return the meaning of a queue's arguments. Invalid ENTITY_ARGUMENTS have no effect."""
+    """Return the meaning of a queue's arguments. Invalid ones that were stored unchecked have none."""
     given = json.loads(arguments)
-    for name, allowed in ENTITY_ARGUMENTS.items():
+    for name, allowed in (*ENTITY_ARGUMENTS.items(), *_RETRY_ARGUMENTS.items()):
         try:
             argument(given, name, allowed)
         except StreamlogError:
@@ -122,20 +146,45 @@ def queue_options(arguments: str) -> QueueOptions:
         argument(given, name, allowed, defaults[name]) for name, allowed in _QUEUE_ARGUMENTS.items()
     )
     if options.dead_letter_routing_key is not None and options.dead_letter_exchange is None:
-        why = "invalid arg 'x-dead-letter-routing-key': it also needs x-dead-letter-exchange"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        raise _invalid("x-dead-letter-routing-key", "it also needs x-dead-letter-exchange")
     return options
 
 
-def check_entity_arguments(arguments: str, *, is_transient: bool) -> list[str]:
-    """Validate the ENTITY_ARGUMENTS of a new queue, and return the names of those that it has."""
+def check_new_queue(arguments: str, *, is_transient: bool) -> dict[str, int]:
+    """Apply the rules that older queues may break. Return the cluster version that each argument needs."""
     given, options = json.loads(arguments), queue_options(arguments)
+    versions = {
+        name: version
+        for table, version in ((ENTITY_ARGUMENTS, STREAMS), (_RETRY_ARGUMENTS, DELAYED_RETRIES))
+        for name, allowed in table.items()
+        if argument(given, name, allowed) is not None
+    }
     if options.requires_session and (
         is_transient or options.max_priority or options.single_active_consumer
     ):
         why = "it needs a durable queue without x-max-priority and x-single-active-consumer"
-        raise StreamlogError(Reason.INVALID_REQUEST, f"invalid arg 'x-requires-session': {why}")
-    return [n for n, allowed in ENTITY_ARGUMENTS.items() if argument(given, n, allowed) is not None]
+        raise _invalid("x-requires-session", why)
+    if options.retry_type and (is_transient or options.requires_session):
+        raise _invalid(
+            "x-delayed-retry-type", "it needs a durable queue without x-requires-session"
+        )
+    if options.retry_type not in (None, "disabled") and "x-delayed-retry-min" not in given:
+        raise _invalid("x-delayed-retry-type", "it also needs x-delayed-retry-min")
+    if "x-max-age" in given:
+        raise _invalid("x-max-age", "it applies only to streams; use x-message-ttl")
+    return versions
+
+
+def consumer_options(given: Table) -> tuple[int, int | None]:
+    """Return a consumer's priority, and its own timeout in milliseconds if it has one."""
+    for name in filter(given.__contains__, _STREAM_READING):
+        raise _invalid(name, "it applies only to streams, and a queue delivers all its messages")
+    priority = argument(given, "x-priority", range(-(1 << 63), 1 << 63), 0)
+    return priority, argument(given, "x-consumer-timeout", range(1, 1 << 63))
+
+
+def _invalid(name: str, why: str) -> StreamlogError:
+    return StreamlogError(Reason.INVALID_REQUEST, f"invalid arg '{name}': {why}")
 
 
 @lru_cache(maxsize=256)
@@ -174,8 +223,7 @@ def argument(given: Mapping[str, Any], name: str, allowed: _Allowed, default: ob
     else:
         is_valid, expected = type(value) is allowed, "text" if allowed is str else "true or false"
     if not is_valid:
-        why = f"invalid arg '{name}': it is {json.dumps(value)[:60]}, but must be {expected}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        raise _invalid(name, f"it is {json.dumps(value)[:60]}, but must be {expected}")
     if allowed is str:
         check_name(name, value)
     return value

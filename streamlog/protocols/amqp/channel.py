@@ -69,7 +69,9 @@ class Channel:
             self._consuming.settle(tag, "acknowledged", multiple=bits & 1)
         elif method in (_NACK, _REJECT):
             given = decode_method(payload)[1]
-            outcome: Outcome = "requeued" if given["requeue"] else "rejected"
+            outcome: Outcome = "rejected"
+            if given["requeue"]:
+                outcome = "returned" if method == _NACK else "requeued"
             multiple = given.get("multiple", False)
             self._consuming.settle(given["delivery_tag"], outcome, multiple=multiple)
         else:

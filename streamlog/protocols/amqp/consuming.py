@@ -105,7 +105,7 @@ class Consuming:
     def recover(self) -> None:
         """Return all unsettled deliveries to their queues."""
         numbers = [each for each in self._core.unsettled if each not in self._outcomes]
-        self._core.settle(numbers, "requeued")
+        self._core.settle(numbers, "returned")
 
 
 def _encoded(record: Record) -> tuple[bytes, bytes]:

@@ -219,6 +219,9 @@ class Consumer(Link):
         """
         for each in deliveries:
             self._ids.pop(each.number, None)
+        consumer = self._consumer
+        if verdict == "unseen" and consumer and self.channel.accepts_returns(consumer.link):
+            verdict = "returned"  # The queue may delay what a client releases.
         if (verdict := verdict or self._default) == "undeliverable":
             if not self._has_dead_letters:
                 now_ms, count = self.client.session.core.clock.wall_ms(), len(deliveries)

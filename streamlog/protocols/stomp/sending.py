@@ -51,7 +51,7 @@ class Sending:
         """Handle ACK or NACK."""
         outcome: Outcome = "acknowledged"
         if frame.command == "NACK":
-            outcome = "requeued" if frame.flag("requeue", default=True) else "rejected"
+            outcome = "returned" if frame.flag("requeue", default=True) else "rejected"
         numbers = self._subscriptions.numbers_of(frame)
         if "transaction" in frame.headers:
             self._transaction(frame).settle(numbers, outcome)

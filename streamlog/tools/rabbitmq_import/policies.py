@@ -22,8 +22,9 @@ _LIMITS: Final = (
     "consumer-timeout",
 )
 _OTHERS: Final = ("overflow", "dead-letter-exchange", "dead-letter-routing-key")
+_RETRIES: Final = ("delayed-retry-type", "delayed-retry-min", "delayed-retry-max")
 _ARGUMENTS: Final = {
-    "queue": {key: f"x-{key}" for key in (*_LIMITS, *_OTHERS)},
+    "queue": {key: f"x-{key}" for key in (*_LIMITS, *_OTHERS, *_RETRIES)},
     "exchange": {"alternate-exchange": "alternate-exchange"},
 }
 _APPLIED: Final = (
@@ -84,8 +85,8 @@ class Policies:
 
 def _merge(arguments: Item, definition: Item, names: dict[str, str]) -> None:
     for key, name in names.items():
-        if key == "delivery-limit" and arguments.get("x-queue-type") != "quorum":
-            continue  # RabbitMQ's classic queues have no such limit.
+        if key in ("delivery-limit", *_RETRIES) and arguments.get("x-queue-type") != "quorum":
+            continue  # RabbitMQ's classic queues have none of these.
         if key in definition:
             both: tuple[Any, Any] = arguments.get(name, definition[key]), definition[key]
             arguments[name] = both[0]

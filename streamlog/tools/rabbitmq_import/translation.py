@@ -9,6 +9,7 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import (
     arguments_text,
+    check_new_queue,
     exchange_options,
     parse_arguments,
     queue_options,
@@ -80,6 +81,7 @@ def _add_declaration(plan: Plan, policies: Policies, kind: str, item: Item) -> b
             options |= {"exchange_type": item["type"], "internal": item["internal"]}
             known = ["alternate-exchange", "x-delayed-type"]
         else:
+            check_new_queue(text, is_transient=False)
             known = list((meaning := queue_options(text)).by_argument())
             if meaning.max_priority >= PRIORITIES:
                 plan.remark(_PRIORITIES, label)

@@ -268,3 +268,19 @@ def test_a_burst_waits_for_the_dead_letters_of_its_overflow(world, client):
     began = world.scheduler.now
     assert client.publish(b"more") == ["OK"]
     assert world.scheduler.now - began > 0.5
+
+
+@pytest.mark.parametrize(("kind", "next_tag"), [("quorum", "high"), ("classic", "low")])
+def test_a_higher_priority_takes_over_as_the_single_active_consumer(client, kind, next_tag):
+    client.queue(queue_type=kind, single_active_consumer=True)
+    client.consume(tag="low", prefetch=2)
+    client.publish(*numbered(0, 3))
+    first, second = client.take()
+    client.consume(tag="high", arguments={"x-priority": 1})
+    client.settle([first])
+    early = client.take()
+    client.settle([second])
+    assert ([each.tag for each in early + client.take()], bool(early)) == (
+        [next_tag],
+        kind == "classic",
+    )

@@ -41,6 +41,16 @@ def test_a_multiple_confirm_never_covers_a_refused_message(client):
     assert [tag for tag, name in outcomes.items() if name == "basic.nack"] == [3]
 
 
+def test_only_a_reject_is_a_failure_in_a_queue_with_delayed_retries(client):
+    retries = {"x-delayed-retry-type": "failed", "x-delayed-retry-min": 60_000}
+    client.ok("queue.declare", queue="r", durable=True, arguments=retries)
+    client.send(message("r"))
+    for tag, name in enumerate(["basic.nack", "basic.reject"], 1):
+        client.ok("basic.get", queue="r")
+        client.send(method(name, delivery_tag=tag, requeue=True))
+    assert client.ask("basic.get", queue="r").name == "basic.get-empty"
+
+
 def test_publishes_are_stored_before_close_ok(world, client):
     (other := world.amqp()).send(message() * 3 + method("connection.close", 0))
     assert other.next().name == "connection.close-ok"

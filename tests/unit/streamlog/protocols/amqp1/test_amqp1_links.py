@@ -64,6 +64,14 @@ def test_only_failed_deliveries_count(world):
     assert other.texts() == "c*d*e**f*"
 
 
+def test_a_queue_can_delay_a_released_message(world):
+    world.connect().queue("p", delayed_retry_type="returned", delayed_retry_min=3_000)
+    (peer := world.amqp1().fill("a", "/queues/p")).receiver(address="/queues/p")
+    assert not peer.settle(peer.take(), "released").texts()
+    world.run(3)
+    assert peer.texts() == "a*"
+
+
 def test_an_undeliverable_message_neither_loops_nor_is_lost(world):
     link = (peer := world.amqp1().fill("a")).receiver()
     assert not peer.settle(peer.take(), "modified", undeliverable_here=True).texts()

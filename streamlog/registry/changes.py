@@ -7,7 +7,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from streamlog.cluster.view import require_version
 from streamlog.model.access.entries import Operation
+from streamlog.model.cluster_version import UNCHECKED_DEFAULTS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.subjects import NUMBER_MAX
 from streamlog.registry import decisions
@@ -32,6 +34,7 @@ async def register(context: Context, asked: pb.RegisterSchemaRequest) -> object:
         if found := await parser.find(state, live, content, normalize=normalize):
             return pb.RegisterSchemaResponse(version=found.message())
         decisions.check_mode(state, subject, "register a schema", pb.SUBJECT_MODE_READWRITE)
+        decisions.check_number(asked, basis)
         level, stored = basis.config.compatibility, basis.source._replace(content=content)
         if problems := await parser.problems(state, level, stored, live):
             raise StreamlogError(
@@ -57,6 +60,8 @@ async def import_schema(context: Context, asked: pb.ImportSchemaRequest) -> obje
     async def attempt(state: State) -> object:
         basis = decisions.basis_of(state, asked.subject, asked.schema, imported_id=schema_id)
         content = await parser.content(basis.source)
+        if (await parser.parse(basis.source)).flaw:
+            require_version(context.view, "imports of invalid Avro defaults", UNCHECKED_DEFAULTS)
         if state.schemas.get(schema_id) and await parser.is_same(state, schema_id, content):
             content = state.content(schema_id)
         command = partial(decisions.import_version, asked, basis, content, context.user)

@@ -199,6 +199,17 @@ def conflict_of(saved: RegistrySnapshot, state: State) -> str:
     return ""
 
 
+def check_number(asked: pb.RegisterSchemaRequest, basis: Basis) -> None:
+    """Raise INVALID_SCHEMA if the request insists on another number than the subject's next one."""
+    if asked.version not in (0, number := _next_number(basis)):
+        raise StreamlogError(
+            Reason.INVALID_SCHEMA,
+            f"the schema cannot become version {asked.version} of subject {asked.subject!r},"
+            f" because its next version is {number}; another client may have changed the subject",
+            {"subject": asked.subject},
+        )
+
+
 def check_mode(state: State, subject: str, action: str, *allowed: pb.SubjectMode) -> None:
     """Raise WRONG_SUBJECT_MODE unless the subject is in one of the modes that allow the action."""
     if (mode := state.effective_config(subject).mode) not in allowed:

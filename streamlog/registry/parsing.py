@@ -100,8 +100,13 @@ class Parser:
     async def problems(
         self, state: State, level: pb.CompatibilityLevel, new: Source, versions: Sequence[Version]
     ) -> list[str]:
-        """Return why the new schema cannot follow these versions, which are sorted oldest first."""
+        """Return why the new schema cannot follow these versions, which are sorted oldest first.
+
+        A flaw that only an import tolerates raises INVALID_SCHEMA.
+        """
         parsed, name = await self.parse(new), level_name(level)
+        if parsed.flaw:
+            raise lookups.invalid_schema(parsed.flaw)
         if level == pb.COMPATIBILITY_LEVEL_NONE:
             return []
         left = list(versions if name.endswith("_TRANSITIVE") else versions[-1:])
@@ -174,7 +179,7 @@ def _cost_bytes(key: _Key) -> int:
 def _parsed(content: Content, references: dict[str, Schema]) -> Schema:
     name = pb.SchemaType.Name(content.schema_type).removeprefix("SCHEMA_TYPE_")
     try:
-        schema = schemas.parse(name, content.text, references)
+        schema = schemas.parse(name, content.text, references, lenient=True)
     except schemas.InvalidSchema as error:
         raise lookups.invalid_schema(str(error)) from None
     except ModuleNotFoundError as error:

@@ -15,9 +15,9 @@ from google.protobuf.message import Message
 from replication.ports import Call, Service
 from streamlog.access.owners import owner_of
 from streamlog.access.permit import UserPermit
-from streamlog.cluster.view import ClusterView
+from streamlog.cluster.view import ClusterView, require_version
 from streamlog.coordinators.forwarding import Forwarding
-from streamlog.model.cluster_version import SCHEMA_REGISTRY
+from streamlog.model.cluster_version import CHOSEN_VERSIONS, SCHEMA_REGISTRY
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import Shares
 from streamlog.model.subjects import ALL_SUBJECTS, SCHEMA_BYTES_MAX, check_subject
@@ -117,6 +117,8 @@ class SchemaService(Forwarding[RegistryCoordinator]):
         request = parse(_class(name, "Request"), data)
         request.DiscardUnknownFields()
         _check(name, request)
+        if name == "RegisterSchema" and request.version:  # An older leader would ignore it.
+            require_version(self._view, "registrations with a version number", CHOSEN_VERSIONS)
         try:
             response: Message = await self._call(name, request, owner_of(call))
         except StreamlogError as error:

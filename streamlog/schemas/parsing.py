@@ -15,6 +15,8 @@ def parse(
     schema_type: SchemaType | str,
     text: str,
     references: Mapping[str, Schema] = MappingProxyType({}),
+    *,
+    lenient: bool = False,
 ) -> Schema:
     """Parse a schema.
 
@@ -22,6 +24,8 @@ def parse(
         schema_type: The format of the text.
         text: The schema. For Protobuf, it is a .proto file or a FileDescriptorProto in base64.
         references: The schemas that the text refers to, by the names that it uses for them.
+        lenient: If True, treat an Avro default of the wrong type as absent, keep it in the text,
+            and report it in `Schema.flaw`. Other registries hold such schemas.
 
     Raises:
         InvalidSchema: The schema breaks a rule of its format, or a limit.
@@ -36,6 +40,8 @@ def parse(
         raise ModuleNotFoundError(
             f"{error.name} is not installed. {advice}", name=error.name
         ) from error
+    if schema.flaw and not lenient:
+        raise InvalidSchema(schema.flaw)
     # Stored texts are parsed again later, so they must be within the limit too.
     check_size(schema.canonical, "The schema's canonical form")
     check_size(schema.normalized, "The schema's normalized form")

@@ -48,6 +48,8 @@ class Schema(ABC):
     """The text that the registry stores and returns. Layout does not affect it."""
     normalized: str
     """The text for `normalize=true`. Order that has no meaning does not affect it either."""
+    flaw: str = ""
+    """Why the schema is invalid although it can be used. `parse` describes such schemas."""
 
     def __init__(self, references: Mapping[str, Self]) -> None:
         self.references = dict(references)

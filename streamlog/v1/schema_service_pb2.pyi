@@ -82,14 +82,16 @@ class SubjectVersion(_message.Message):
     def __init__(self, subject: _Optional[str] = ..., version: _Optional[int] = ..., schema_id: _Optional[int] = ..., deleted: bool = ...) -> None: ...
 
 class RegisterSchemaRequest(_message.Message):
-    __slots__ = ("subject", "schema", "normalize")
+    __slots__ = ("subject", "schema", "normalize", "version")
     SUBJECT_FIELD_NUMBER: _ClassVar[int]
     SCHEMA_FIELD_NUMBER: _ClassVar[int]
     NORMALIZE_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
     subject: str
     schema: Schema
     normalize: bool
-    def __init__(self, subject: _Optional[str] = ..., schema: _Optional[_Union[Schema, _Mapping]] = ..., normalize: bool = ...) -> None: ...
+    version: int
+    def __init__(self, subject: _Optional[str] = ..., schema: _Optional[_Union[Schema, _Mapping]] = ..., normalize: bool = ..., version: _Optional[int] = ...) -> None: ...
 
 class RegisterSchemaResponse(_message.Message):
     __slots__ = ("version", "created")

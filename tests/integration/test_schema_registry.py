@@ -281,6 +281,8 @@ def test_each_refusal_has_confluents_code(http, name):
         ("PUT", "/config", {"compatibility": "NONE", "alias": "other"}, 422),
         ("PUT", "/mode", {}, 42204),
         ("POST", versions, {"schema": SECOND.text, "id": 77}, 42205),
+        ("POST", versions, {"schema": '"int"', "version": 9}, 42201),
+        ("POST", f"{subject}-guarded/versions", {**first, "version": 1}, 200),
         ("PUT", f"/mode/{name}", {"mode": "IMPORT"}, 42205),
         ("POST", f"{subject}-money/versions", {"schema": MONEY.text}, 200),
         ("POST", f"{subject}-priced/versions", {"schema": PRICED.text, "references": uses}, 200),

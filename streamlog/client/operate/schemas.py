@@ -116,7 +116,12 @@ class SchemaOperations:
     _metadata: ClusterMetadata
 
     async def register_schema(
-        self, subject: str, schema: SchemaDefinition, *, normalize: bool = False
+        self,
+        subject: str,
+        schema: SchemaDefinition,
+        *,
+        normalize: bool = False,
+        version: int | None = None,
     ) -> SubjectVersion:
         """Add a schema to a subject as its next version, unless the subject has it already.
 
@@ -124,12 +129,15 @@ class SchemaOperations:
             subject: The name of the subject, such as "orders-value". It is created if it is new.
             schema: The schema.
             normalize: If True, ignore the order of parts whose order has no meaning.
+            version: If given, add the schema only if it gets this version number. That guards
+                against a concurrent change of the subject.
 
         Returns:
             The version that has the schema.
 
         Raises:
-            SchemaRejected: The schema is invalid, too large, or incompatible with the subject.
+            SchemaRejected: The schema is invalid, too large, or incompatible with the subject, or
+                `version` is not the subject's next number.
 
         Example:
             ```python
@@ -141,7 +149,10 @@ class SchemaOperations:
         """
         check_text(subject=subject)
         request = pb.RegisterSchemaRequest(
-            subject=subject, schema=schema_message(schema), normalize=normalize
+            subject=subject,
+            schema=schema_message(schema),
+            normalize=normalize,
+            version=_number(version),
         )
         return _version((await self._call_registry(request, pb.RegisterSchemaResponse)).version)
 

@@ -222,7 +222,7 @@ def _parse_all(definition: SchemaDefinition, sources: _Sources) -> Schema:
 
     def one(each: SchemaDefinition) -> Schema:
         references = {ref.name: parsed[ref.subject, ref.version] for ref in each.references}
-        return parse(each.schema_type.upper(), each.text, references)
+        return parse(each.schema_type.upper(), each.text, references, lenient=True)
 
     for key, source in sources.items():
         parsed[key] = one(source)

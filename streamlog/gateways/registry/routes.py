@@ -147,12 +147,10 @@ async def _register(call: Call) -> object:
     version = messages.number(fields, "version", Code.INVALID_VERSION)
     if schema_id := messages.number(fields, "id", Code.UNPROCESSABLE):
         added = await call.admin.import_schema(call.subject, schema, schema_id, version=version)
-    elif version:
-        why = 'A "version" can be chosen only in an import, together with an "id".'
-        raise RestError(Code.NOT_PERMITTED, why)
     else:
-        normalize = call.flag("normalize")
-        added = await call.admin.register_schema(call.subject, schema, normalize=normalize)
+        added = await call.admin.register_schema(
+            call.subject, schema, normalize=call.flag("normalize"), version=version
+        )
     return {"id": added.schema_id}
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final, Self
 
 import fastavro
@@ -42,9 +43,9 @@ class AvroSchema(Schema):
         known = {name: other._named[name] for name, other in self._definers.items()}  # noqa: SLF001
         self._root, named = link(load_schema(text), known)
         self._named: dict[str, Type] = {name: named[name] for name in named if name not in known}
-        self._check_defaults()
         self.canonical = to_text(self._root, known, normalize=False)
         self.normalized = to_text(self._root, known, normalize=True)
+        self._drop_invalid_defaults()
         self._parsed_names: dict[str, Any] = {
             name: other._parsed_names[name]  # noqa: SLF001
             for name, other in self._definers.items()
@@ -59,23 +60,26 @@ class AvroSchema(Schema):
                     f"{shown(name)} in different schemas. Refer to one version of it."
                 )
 
-    def _check_defaults(self) -> None:
+    def _drop_invalid_defaults(self) -> None:
         converter = Converter(Budget(CHECK_STEPS_MAX), defaults=True)
         for record in self._named.values():
-            for field in record.fields.values():
+            for field in list(record.fields.values()):
+                where = f"the field '{record.name}.{field.name}'"
                 try:
                     if field.has_default:
                         converter.convert(field.type, field.default)
-                except (InvalidPayload, LimitExceeded) as error:
-                    problem = f"its default {error}"
-                    if isinstance(error, InvalidPayload):
-                        part = f"'{error.field}' in " if error.path else ""
-                        problem = f"{part}its default {error.problem}"
-                    raise invalid(f"the field '{record.name}.{field.name}'", problem) from None
+                except LimitExceeded as error:
+                    raise invalid(where, f"its default {error}") from None
+                except InvalidPayload as error:
+                    part = f"'{error.field}' in " if error.path else ""
+                    problem = f"{part}its default {error.problem}"
+                    self.flaw = self.flaw or str(invalid(where, problem))
+                    record.fields[field.name] = replace(field, has_default=False, default=None)
 
     def _parse_with_fastavro(self) -> Any:
         # fastavro refuses invalid logical types, which the specification says to ignore.
-        source = json.loads(self.canonical, object_hook=_without_logical_type)
+        # It needs no defaults, because the converter fills them in.
+        source = json.loads(self.canonical, object_hook=_encoding_only)
         # It also remembers the types of references only for a record, which adds no bytes.
         record = {"type": "record", "name": _WRAPPER, "fields": [{"name": "value", "type": source}]}
         try:
@@ -112,5 +116,5 @@ class AvroSchema(Schema):
         return Resolver(comparison).problems(self._root, writer._root, "The value")
 
 
-def _without_logical_type(source: dict[str, Any]) -> dict[str, Any]:
-    return {key: value for key, value in source.items() if key != "logicalType"}
+def _encoding_only(source: dict[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in source.items() if key not in ("logicalType", "default")}

@@ -1,17 +1,22 @@
 """What the registry promises, through the Python client on whole nodes in virtual time."""
 
+import asyncio
 import json
 from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
 
+from jepsen_like.sim.ports.scheduler import silence
 from streamlog import schemas
 from streamlog.client import ClientError, SchemaDefinition, SchemaRejected, SubjectVersion
+from streamlog.client.schemas.cache import SchemaCache
+from streamlog.model.cluster_version import UNCHECKED_DEFAULTS
 from streamlog.model.subjects import NUMBER_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX
 from streamlog.registry import decisions, parsing, queries
 from tests.support.avro_schemas import BREAKING, FIRST, MONEY, PRICED, SECOND, record
-from tests.support.simulated.client_world import simulated
+from tests.support.cluster_versions import release_with
+from tests.support.simulated.client_world import ClientWorld, simulated
 
 
 @contextmanager
@@ -262,8 +267,8 @@ async def test_a_release_with_another_canonical_form_finds_the_stored_versions(w
     added = await admin.register_schema("a", FIRST)
     stored = await admin.get_schema(1)
 
-    def parse_differently(*arguments):
-        schema = parse(*arguments)
+    def parse_differently(*arguments, **options):
+        schema = parse(*arguments, **options)
         schema.canonical = json.dumps(json.loads(schema.canonical), indent=3)
         return schema
 
@@ -278,10 +283,66 @@ async def test_a_release_with_another_canonical_form_finds_the_stored_versions(w
 async def test_stored_schemas_are_served_without_a_parser(world, monkeypatch):
     await world.admin.register_schema("a", FIRST)
 
-    def lacking(*_):
+    def lacking(*_, **__):
         raise ModuleNotFoundError("fastavro is not installed")
 
     monkeypatch.setattr(schemas, "parse", lacking)
     assert (await world.admin.get_subject_version("a")).schema == await world.admin.get_schema(1)
     with refused("SCHEMA_PARSER_MISSING", "fastavro"):
         await world.admin.register_schema("a", SECOND)
+
+
+def with_null_default(*others):
+    """Return a schema that Confluent's registry used to accept, although null is not a string."""
+    source = json.loads(record("id:long", *others).text)
+    source["fields"].append({"name": "note", "type": "string", "default": None})
+    return SchemaDefinition(json.dumps(source))
+
+
+@simulated
+async def test_only_an_import_accepts_a_default_of_the_wrong_type(world):
+    admin, flawed = world.admin, with_null_default()
+    with refused("INVALID_SCHEMA", "its default must be a string"):
+        await admin.register_schema("a", flawed)
+    await admin.alter_subject_config("a", mode="IMPORT")
+    added = await admin.import_schema("a", flawed, 7)
+    await admin.alter_subject_config("a", mode="READWRITE")
+    assert json.loads((await admin.get_schema(7)).text) == json.loads(flawed.text)
+    assert (await SchemaCache(admin).parsed(flawed)).decode(b"\2\2x") == {"id": 1, "note": "x"}
+    # A serializer that registers or looks up its schema keeps working after the migration.
+    assert await admin.register_schema("a", flawed) == added
+    assert (await admin.find_schema("a", flawed)).schema_id == 7
+    for call in (admin.register_schema, admin.check_compatibility):
+        with refused("INVALID_SCHEMA", "its default must be a string"):
+            await call("a", with_null_default("count:long="))
+    await admin.alter_subject_config("a", compatibility="FULL")
+    assert "has no default" in (await admin.check_compatibility("a", FIRST))[0]
+    assert (await admin.register_schema("a", SECOND)).version == 2
+
+
+@simulated
+async def test_a_registration_can_insist_on_its_version_number(world):
+    admin = world.admin
+    with refused("INVALID_SCHEMA", "version 2 .* its next version is 1"):
+        await admin.register_schema("a", FIRST, version=2)
+    for _ in range(2):
+        assert await admin.register_schema("a", FIRST, version=1) == SubjectVersion("a", 1, 1)
+    rivals = (
+        admin.register_schema("a", record("id:long", f"{name}:long="), version=2) for name in "xy"
+    )
+    outcomes = await asyncio.gather(*rivals, return_exceptions=True)
+    assert {type(each) for each in outcomes} == {SubjectVersion, SchemaRejected}
+    await admin.delete_subject("a", version=2)
+    assert (await admin.register_schema("a", SECOND, version=3)).version == 3
+
+
+def test_what_older_nodes_would_misread_needs_the_new_cluster_version(monkeypatch):
+    release_with(monkeypatch, UNCHECKED_DEFAULTS - 1)
+    with silence():
+        world = ClientWorld()
+        with refused("UNSUPPORTED_VERSION"):
+            world.complete(world.admin.register_schema("a", FIRST, version=1))
+        world.complete(world.admin.alter_subject_config("a", mode="IMPORT"))
+        with refused("UNSUPPORTED_VERSION"):
+            world.complete(world.admin.import_schema("a", with_null_default(), 7))
+        world.dispose()

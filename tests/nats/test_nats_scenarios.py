@@ -8,7 +8,7 @@ from nats.errors import NoRespondersError
 from nats.js.errors import ServiceUnavailableError
 
 from tests.nats.client import arrived, catch_up, flush, subscribe
-from tests.support.brokers import STREAMLOG, WAIT_S
+from tests.support.brokers import WAIT_S
 from tests.support.patience import deadline, until
 
 NUMBERS = [b"%d" % number for number in range(200)]
@@ -125,7 +125,7 @@ async def test_a_closed_connection_stops_being_a_responder(connect, subject):
     assert (await replies.next_msg(WAIT_S)).headers["Status"] == "503"
 
 
-async def test_the_group_gets_the_rest_after_an_auto_unsubscribe(connect, server, subject):
+async def test_the_group_gets_the_rest_after_an_auto_unsubscribe(connect, subject):
     publisher, first, second = [await connect() for _ in range(3)]
     leaving, staying = [await subscribe(each, subject, queue="q") for each in (first, second)]
     await leaving.unsubscribe(limit=3)
@@ -135,9 +135,7 @@ async def test_the_group_gets_the_rest_after_an_auto_unsubscribe(connect, server
     assert (first.stats["in_msgs"] - 1, staying.pending_msgs) == (3, len(NUMBERS) - 3)
     rest = await arrived(staying)
     assert len(set(rest)) == len(rest)
-    # streamlog passes on the messages that were on their way to the first node after later ones.
-    if server != STREAMLOG:
-        assert rest == sorted(rest, key=int)
+    assert rest == sorted(rest, key=int)
 
 
 async def test_a_worker_drains_under_load_without_losing_a_message(connect, subject):

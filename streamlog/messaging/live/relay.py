@@ -3,15 +3,20 @@
 A batch crosses once to each node that wants some of it, and the next batch waits for the answers.
 That keeps the order, and slows publishers down to the pace of the nodes, but not of the subscribers.
 
-Invariant: a message is sent again only to a group whose chosen node says that nobody took it.
+A group with members on several nodes divides the batch into consecutive parts, one for each node.
+
+Invariants:
+- A message is sent again only to a group whose chosen node says that nobody took it.
+- A route gets no message while an earlier one may still be sent again to it, so it sees them in order.
 """
 
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from itertools import count
+from itertools import accumulate, count
 from typing import Final
 
 from replication.ports import Clock, Random
@@ -34,6 +39,8 @@ TURN_STEPS: Final = 2_000
 """The event loop gets a turn after about this many deliveries, or matching routes."""
 NODE_BYTES_MAX: Final = 256 << 20
 """When more than this waits for a node's subscribers, those that are furthest behind are closed."""
+PARTS_MAX: Final = 16
+"""Groups change their node at this many places of a batch at most, because each costs a round trip."""
 CUT_OFF_CHECKS: Final = 3
 _FIRST_LINK: Final = 1 << 62
 """Each batch has a link of its own. The links of queues have lower ids."""
@@ -78,10 +85,12 @@ class Relay:
     async def spread(self, vhost: str, records: Sequence[bytes]) -> int:
         """Give records to their subscribers, and return how many copies may have been lost."""
         copies, steps, lost = list[_Copy](), 0, 0
+        spare, start = set[int](), self._random.random()
         if self._unreachable:
             self._unreachable.difference_update(self._live_nodes())
         for index, data in enumerate(records):
             groups: dict[str, list[LiveRoute]] = {}
+            choices: list[list[LiveRoute]] = []
             for route in self._mirror.topology.live_routes(
                 vhost, to_text(Record.FromString(data).key)
             ):
@@ -89,29 +98,32 @@ class Relay:
                 if route.node in self._unreachable:
                     lost += not route.group
                 elif not route.group:
-                    copies.append((index, [route]))
+                    choices.append([route])
                 elif not self._is_only_echo(route, data):
                     groups.setdefault(route.group, []).append(route)
-            copies += [(index, sorted(each, key=self._lot)) for each in groups.values()]
+            if groups:
+                point = (start + index * PARTS_MAX // len(records) / PARTS_MAX) % 1
+                choices += [_ranked(each, point) for each in groups.values()]
+                if any(each[-1].number in spare for each in choices):
+                    lost += await self._send(records, copies)
+                    copies, spare = [], set()
+                spare.update(route.number for each in choices for route in each[:-1])
+            copies += [(index, each) for each in choices]
             if steps >= TURN_STEPS:
                 lost += await self._send(records, copies)
-                copies, steps = [], 0
+                copies, spare, steps = [], set(), 0
                 await asyncio.sleep(0)
         return lost + await self._send(records, copies)
 
     def _is_only_echo(self, entry: LiveRoute, record: bytes) -> bool:
         """Return whether a route has only the publisher, which does not want its own messages.
 
-        Trying such a route first would let later messages overtake this one.
+        Such a route would pass its whole share to one other route, which would get too much.
         """
         if (route := self.routes.by_number.get(entry.number)) is None:
             return False
         ids = (each.recipient.not_from for each in route.subscriptions)
         return all(each and each == opened(record)[0].properties.get("client_id") for each in ids)
-
-    def _lot(self, route: LiveRoute) -> float:
-        """Return the highest of as many random numbers as the route has subscribers."""
-        return float(self._random.random() ** (1 / route.subscribers))
 
     async def _send(self, records: Sequence[bytes], copies: list[_Copy]) -> int:
         lost = 0
@@ -188,6 +200,13 @@ class LiveOutlet(Outlet):
         if lost := await self._relay.spread(self._vhost, records):
             self._counters["skipped"] += lost
         return {}
+
+
+def _ranked(routes: list[LiveRoute], point: float) -> list[LiveRoute]:
+    """Rotate a group's routes, so that the last is the one whose share of 0 to 1 has the point."""
+    ends = list(accumulate(each.subscribers for each in routes))
+    after = bisect_right(ends, point * ends[-1]) + 1
+    return routes[after:] + routes[:after]
 
 
 def _batch_of(records: Sequence[bytes], copies: list[_Copy]) -> pb.LiveBatch:

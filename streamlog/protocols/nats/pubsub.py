@@ -7,6 +7,7 @@ subscriptions, and a change of subscriptions waits until the earlier messages ha
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -24,12 +25,13 @@ from streamlog.protocols.nats.wire import LINE_BYTES_MAX, NatsError, Options
 
 SID_BYTES_MAX: Final = 255
 _NO_RESPONDERS: Final = b"NATS/1.0 503\r\n\r\n"
-_NO_JETSTREAM: Final = {
-    "code": 503,
-    "err_code": 10076,
-    "description": "JetStream is not supported by streamlog. Bind a subject to a topic to keep its"
-    " messages.",
-}
+_ADVICE: Final = (
+    "JetStream is not supported by streamlog. Bind a subject to a topic to keep its messages."
+)
+_NO_JETSTREAM: Final = json.dumps(
+    {"error": {"code": 503, "err_code": 10076, "description": _ADVICE}}
+).encode()
+_JETSTREAM_HEADER: Final = re.compile(rb"\nNats-(Msg-Id:|Expected-)")
 
 
 class PubSub:
@@ -80,19 +82,26 @@ class PubSub:
             await self._session.flow.until_may_publish()
 
     def publish(self, subject: bytes, reply: bytes, headers: bytes, body: bytes) -> None:
-        """Send a message, and answer a request that nobody else can answer."""
+        """Send a message, or answer a request that nobody else can answer.
+
+        No topic stores a request that is answered here, because its client may repeat it.
+        """
         tokens = subject.split(b".")
         if self._options.pedantic and not {b"", b"*", b">"}.isdisjoint(tokens):
             raise NatsError("Invalid Publish Subject")
         try:
             envelope = self._envelope_of(subject, reply, headers)
             if reply and tokens[0] == b"$JS":
-                self._answer(reply, b"", json.dumps({"error": _NO_JETSTREAM}).encode())
+                self._answer(reply, b"", _NO_JETSTREAM)
                 return
-            is_routed = all(tokens) and self._publisher.publish(envelope, body)
+            has_failed = bool(reply) and self._has_no_responder(envelope, reply, tokens)
+            if all(tokens) and not (has_failed and self._publisher.destinations_of(envelope)):
+                self._publisher.publish(envelope, body)
         except StreamlogError as error:
             raise _refusal(error, f"Publish to {_quoted(subject)}") from None
-        if reply and self._options.no_responders and not (is_routed and self._is_heard(envelope)):
+        if has_failed and _JETSTREAM_HEADER.search(headers):
+            self._answer(reply, b"", _NO_JETSTREAM)
+        elif has_failed:
             self._answer(reply, _NO_RESPONDERS, b"")
 
     async def flush(self) -> None:
@@ -107,6 +116,12 @@ class PubSub:
             self._envelope = messages.envelope_of(*given, self._live.not_from)
             self._previous = given if len(headers) <= LINE_BYTES_MAX else None
         return self._envelope
+
+    def _has_no_responder(self, request: Envelope, reply: bytes, tokens: list[bytes]) -> bool:
+        """Return whether nobody can answer a request, and its client would hear of that."""
+        if not self._options.no_responders or (all(tokens) and self._is_heard(request)):
+            return False
+        return bool(self._live.matching(messages.key_of(reply)))
 
     def _is_heard(self, request: Envelope) -> bool:
         """Return whether a client of any protocol may get a request. A topic never answers."""

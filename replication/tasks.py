@@ -53,6 +53,11 @@ class TaskOwner:
                 if is_defect(error) and not self._handles_defects:
                     report_defect(error, task.get_name())
 
+    async def wait(self, timeout_s: float) -> None:
+        """Wait until the tasks that are running have ended, or the time is over."""
+        if self._tasks and timeout_s:
+            await asyncio.wait(self._tasks, timeout=timeout_s)
+
     async def stop(self) -> None:
         """Cancel all tasks, oldest first, and wait until each has ended."""
         self._stopped = True

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -17,6 +18,9 @@ from streamlog.partitions.leader_calls import unavailable
 TIDY_MS: Final = 5_000
 STOP_S: Final = 2.0
 """How long a stopping node waits for the messages that it has accepted to be stored."""
+MOVE_MS: Final = 2_000
+"""How long a stopping node serves the clients that it has warned, unless they leave earlier."""
+MOVE_POLL_MS: Final = 50
 
 
 class Messaging:
@@ -24,12 +28,24 @@ class Messaging:
 
     def __init__(self, core: Core) -> None:
         self.core, self.sessions = core, dict[int, Session]()
+        self.is_stopping = False
         core.mirror.watchers.append(self._follow)
 
     async def start(self) -> None:
         """Take part as soon as the catalog exists. The node must know its metadata."""
         await self.core.replicas.start()
         self.core.tasks.start(self._take_part(), "follow the messaging catalog")
+
+    async def warn_of_stop(self, timeout_ms: int) -> None:
+        """Warn the clients whose protocol has such a notice, and wait for them to leave."""
+        self.is_stopping = True
+        warned = {key: each.on_stopping for key, each in self.sessions.items() if each.on_stopping}
+        for warn in warned.values():
+            warn()
+        for _ in range(min(timeout_ms, MOVE_MS) // MOVE_POLL_MS):
+            if not any(key in self.sessions for key in warned):
+                return
+            await asyncio.sleep(MOVE_POLL_MS / 1_000)
 
     async def stop(self) -> None:
         """End the sessions and the hosts, and leave the catalog."""

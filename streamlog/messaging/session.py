@@ -71,6 +71,9 @@ CLOSED_BY_OPERATOR: Final = "closed by an operator"
 class Sessions(Protocol):
     """The messaging core, as an adapter gets it from its node."""
 
+    is_stopping: bool
+    """Whether the node has begun to stop gracefully."""
+
     async def open(
         self,
         call: Call,
@@ -112,6 +115,8 @@ class Session(Definitions):
         self.client: Client | None = None
         self._lists: Lists | None = None
         self.live: Subscriber | None = None
+        self.on_stopping: Callable[[], None] | None = None
+        """Warns the client when the node begins to stop, which then gives it time to move."""
         self._sessions, self.flow = sessions, Flow(core, self.guard, self._review_credit)
         self.locks = Locks(core, self.guard)
         self.streams = Streams(core, vhost, self.guard, self.flow)
@@ -158,7 +163,7 @@ class Session(Definitions):
 
     def close(self) -> None:
         """Close the channels, send the will, and delete the exclusive queues. This may be repeated."""
-        self._lists = None
+        self._lists = self.on_stopping = None
         if self._sessions.pop(self.id, None) is None:
             return
         self.flow.close()

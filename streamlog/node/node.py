@@ -41,6 +41,7 @@ from replication.types import METADATA_GROUP, GroupId, NodeId
 from streamlog.access.ports import AccessPorts
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.scrub import FIRST_WITHIN_MS
+from streamlog.messaging.session import STOPPING
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.object_store import ObjectStore
 from streamlog.model.settings.address import (
@@ -188,7 +189,11 @@ class Node:
         self._disk.stop_waiting()
         served, self._phase = self._phase is Phase.SERVING, Phase.STOPPING
         if self._parts is not None and served and self._failure is None:
-            await self._parts.cluster.leadership.leave(self.settings.now.shutdown_handover_ms)
+            handover_ms = self.settings.now.shutdown_handover_ms
+            await asyncio.gather(
+                self._parts.messaging.warn_of_stop(handover_ms),
+                self._parts.cluster.leadership.leave(handover_ms),
+            )
         await self._leave()
 
     async def failed(self) -> Exception:
@@ -387,6 +392,15 @@ class Node:
         resources = Resources(
             self.settings, parts.access, parts.messaging, random, gate.counting, refused
         )
+        served: list[Connections] = []
+        opened: list[Listener] = []
+
+        async def say_goodbye() -> None:
+            """Give the clients time to read why they are closed, because a reset may discard it."""
+            for each in served:
+                each.close_all(StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING))
+            await asyncio.gather(*(each.close(LISTENER_GRACE_MS) for each in opened))
+
         for api, service in (
             (AMQP, amqp.service),
             (MQTT, mqtt.service),
@@ -400,6 +414,9 @@ class Node:
                 parts.cluster.view.on_policy_changed(connections.close_revoked)
                 self._start_task(connections.watch(SWEEP_MS), f"{api.upper()} connections")
                 await self._listen(listeners, service(resources, connections))
+                served.append(connections)
+                opened += [self._listeners[each.name] for each in listeners]
+        self._undo.push_async_callback(say_goodbye)
 
     async def _listen(self, listeners: list[ListenerConfig], service: Service) -> None:
         for each in listeners:

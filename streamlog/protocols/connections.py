@@ -70,6 +70,7 @@ class Connections:
         self._before_login: dict[Tracked, str] = {}
         """Connections and their addresses, oldest first. Some may have logged in since."""
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
+        self._is_stopping = False
 
     @contextmanager
     def tracking(self, connection: Tracked) -> Iterator[None]:
@@ -97,9 +98,15 @@ class Connections:
             except StreamlogError as error:
                 connection.close(error)
 
+    def close_all(self, why: StreamlogError) -> None:
+        """Begin to close all connections, because the node is stopping."""
+        self._is_stopping = True
+        for connection in self._since_ms:
+            connection.close(why)
+
     def may_log(self, call: Call, reason: str) -> bool:
         """Return whether to log a client's fault, so that a client that retries fills no log."""
-        return self._log_limit.allows(address_of(call), reason)
+        return not self._is_stopping and self._log_limit.allows(address_of(call), reason)
 
     def _sort(self, connection: Tracked) -> None:
         """Stop counting a connection toward BEFORE_LOGIN_MAX if it has logged in or is queued."""

@@ -78,12 +78,9 @@ class TcpListener(Acceptor):
         self.address = f"{address.rpartition(':')[0]}:{await self.bind(*split_address(address))}"
 
     async def close(self, grace_ms: float = 0) -> None:
-        """Close all connections immediately.
-
-        The grace period is ignored, because these connections never end on their own and clients
-        retry their requests.
-        """
+        """Refuse new connections, wait up to `grace_ms` for the open ones to end, and reset them."""
         await super().close()
+        await self._serving.wait(grace_ms / 1_000)
         await self._serving.stop()
 
     def refused(self, host: str, reason: str) -> None:

@@ -52,7 +52,7 @@ class Connection(ABC, Generic[RefusalT]):
         self._end: RefusalT | HangUp | None = None
         self._running: asyncio.Timeout | None = None
         """A timeout that `end` expires, to interrupt `run` wherever it is waiting."""
-        self._is_reading = False
+        self._is_reading = self._lingers = False
         self._received_bytes = -1  # The client's silence begins at the first sweep.
         self._written_bytes = self._unread_bytes = 0
         self._received_ms = self._written_ms = 0.0
@@ -164,7 +164,10 @@ class Connection(ABC, Generic[RefusalT]):
         self._count_unread(0)
         try:
             if not isinstance(end, HangUp):
+                before = self._output.added_bytes
                 self._send_refusal(end)
+                # Only the closed socket tells some clients to move, so they must not wait for it.
+                self._lingers = self._output.added_bytes > before or STOPPING not in str(end)
                 self._resources.refused(self.method, end.code.name)
             self._output.end()
             self._release()
@@ -177,7 +180,7 @@ class Connection(ABC, Generic[RefusalT]):
 
         Closing a socket with unread input resets it, and the client could then miss the reason.
         """
-        if isinstance(self._end, Refusal) and not self.must_log_in:
+        if self._lingers and not self.must_log_in:
             with suppress(TimeoutError):
                 async with asyncio.timeout(LINGER_S):
                     await self._discard_input()

@@ -80,6 +80,11 @@ class Output:
         """The memory that waits for this client alone."""
         return self._stream.unsent_bytes + len(self._after_body)
 
+    @property
+    def added_bytes(self) -> int:
+        """A number that grows with every frame that is added."""
+        return self.written_bytes + self._size + len(self._after_body)
+
     def add(self, frames: bytes) -> None:
         """Send whole frames, after all that were added before."""
         if not self.is_due:

@@ -110,6 +110,10 @@ class NatsConnection(Connection[NatsError]):
         client = f"{options.lang} {options.version}".strip()[:NAME_BYTES_MAX]
         details = {"protocol": "NATS", "name": name, "client": client}
         session = await self._open_session(vhost, details)
+        if self._resources.sessions.is_stopping:
+            raise HangUp
+        if options.protocol:
+            session.on_stopping = self._warn_of_stop
         return PubSub(session, self._output, options, self.end)
 
     async def _handle(self, pubsub: PubSub, operation: Operation) -> None:
@@ -145,12 +149,22 @@ class NatsConnection(Connection[NatsError]):
 
     def _pong(self) -> None:
         """Answer a PING, and then list the cluster's nodes if the client does not know them."""
-        view, listener = self._require_session().core.view, self.call.listener
+        urls = self._serving_urls()
         self._output.add(b"PONG\r\n")
-        urls = [url for each in view.nodes() for name, url in each.listeners if name == listener]
         if self._options.protocol and len(urls) > 1 and urls != self._urls:
             self._urls = urls
-            self._output.add(_info(self._resources, listener, connect_urls=urls))
+            self._output.add(_info(self._resources, self.call.listener, connect_urls=urls))
+
+    def _warn_of_stop(self) -> None:
+        """Send the notice of NATS's "lame duck mode", which lists only the other nodes."""
+        self._urls = urls = self._serving_urls()
+        self._output.add(_info(self._resources, self.call.listener, connect_urls=urls, ldm=True))
+
+    def _serving_urls(self) -> list[str]:
+        resources, listener = self._resources, self.call.listener
+        leaving = resources.settings.now.node_id if resources.sessions.is_stopping else None
+        nodes = [n for n in self._require_session().core.view.nodes() if n.node_id != leaving]
+        return [url for each in nodes for name, url in each.listeners if name == listener]
 
     # The base class calls these methods.
 

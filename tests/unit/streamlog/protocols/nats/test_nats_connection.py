@@ -9,6 +9,7 @@ import pytest
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.access.entries import Quota, User
 from tests.support.simulated.nats_world import NatsWorld, pub
+from tests.support.simulated.queue_world import values
 from tests.support.simulated.redis_world import CLOSED
 
 NO_RESPONDERS = "HMSG r 1 16 16\r\nNATS/1.0 503\r\n\r\n"
@@ -73,6 +74,66 @@ def test_a_member_without_echo_does_not_reorder_its_groups_messages(world):
     reader.do("SUB a g 1")
     assert sender.do("SUB a g 1", *(pub("a", str(n)) for n in range(50))) == []
     assert [int(each.split()[-1]) for each in reader.do()] == list(range(50))
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+def test_a_group_that_shrinks_keeps_the_order_and_shares_a_burst(world):
+    sender, *members = (world.nats(node=node) for node in (1, 1, 2, 3))
+    for each in members:
+        each.do("SUB a g 1", "SUB a.plain 2")
+    members[0].do("UNSUB 1 3")
+    sender.do(*(pub("a" if n % 10 else "a.plain", str(n)) for n in range(200)))
+    got = [[int(each.split()[-1]) for each in member.do()] for member in members]
+    shares = [[n for n in each if n % 10] for each in got]
+    assert shares == [sorted(each) for each in shares]
+    assert (len(shares[0]), sum(map(len, shares))) == (3, 180)
+    assert min(map(len, shares[1:])) > 20
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+def test_a_member_gets_its_groups_messages_in_order_with_its_others(world):
+    sender, *members = (world.nats(node=node) for node in (1, 2, 3))
+    for each in members:
+        each.do("SUB a g 1", "SUB b 2")
+    sender.do(*(pub("ab"[n % 2], str(n)) for n in range(100)))
+    for member in members:
+        got = [int(each.split()[-1]) for each in member.do()]
+        assert got == sorted(got)
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+def test_a_stopping_node_warns_its_clients_and_serves_them_while_they_move(world):
+    moving, staying, old = world.nats(protocol=1), world.nats(protocol=1), world.nats()
+    known = json.loads(moving.next().removeprefix("INFO"))["connect_urls"]
+    world.cluster.stop(world.node(1))
+    info = json.loads(moving.next().removeprefix("INFO"))
+    assert (info["ldm"], info["connect_urls"]) == (True, known[1:])
+    world.run(1)
+    assert moving.do("SUB a 1", pub("a")) == ["MSG a 1 0\r\n"]
+    login = json.dumps({"auth_token": world.admin})
+    assert world.socket().do(f"CONNECT {login}") == [CLOSED]
+    assert (old.next(), len(staying.take())) == (CLOSED, 2)
+
+
+def test_a_node_stops_as_soon_as_its_warned_clients_have_left(world):
+    client = world.nats(protocol=1)
+    world.cluster.stop(world.node(1))
+    assert '"ldm":true' in client.next()
+    client.leave()
+    world.wait(lambda: world.node(1).life is None, 1.5)
+
+
+def test_a_jetstream_publish_is_refused_and_not_stored(world):
+    world.topic("kept")
+    world.connect().bind("amq.topic", "topic", "kept", "a")
+    client, headers = world.nats(), "NATS/1.0\r\nNats-Msg-Id: 7\r\n\r\n"
+    assert client.do("SUB r 1", pub("a r", "x"), pub("a r", "x")) == [NO_RESPONDERS] * 2
+    (answer,) = client.do(f"HPUB a r {len(headers)} {len(headers)}\r\n{headers}")
+    assert "JetStream is not supported" in answer
+    assert client.do(pub("a elsewhere", "kept")) == [], "it is told of no failure"
+    world.create("all", [{"topic": "kept"}])
+    world.run(1)
+    assert values(world.receive(queue="all"))[1:] == [b"kept"]  # A new topic has one record.
 
 
 def test_a_pong_never_hides_a_refusal(world):

@@ -26,6 +26,7 @@ from streamlog.messaging.outlets import (
     Outlet,
     Refusals,
     Sending,
+    Starter,
     TopicOutlet,
 )
 from streamlog.messaging.waiting import Changes
@@ -68,7 +69,7 @@ class Destinations:
         self._raft, self._data, self._queues, self._mirror = raft, data, queues, mirror
         self._storage, self._wires, self._clock, self._random = storage, wires, clock, random
         self.ids, self._uplink, self._relay = count(1), uplink, relay
-        sending = Sending(tasks, ByteBudget(SENDING_BYTES_MAX))
+        sending = Sending(tasks, ByteBudget(SENDING_BYTES_MAX), Starter(tasks))
         self._node = Surroundings(sending, Epochs(cluster), self.ids, self._connect)
         self._links: dict[tuple[str, str, int], Link] = {}
         self._others: dict[tuple[str, str, str], Outlet] = {}

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from replication.ports import Clock, Random
 from replication.tasks import TaskOwner
@@ -39,6 +40,7 @@ BATCH_BYTES: Final = 512 << 10
 SENDING_BYTES_MAX: Final = 64 << 20
 SMALL_BATCH_BYTES: Final = 16 << 10
 """Each outlet copies its batch, so a node sends only SENDING_BYTES_MAX of larger batches at a time."""
+STARTS_PER_TURN: Final = 64
 
 Refusals = Mapping[int, StreamlogError]
 """The reason for each record that was not stored, by its index."""
@@ -74,18 +76,41 @@ class Epochs:
         return self._producer_id, self._epoch
 
 
+class Starter:
+    """Lets only STARTS_PER_TURN idle outlets begin to send in one turn of the event loop."""
+
+    def __init__(self, tasks: TaskOwner) -> None:
+        self._tasks, self._starting = tasks, 0
+        self._waiting: deque[Callable[[], Coroutine[Any, Any, None]]] = deque()
+
+    def start(self, send: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Run a coroutine function, which must begin by calling `started`."""
+        if self._starting < STARTS_PER_TURN:
+            self._starting += 1
+            self._tasks.start(send(), "store messages")
+        else:
+            self._waiting.append(send)
+
+    def started(self) -> None:
+        """Let a waiting outlet begin in the next turn."""
+        self._starting -= 1
+        if self._waiting:
+            self.start(self._waiting.popleft())
+
+
 class Sending(NamedTuple):
     """The things that all outlets of a node share."""
 
     tasks: TaskOwner
     memory: ByteBudget
+    starter: Starter
 
 
 class Outlet(ABC):
     """The way from one node to one destination."""
 
     def __init__(self, sending: Sending) -> None:
-        (self._tasks, self._memory), self._is_sending = sending, False
+        (self._tasks, self._memory, self._starter), self._is_sending = sending, False
         self._parcels: list[tuple[Sequence[bytes], Callable[[Refusals], None]]] = []
         self._joined: list[int] = []
         """The indexes at which the batch that is under way must not be divided."""
@@ -102,7 +127,7 @@ class Outlet(ABC):
         self._parcels.append((records, done))
         if not self._is_sending:
             self._is_sending = True
-            self._tasks.start(self._send(), "store messages")
+            self._starter.start(self._send)
 
     async def store_once(self, records: list[bytes], stamp: Stamp) -> Refusals:
         """Store a batch that another node may repeat with the same stamp.
@@ -119,6 +144,7 @@ class Outlet(ABC):
         """Store a batch, or raise the StreamlogError that applies to all its records."""
 
     async def _send(self) -> None:
+        self._starter.started()
         while self._parcels:
             batch, waiting, size_bytes = list[bytes](), [], 0
             self._joined = []

@@ -9,7 +9,7 @@ Invariant: a settlement is kept until the host has confirmed its commit.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, Protocol
 
@@ -21,6 +21,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
 from streamlog.model.messaging.entries import Queue
 from streamlog.partitions.leader_calls import unavailable
+from streamlog.queues.receipts import message_of
 from streamlog.serving.error_mapping import from_proto
 
 CALLS_MAX: Final = 10_000
@@ -36,6 +37,8 @@ class Subscriber(Protocol):
     def receive(self, delivery: pb.Delivery) -> None: ...
 
     def credit(self, *, is_new_link: bool = False) -> pb.Credit: ...
+
+    def drop(self, messages: Container[bytes]) -> None: ...
 
     def lost(self) -> None: ...
 
@@ -69,6 +72,8 @@ class Link(Outlet):
         self._why_detached = f"the node of queue {queue.name!r} does not answer"
         self._calls: dict[int, asyncio.Future[pb.CarryResponse]] = {}
         self._held: dict[bytes, None] = {}
+        self._doubtful: set[bytes] = set()
+        """The receipts that were held while the link broke. The host may send copies of these."""
         self._update: pb.Update | None = None
         self._credited: dict[int, None] = {}
         self._unconfirmed: list[pb.Update] = []
@@ -191,6 +196,15 @@ class Link(Outlet):
             getattr(update, outcome).extend(receipts)
             for each in receipts:
                 self._held.pop(each, None)
+            if self._doubtful and (doubtful := self._doubtful.intersection(receipts)):
+                self._doubtful -= doubtful
+                if outcome == "acknowledged":
+                    self._drop_copies(messages := set(map(message_of, doubtful)))
+                    self.when_confirmed(partial(self._drop_copies, messages))
+
+    def _drop_copies(self, messages: Container[bytes]) -> None:
+        for each in self.subscribers.values():
+            each.drop(messages)
 
     def settle_if_held(self, verdict: pb.Verdict) -> asyncio.Future[bool]:
         """Settle a message unless the host has taken it back. The future tells which happened."""
@@ -284,6 +298,7 @@ class Link(Outlet):
             consumers=[each.told for each in self.subscribers.values()],
             held=list(self._held),
         )
+        self._doubtful = set(self._held)
         if self._verdicts and not self._unconfirmed:
             self._unconfirmed.append(pb.Update(number=next(self._node.ids)))
         for each in self._unconfirmed:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from streamlog.messaging.definitions import Definitions
@@ -12,6 +12,7 @@ from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging import names
+from streamlog.queues.receipts import message_of
 from streamlog.v1.record_pb2 import Record
 
 UNSETTLED_MAX: Final = 25_000
@@ -168,6 +169,19 @@ class Subscription:
             len(delivery.receipts) / WINDOW_MESSAGES, delivery.size_bytes / WINDOW_BYTES
         )
         if self._untold >= 1 / 2 or self.waiting or not self._channel.flow.may_receive():
+            self.link.renew_credit(self)
+
+    def drop(self, messages: Container[bytes]) -> None:
+        """Discard the waiting copies of messages that a client has acknowledged."""
+        for each in self.waiting:
+            for index in reversed(range(len(each.receipts))):
+                if message_of(each.receipts[index]) in messages:
+                    self.link.settle([each.receipts.pop(index)], "acknowledged")
+                    del each.records[index]
+                    del each.sequence_numbers[index : index + 1]
+                    del each.enqueued_at_ms[index : index + 1]
+        if not all(each.receipts for each in self.waiting):
+            self.waiting = [each for each in self.waiting if each.receipts]
             self.link.renew_credit(self)
 
     def lost(self) -> None:

@@ -31,7 +31,7 @@ def receipts_of(queue_id: int, ids: range, lease: int) -> list[bytes]:
 
 def message_of(receipt: bytes) -> bytes:
     """Return the part of a receipt that is the same for all leases of its message."""
-    return receipt[:16]
+    return receipt[:-8]
 
 
 def leases_in(receipts: Sequence[bytes], own_queue_id: int) -> list[Leased]:

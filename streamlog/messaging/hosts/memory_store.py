@@ -25,6 +25,7 @@ NODE_BYTES_MAX: Final = 256 << 20
 OVERHEAD_BYTES: Final = 300
 PRODUCERS_MAX: Final = 1_000
 _RECEIPT: Final = struct.Struct(">hQQ")
+"""As in a native queue's receipt, only the last eight bytes differ between deliveries."""
 
 
 class _Message(NamedTuple):

@@ -91,3 +91,27 @@ def test_later_messages_wait_for_those_that_the_former_host_had_reserved(
     (client := world.connect()).publish(*numbered(0, 50))
     client.consume()
     assert bodies(client.take(10)) == numbered(0, 50)
+
+
+@pytest.mark.parametrize("transient", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_copy_that_waits_for_the_channels_prefetch_ends_with_its_acknowledgement(
+    three, transient
+):
+    (near := three.connect(1)).queue(transient=transient)
+    near.queue("other")
+    far = three.connect(2 if transient else three.host_of("q") % 3 + 1)
+    far.do(far.channel.limit, 2)
+    consumer = far.consume()
+    near.publish(b"once")
+    (message,) = far.take()
+    receive, late = consumer.receive, []
+    consumer.receive = late.append  # The copy is on its way while the channel fills up.
+    break_connections(three)
+    near.publish(b"fills the channel", key="other")
+    far.get("other")
+    consumer.receive = receive
+    far.do(receive, *late)
+    far.settle([message])
+    far.flush()
+    near.publish(b"next")
+    assert bodies(far.take()) == [b"next"]

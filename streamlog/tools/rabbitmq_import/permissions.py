@@ -44,8 +44,12 @@ _ANY_QUEUE: Final = (
     " host, which also lets them bind those queues."
 )
 ROUTING_KEYS: Final = (
-    "ACLs cannot restrict routing keys, so these topic permissions become denials for the whole"
-    " exchange. To allow all keys instead, remove the denial with 'streamlog acl delete'."
+    "ACLs cannot match routing keys with regular expressions, so these topic permissions become"
+    " denials for the whole exchange. To allow all keys instead, remove the denial with"
+    " 'streamlog acl delete'."
+)
+_UNRESTRICTABLE: Final = (
+    "These users get no permissions, because one of their topic permissions cannot become a denial."
 )
 
 
@@ -63,15 +67,16 @@ class Match(NamedTuple):
 _EVERYTHING: Final = Match("", True)
 
 
-def matches_of(pattern: str) -> tuple[list[Match], bool]:
+def matches_of(pattern: str, *, may_be_empty: bool = False) -> tuple[list[Match], bool]:
     """Return names and prefixes that the pattern matches, and whether it matches nothing else.
 
     RabbitMQ searches for a pattern anywhere in a name, and takes the empty pattern for `^$`.
+    A routing key `may_be_empty`, unlike the name of a queue or an exchange.
     """
     alternatives = _alternatives(pattern or "^$")
     matches, is_complete = list[Match](), bool(alternatives)
     for each in alternatives:
-        if each.lstrip("^").rstrip("$") == ".+":
+        if each.lstrip("^").rstrip("$") == ".+" and not may_be_empty:
             return [_EVERYTHING], True
         if (found := _SIMPLE.fullmatch(each)) is None:
             is_complete = False
@@ -116,7 +121,9 @@ def add_access(definitions: Definitions, plan: Plan) -> None:
     for section, translate in (("topic_permissions", _denials), ("permissions", _grants)):
         acls = [a for e in definitions[section] if e["user"] in users for a in translate(e, plan)]
         for acl in dict.fromkeys(acls):
-            _add(plan, "ACL", acl)
+            if not _add(plan, "ACL", acl) and acl.deny:
+                users.pop(name := acl.principal.removeprefix(USER), None)
+                plan.remark(_UNRESTRICTABLE, f"user {name!r}")
 
 
 def _add(plan: Plan, kind: str, entry: AccessEntry) -> bool:
@@ -153,7 +160,7 @@ def _grants(permission: Item, plan: Plan) -> Iterator[Acl]:
 
 def _denials(permission: Item, plan: Plan) -> Iterator[Acl]:
     user, name = permission["user"], exchange_resource(permission["vhost"], permission["exchange"])
-    for field in ("write", "read"):
-        if matches_of(permission[field])[0] != [_EVERYTHING]:
+    for field in ("write", "read") if permission["exchange"] else ():  # "" is no topic exchange.
+        if matches_of(permission[field], may_be_empty=True)[0] != [_EVERYTHING]:
             plan.remark(ROUTING_KEYS, f"user {user!r} on {name!r}: {field} {permission[field]}")
             yield Acl(USER + user, _OPERATIONS[field][0], ResourceType.EXCHANGE, name, deny=True)

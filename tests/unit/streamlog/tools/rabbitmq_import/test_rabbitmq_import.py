@@ -102,6 +102,20 @@ def test_acls_never_match_more_than_their_pattern_and_say_if_they_match_less():
         assert granted == allowed if is_complete else granted <= allowed, pattern
 
 
+@pytest.mark.parametrize(
+    ("exchange", "write", "expected"),
+    [("x", ".*", {False}), ("x", ".+", {False, True}), ("x*", "^a", set()), ("", "^a", {False})],
+)
+def test_a_user_gets_its_grants_only_together_with_its_denials(exchange, write, expected):
+    user = {"user": "u", "vhost": "/", "read": ".*"}
+    content = {
+        "permissions": [user | {"configure": "", "write": ".*"}],
+        "topic_permissions": [user | {"exchange": exchange, "write": write}],
+    }
+    steps = planned(json.dumps(content).encode()).steps
+    assert {each.entry.deny for each in steps if each.kind == "ACL"} == expected
+
+
 @pytest.mark.long
 def test_existing_users_are_warned_about_and_the_importer_is_denied_nothing(world, tmp_path):
     world.user("sensor", "ALL exchange")

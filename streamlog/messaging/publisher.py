@@ -20,7 +20,7 @@ from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals, Wh
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
-from streamlog.model.messaging.arguments import TTL_MS_MAX
+from streamlog.model.messaging.arguments import check_expiration
 from streamlog.model.messaging.entries import Binding
 from streamlog.model.messaging.envelope import EXPIRED, Envelope
 
@@ -157,10 +157,8 @@ class Publisher:
     def prepared(self, message: Envelope) -> Envelope:
         """Validate an envelope, and return the form in which consumers get it."""
         properties, headers = message.properties, message.headers or {}
-        ttl = properties.get("expiration", EXPIRED)
-        if ttl != EXPIRED and not (ttl.isascii() and ttl.isdigit() and int(ttl) <= TTL_MS_MAX):
-            why = f"invalid expiration {ttl!a}: it must be 0 to {TTL_MS_MAX:,} milliseconds"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        if (ttl := properties.get("expiration", EXPIRED)) != EXPIRED:
+            check_expiration(ttl)
         for name in ("CC", "BCC") if headers else ():
             if not isinstance(keys := headers.get(name, []), list) or len(keys) > COPIES_MAX:
                 why = f"invalid message: {name} must be an array of at most {COPIES_MAX} keys"

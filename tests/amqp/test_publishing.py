@@ -66,7 +66,13 @@ def test_body_above_16_mib_closes_the_channel(client):
 
 @pytest.mark.parametrize(
     "properties",
-    [{"expiration": "soon"}, {"expiration": "-1"}, {"user_id": "other"}, {"headers": {"CC": "a"}}],
+    [
+        {"expiration": "soon"},
+        {"expiration": "expired"},
+        {"expiration": "-1"},
+        {"user_id": "other"},
+        {"headers": {"CC": "a"}},
+    ],
     ids=str,
 )
 def test_invalid_property_closes_the_channel(client, properties):

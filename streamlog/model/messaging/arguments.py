@@ -183,6 +183,13 @@ def consumer_options(given: Table) -> tuple[int, int | None]:
     return priority, argument(given, "x-consumer-timeout", range(1, 1 << 63))
 
 
+def check_expiration(text: str) -> None:
+    """Validate the expiration that a client has given a message."""
+    if not (text.isascii() and text.isdigit() and int(text) <= TTL_MS_MAX):
+        why = f"invalid expiration {text!a}: it must be 0 to {TTL_MS_MAX:,} milliseconds"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+
 def _invalid(name: str, why: str) -> StreamlogError:
     return StreamlogError(Reason.INVALID_REQUEST, f"invalid arg '{name}': {why}")
 

@@ -11,6 +11,7 @@ from typing import Final
 
 from streamlog.messaging import session
 from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.arguments import check_expiration
 from streamlog.model.messaging.envelope import BODY_BYTES_MAX, Envelope
 from streamlog.protocols.amqp.client import Client
 from streamlog.protocols.amqp.content import BASIC, HEADER_START, content_frames, decode_envelope
@@ -101,6 +102,8 @@ class Publishing:
         if (envelope := self._shared.envelopes.get((target, properties))) is None:
             exchange, key = target[:2] if target[0] else reply_target(target[1])
             envelope = decode_envelope(exchange, key, properties)
+            if "expiration" in envelope.properties:  # The core would accept its own mark EXPIRED.
+                check_expiration(envelope.properties["expiration"])
             self._shared.envelopes.keep((target, properties), envelope, len(properties))
         user = self._client.user
         if (claimed := envelope.properties.get("user_id", user)) != user:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from streamlog.model.messaging.addresses import Address
-from streamlog.model.messaging.arguments import TTL_MS_MAX
+from streamlog.model.messaging.arguments import TTL_MS_MAX, check_expiration
 from streamlog.model.messaging.envelope import EXPIRED, Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
 from streamlog.model.messaging.values import Table, as_text
@@ -52,6 +52,8 @@ def envelope_of(frame: Frame, address: Address, now_ms: int) -> Envelope:
                 raise invalid(f"the header {name[:40]!a} is not supported; use {_DELAY}")
             check_name("header's name", name)
             headers[name] = value
+    if "expiration" in properties:  # The core would accept its own mark EXPIRED.
+        check_expiration(properties["expiration"])
     if "persistent" in given:
         properties["delivery_mode"] = 2 if frame.flag("persistent") else 1
     if delay_ms := frame.number(_DELAY, end=TTL_MS_MAX + 1, unit=" milliseconds"):

@@ -51,6 +51,11 @@ def test_only_a_reject_is_a_failure_in_a_queue_with_delayed_retries(client):
     assert client.ask("basic.get", queue="r").name == "basic.get-empty"
 
 
+def test_the_cores_mark_for_an_expired_message_is_no_valid_expiration(client):
+    client.send(message(expiration="expired"))
+    assert client.ask("basic.qos").reply_code == 406
+
+
 def test_publishes_are_stored_before_close_ok(world, client):
     (other := world.amqp()).send(message() * 3 + method("connection.close", 0))
     assert other.next().name == "connection.close-ok"

@@ -85,6 +85,7 @@ def test_a_bad_frame_ends_only_its_own_connection_and_says_why(world, monkeypatc
         (frame("SEND"), "needs the header destination"),
         (frame("SEND", TOPIC, priority="high"), "0 to 255"),
         (frame("SEND", TOPIC, expiration="5s"), "milliseconds"),
+        (frame("SEND", TOPIC, expiration="expired"), "milliseconds"),
         (frame("SEND", TOPIC, persistent="yes"), "true or false"),
         (frame("SEND", TOPIC, user_id="bob"), "'admin'"),
         (frame("SEND", TOPIC, type="t" * 256), "255 bytes"),

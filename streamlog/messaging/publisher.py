@@ -26,6 +26,8 @@ from streamlog.model.messaging.envelope import EXPIRED, Envelope
 
 ROUTING_STEP: Final = 100
 """About this many copies of a batch's messages are routed in one turn of the event loop."""
+KEPT_BYTES_MAX: Final = 1 << 10
+"""No budget counts a channel's last envelope, so a larger one is kept only for one turn."""
 
 
 @dataclass(slots=True)
@@ -50,7 +52,7 @@ class Publisher:
     ) -> None:
         self._session, self._core, self.confirm = session, session.core, confirm
         self._flow, self._loop = flow, asyncio.get_running_loop()
-        self.published = self._unstored = 0
+        self.published = self._unstored = self._body_bytes = 0
         self.connection = 0
         """The number of the publisher's connection at the hub, if it has one."""
         self.reply_queue = ""
@@ -89,6 +91,7 @@ class Publisher:
             self._unstored += 1
         parcel.records.append(data := self._stored_as.record(body))
         parcel.size_bytes += len(data)
+        self._body_bytes = len(body)
         self.published += 1
         return bool(self._destinations)
 
@@ -175,8 +178,15 @@ class Publisher:
     def send_now(self) -> None:
         """Send the messages so far, which otherwise happens at the end of the event loop's turn."""
         parcel, self._parcel = self._parcel, None
-        if parcel is not None:
-            self._send(parcel)
+        if parcel is None:
+            return
+        if (
+            len(parcel.records[-1]) - self._body_bytes > KEPT_BYTES_MAX
+            or len(self._destinations) > ROUTING_STEP
+            or self._last is not self._stored_as  # The record lacks the header BCC.
+        ):
+            self._last, self._stored_as, self._destinations = None, Envelope(), []
+        self._send(parcel)
 
     def _send(self, parcel: _Parcel) -> None:
         destinations, guard, count = (

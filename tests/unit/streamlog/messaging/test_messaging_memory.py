@@ -54,3 +54,15 @@ def test_a_queue_whose_node_stops_leading_is_freed(three):
         three.kill(other)
     three.run(10)
     assert list(parts) == []
+
+
+def test_an_idle_publisher_does_not_keep_a_large_envelope(client):
+    class Headers(dict):
+        """Unlike a plain dictionary, this can have a weak reference."""
+
+    client.queue()
+    kept = weakref.ref(headers := Headers(large="x" * 100_000))
+    client.publish(b"m", headers=headers)
+    del headers
+    gc.collect()
+    assert kept() is None

@@ -22,6 +22,7 @@ from typing import Any, ClassVar, Final, Generic, TypeVar, cast
 from replication.errors import invariant
 from replication.ports import CallFailed, StatusCode
 from streamlog.adapters.peers.frames import FrameReader, FrameType, MalformedStream, frame_header
+from streamlog.adapters.tcp.keepalive import keep_alive
 
 UNREAD_BYTES_MAX: Final = 1 << 20
 """Reading pauses when unread messages exceed this size. One more read may add to it."""
@@ -34,8 +35,6 @@ _JOIN_BELOW_BYTES: Final = 16 << 10
 """A smaller message is joined to its header. A larger one is written separately, to avoid a copy.
 """
 _KEEPALIVE_IDLE_S: Final = 10
-_KEEPALIVE_INTERVAL_S: Final = 5
-_KEEPALIVE_PROBES: Final = 2
 _UNACKNOWLEDGED_MS: Final = 60_000
 """A connection is broken if the other end accepts no data for this long (TCP_USER_TIMEOUT). Linux
 also applies it to a live peer that does not read, so it is far above the delay of a slow disk. It
@@ -321,13 +320,5 @@ def _set_options(connection: socket.socket) -> None:
     connection.
     """
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in (
-        ("TCP_KEEPIDLE", _KEEPALIVE_IDLE_S),
-        ("TCP_KEEPINTVL", _KEEPALIVE_INTERVAL_S),
-        ("TCP_KEEPCNT", _KEEPALIVE_PROBES),
-        ("TCP_USER_TIMEOUT", _UNACKNOWLEDGED_MS),
-    ):
-        option = getattr(socket, name, None)  # not every system has every one of them
-        if option is not None:
-            connection.setsockopt(socket.IPPROTO_TCP, option, value)
+    keep_alive(connection, _KEEPALIVE_IDLE_S)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS)

@@ -26,6 +26,7 @@ from replication.ports import (
 from replication.tasks import TaskOwner
 from streamlog.adapters.grpc.server import split_address
 from streamlog.adapters.tcp.acceptor import TLS_HANDSHAKE, Acceptor
+from streamlog.adapters.tcp.keepalive import keep_alive
 from streamlog.adapters.tcp.lean_tls import accept_tls
 from streamlog.adapters.tcp.pool import LARGE_BEFORE_LOGIN_MAX, ConnectionPool
 from streamlog.adapters.tcp.streams import SMALL_BYTES, LengthPrefixedStream, SocketStream
@@ -63,6 +64,7 @@ class TcpListener(Acceptor):
         self._pool, self._handshakes = pool, pool.opening
         self._needs_login = config.authentication == "required"
         self._per_address_max = config.open_connections_per_address or pool.size
+        self._keepalive_s = config.tcp_keepalive_ms // 1_000
         self._hosts: Counter[str] = Counter()
         self._serving = TaskOwner(
             lambda error: _LOG.error("defect", exc_info=error), handles_defects=True
@@ -129,6 +131,8 @@ class TcpListener(Acceptor):
         self, accepted: socket.socket, host: str, context: ssl.SSLContext | None
     ) -> None:
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if self._keepalive_s:
+            keep_alive(accepted, self._keepalive_s)
         if self._is_lean:  # Otherwise the kernel holds megabytes for each slow client.
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MQTT_UNSENT_BYTES_MAX)
         peer = f"{_grpc_peer_name(host)}:{accepted.getpeername()[1]}"

@@ -495,6 +495,12 @@ class NodeConfig:
         "How long a new connection may take to finish its handshake before the node closes it."
         " Raise it for clients on very slow networks.",
     )
+    tcp_keepalive_ms: int = setting(
+        IntegerSetting(180_000, 1_000, 28_800_000, unlimited=0),
+        "How long a client's connection may be idle before the node probes it with TCP keepalive."
+        " If the client's machine does not answer for as long again, the node closes the"
+        " connection. With 0, it sends no probes. gRPC listeners use their own pings instead.",
+    )
     request_timeout_ms: int = setting(
         IntegerSetting(30_000, 100, 600_000),
         "How long a produce request or a metadata change waits for a majority of replicas. After"

@@ -1,0 +1,16 @@
+"""Turns on TCP keepalive, with which the kernel notices a peer that has vanished without a word."""
+
+from __future__ import annotations
+
+import socket
+from typing import Final
+
+PROBES: Final = 3
+
+
+def keep_alive(connection: socket.socket, idle_s: int) -> None:
+    """Probe the connection after `idle_s` of silence, and break it after as long again."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(1, idle_s // PROBES))
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, PROBES)

@@ -16,13 +16,17 @@ import logging
 import socket
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
-from typing import Final
+from ipaddress import ip_address
+from typing import Final, cast
 
 from streamlog.adapters.peers.trust import PeerTrust
 from streamlog.adapters.tls.certificates import PeerTls, reason_of
 from streamlog.model.log_limit import LogLimit
+from streamlog.model.proxy_header import HEADER_BYTES_MAX, ProxyHeader, parse_header
+from streamlog.model.settings.proxies import Network
 from streamlog.serving.turns import oldest_of_busiest
 
 HANDSHAKES_MAX: Final = 256
@@ -47,8 +51,9 @@ class Acceptor(ABC):
     Invariant: every accepted socket belongs to one of its tasks or to a transport, or is closed.
     """
 
-    def __init__(self, timeout_ms: int) -> None:
-        self._timeout_ms = timeout_ms
+    def __init__(self, timeout_ms: int, proxies: Sequence[Network] = ()) -> None:
+        """Expect a PROXY header at the start of each connection that comes from `proxies`."""
+        self._timeout_ms, self._proxies = timeout_ms, proxies
         self._loop = asyncio.get_running_loop()
         self._sockets: list[socket.socket] = []
         self._tasks: set[asyncio.Task[None]] = set()
@@ -93,7 +98,9 @@ class Acceptor(ABC):
         """Return whether a new connection from this host must evict a handshake."""
 
     @abstractmethod
-    async def _connect(self, accepted: socket.socket, host: str, deadline: asyncio.Timeout) -> None:
+    async def _connect(
+        self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
+    ) -> None:
         """Detach the socket and pass it to a transport, or leave it to be closed. Raises OSError."""
 
     def _watch(self, bound: socket.socket) -> None:
@@ -103,7 +110,7 @@ class Acceptor(ABC):
     def _accept(self, bound: socket.socket) -> None:
         for _ in range(_ACCEPTS_PER_TURN):
             try:
-                accepted, (host, *_) = bound.accept()
+                accepted, (host, port, *_) = bound.accept()
             except (BlockingIOError, ConnectionError):
                 return
             except OSError:  # out of descriptors or memory; the socket stays readable
@@ -112,7 +119,7 @@ class Acceptor(ABC):
                 return
             accepted.setblocking(False)
             self._make_room(host)
-            task = self._loop.create_task(self._shake_hands(accepted, host))
+            task = self._loop.create_task(self._shake_hands(accepted, host, port))
             self._tasks.add(task)
             self._handshakes[task] = host
             task.add_done_callback(partial(self._handshake_ended, accepted))
@@ -128,10 +135,15 @@ class Acceptor(ABC):
         self._handshakes.pop(task, None)
         accepted.close()
 
-    async def _shake_hands(self, accepted: socket.socket, host: str) -> None:
+    async def _shake_hands(self, accepted: socket.socket, host: str, port: int) -> None:
         try:
             async with asyncio.timeout(self._timeout_ms / 1_000) as deadline:
-                await self._connect(accepted, host, deadline)
+                if self._is_proxy(host):
+                    if (header := await self._proxy_header(accepted, host)) is None:
+                        return
+                    host, port = header.client or (host, port)
+                    self._handshakes[cast("asyncio.Task[None]", asyncio.current_task())] = host
+                await self._connect(accepted, host, port, deadline)
         except TimeoutError:
             self.refused(host, f"no handshake within {self._timeout_ms} ms (handshake.timeout.ms)")
         except ConnectionError:
@@ -141,15 +153,38 @@ class Acceptor(ABC):
         except Exception:
             _LOG.exception("defect", extra={"peer": host})
 
-    async def _first_byte(self, accepted: socket.socket) -> bytes:
-        """Wait for the first byte, and return it without consuming it."""
+    def _is_proxy(self, host: str) -> bool:
+        if not self._proxies:
+            return False
+        address = ip_address(host.removeprefix("::ffff:"))
+        return any(address in network for network in self._proxies)
+
+    async def _proxy_header(self, accepted: socket.socket, host: str) -> ProxyHeader | None:
+        """Consume exactly the PROXY header. Return None if the connection must be closed."""
+        consumed = b""
+        # A health check may connect and leave without a word, and that is not worth a log line.
+        with suppress(ConnectionError):
+            while waiting := await self._peek(accepted, HEADER_BYTES_MAX):
+                try:
+                    header = parse_header(consumed + waiting)
+                except ValueError as error:
+                    self.refused(host, f"{error}, and proxy.protocol lists its address")
+                    break
+                if header is not None:
+                    accepted.recv(header.size_bytes - len(consumed))
+                    return header
+                consumed += accepted.recv(len(waiting))
+        return None
+
+    async def _peek(self, accepted: socket.socket, bytes_max: int = 1) -> bytes:
+        """Wait for the next bytes, and return them without consuming them."""
         readable = asyncio.Event()
         self._loop.add_reader(accepted.fileno(), readable.set)
         try:
             await readable.wait()
         finally:
             self._loop.remove_reader(accepted.fileno())
-        return accepted.recv(1, socket.MSG_PEEK)
+        return accepted.recv(bytes_max, socket.MSG_PEEK)
 
 
 class PeerAcceptor(Acceptor):
@@ -173,9 +208,11 @@ class PeerAcceptor(Acceptor):
         hosts = list(self._handshakes.values())
         return len(hosts) >= HANDSHAKES_MAX or hosts.count(host) >= HANDSHAKES_PER_ADDRESS_MAX
 
-    async def _connect(self, accepted: socket.socket, host: str, deadline: asyncio.Timeout) -> None:
-        del deadline  # A node never waits for a turn.
-        first = None if self._trust.tls is None else await self._first_byte(accepted)
+    async def _connect(
+        self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
+    ) -> None:
+        del port, deadline  # A node never waits for a turn.
+        first = None if self._trust.tls is None else await self._peek(accepted)
         if first == b"":
             return  # a probe of the port
         tls = self._trust.tls if first == TLS_HANDSHAKE else None

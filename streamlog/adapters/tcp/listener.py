@@ -34,6 +34,7 @@ from streamlog.adapters.tls.certificates import ListenerTls
 from streamlog.model.settings.address import KAFKA, MQTT, ListenerConfig
 from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.model.settings.node import NodeConfig
+from streamlog.model.settings.proxies import proxies_by_listener
 from streamlog.serving.turns import oldest_of_busiest
 
 if TYPE_CHECKING:
@@ -59,7 +60,8 @@ class TcpListener(Acceptor):
         tls: Callable[[], ListenerTls],
     ) -> None:
         """Prepare the listener. `tls` is called at each handshake to get the current certificates."""
-        super().__init__(config.handshake_timeout_ms)
+        proxies = proxies_by_listener(config.proxy_protocol).get(listener.name, ())
+        super().__init__(config.handshake_timeout_ms, proxies)
         self._listener, self._services, self._tls = listener, services, tls
         self._pool, self._handshakes = pool, pool.opening
         self._needs_login = config.authentication == "required"
@@ -96,21 +98,23 @@ class TcpListener(Acceptor):
         del host
         return len(self._handshakes) >= self._pool.opening_max
 
-    async def _connect(self, accepted: socket.socket, host: str, deadline: asyncio.Timeout) -> None:
+    async def _connect(
+        self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
+    ) -> None:
         if not self._services or not self._has_room(host):
             return
         if not self._protocol.has_tls:
-            await self._open(accepted, host, None)
+            await self._open(accepted, host, port, None)
             return
         if (greeting := self._services[0].before_tls) and not self._websocket:
             await self._loop.sock_sendall(accepted, greeting(self._listener.name))
-        if (first := await self._first_byte(accepted)) == TLS_HANDSHAKE:
-            await self._open_with_tls(accepted, host, deadline)
+        if (first := await self._peek(accepted)) == TLS_HANDSHAKE:
+            await self._open_with_tls(accepted, host, port, deadline)
         elif first:
             self.refused(host, f"it speaks clear text: {self._tls_advice()}")
 
     async def _open_with_tls(
-        self, accepted: socket.socket, host: str, deadline: asyncio.Timeout
+        self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
         deadline.reschedule(None)  # The wait is not the client's fault.
         await self._pool.tls_turns.take(host)
@@ -122,20 +126,20 @@ class TcpListener(Acceptor):
                 raise ConnectionAbortedError
             tls = self._tls()
             await self._open(
-                accepted, host, tls.mutual if self._protocol.is_mutual else tls.context
+                accepted, host, port, tls.mutual if self._protocol.is_mutual else tls.context
             )
         finally:
             self._pool.tls_turns.give(host)
 
     async def _open(
-        self, accepted: socket.socket, host: str, context: ssl.SSLContext | None
+        self, accepted: socket.socket, host: str, port: int, context: ssl.SSLContext | None
     ) -> None:
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self._keepalive_s:
             keep_alive(accepted, self._keepalive_s)
         if self._is_lean:  # Otherwise the kernel holds megabytes for each slow client.
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MQTT_UNSENT_BYTES_MAX)
-        peer = f"{_grpc_peer_name(host)}:{accepted.getpeername()[1]}"
+        peer = f"{_grpc_peer_name(host)}:{port}"
         # The stream is made first, because with TLS uvloop returns a protocol of its own.
         stream = LengthPrefixedStream() if self._listener.api == KAFKA else SocketStream()
         layer = (

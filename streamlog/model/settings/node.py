@@ -27,6 +27,7 @@ from streamlog.model.settings.address import (
 )
 from streamlog.model.settings.host import HostNameSetting, NodeIdsSetting, ProcessesSetting
 from streamlog.model.settings.origins import OriginsSetting
+from streamlog.model.settings.proxies import ProxiesSetting, proxies_by_listener
 from streamlog.model.settings.quantity import GIB, KIB, MIB
 from streamlog.model.settings.security import check_security, implied
 from streamlog.model.settings.setting import (
@@ -215,6 +216,12 @@ class NodeConfig:
         "The web sites whose pages may connect to WebSocket listeners, such as"
         " https://app.example.com. Pages on localhost need no entry, and * allows all sites. Neither"
         " of those two rules applies to a listener that takes client certificates.",
+    )
+    proxy_protocol: str = setting(
+        ProxiesSetting(""),
+        "The load balancers that begin each connection with a header of the PROXY protocol, for each"
+        " listener. The node then uses the client's address from that header in its limits and"
+        " logs. Other addresses connect without a header. gRPC listeners cannot read it.",
     )
     admin_password_file: str = setting(
         PathSetting(""),
@@ -642,7 +649,7 @@ class NodeConfig:
             )
 
     def _check_listeners(self) -> None:
-        """Reject a listener whose port is taken, or whose advertised address clients cannot reach."""
+        """Reject a listener whose port is taken, that clients cannot reach, or that is misnamed."""
         taken = {
             port_of(self.bind): "bind",
             self.peer_port: "peer.port",
@@ -657,6 +664,12 @@ class NodeConfig:
             if is_unspecified(host_of(each.advertised)) or not port_of(each.advertised):
                 allowed = "an advertised address that clients can reach: name=protocol@host:port/host:port"
                 raise refusal("listeners", each, allowed)
+        names = [each.name for each in self.listeners if each.api != GRPC]
+        for name in proxies_by_listener(self.proxy_protocol):
+            if name not in names:
+                known = ", ".join(names) or "this node has none"
+                allowed = f"the name of a listener whose protocol is not gRPC ({known})"
+                raise refusal("proxy.protocol", name, allowed)
 
     @property
     def client_listeners(self) -> tuple[ListenerConfig, ...]:

@@ -1,0 +1,94 @@
+"""Parses the header with which a load balancer names the client of a TCP connection.
+
+This is HAProxy's PROXY protocol. Version 1 is a line of text:
+
+    PROXY TCP4 client-address server-address client-port server-port CRLF
+
+Version 2 is binary and big-endian:
+
+| bytes | content |
+|---|---|
+| 12 | the signature |
+| 1 | 0x21 for a client's connection, or 0x20 for one of the balancer itself |
+| 1 | 0x11 for TCP on IPv4, 0x21 for TCP on IPv6, or another value for an unknown client |
+| 2 | the length of the rest |
+| 12 or 36 | the client's address, the server's address, the client's port and the server's port |
+| any | extensions, which are ignored |
+"""
+
+from __future__ import annotations
+
+from ipaddress import IPv4Address, IPv6Address
+from typing import Final, NamedTuple
+
+HEADER_BYTES_MAX: Final = 4_096
+"""The clouds' load balancers send about a hundred bytes."""
+_TEXT: Final = b"PROXY "
+_TEXT_BYTES_MAX: Final = 107
+_TEXT_FAMILIES: Final = {"TCP4": IPv4Address, "TCP6": IPv6Address}
+_BINARY: Final = b"\r\n\r\n\0\r\nQUIT\n"
+_FIXED_BYTES: Final = 16
+_LOCAL, _PROXIED = 0x20, 0x21
+_BINARY_FAMILIES: Final = {0x11: (IPv4Address, 4), 0x21: (IPv6Address, 16)}
+
+
+class ProxyHeader(NamedTuple):
+    """A complete header."""
+
+    size_bytes: int
+    client: tuple[str, int] | None
+    """The client's host and port. It is None if the balancer names none, as in a health check."""
+
+
+def parse_header(data: bytes) -> ProxyHeader | None:
+    """Return the header at the start of the data, or None if all of the data is only a part of it.
+
+    Raises ValueError with the reason if the data cannot begin with a valid header.
+    """
+    if data.startswith(_TEXT):
+        return _text_header(data)
+    if data.startswith(_BINARY):
+        return _binary_header(data)
+    if _TEXT.startswith(data) or _BINARY.startswith(data):
+        return None
+    raise ValueError("it sent no PROXY header")
+
+
+def _text_header(data: bytes) -> ProxyHeader | None:
+    line, end, _ = data[:_TEXT_BYTES_MAX].partition(b"\r\n")
+    if not end:
+        if len(data) < _TEXT_BYTES_MAX:
+            return None
+        raise ValueError(f"its PROXY line is longer than {_TEXT_BYTES_MAX} bytes")
+    size = len(line) + len(end)
+    try:
+        _, family, *fields = line.decode("ascii").split(" ")
+        if family == "UNKNOWN":
+            return ProxyHeader(size, None)
+        host, _, port, _ = fields
+        # Python accepts any text as the zone of an IPv6 address, and the host goes into logs.
+        if "%" not in host and port.isdigit() and int(port) < 1 << 16:
+            return ProxyHeader(size, (str(_TEXT_FAMILIES[family](host)), int(port)))
+    except (KeyError, ValueError):
+        pass
+    raise ValueError("its PROXY line does not name a TCP4 or TCP6 client")
+
+
+def _binary_header(data: bytes) -> ProxyHeader | None:
+    if len(data) < _FIXED_BYTES:
+        return None
+    command, family, size = data[12], data[13], _FIXED_BYTES + int.from_bytes(data[14:16])
+    if command not in (_LOCAL, _PROXIED):
+        raise ValueError("its PROXY header has an unknown version or command")
+    if size > HEADER_BYTES_MAX:
+        raise ValueError(f"its PROXY header is longer than {HEADER_BYTES_MAX} bytes")
+    if len(data) < size:
+        return None
+    if command == _LOCAL or family not in _BINARY_FAMILIES:
+        return ProxyHeader(size, None)
+    address, width = _BINARY_FAMILIES[family]
+    fields = data[_FIXED_BYTES:size]
+    if len(fields) < 2 * width + 4:
+        raise ValueError("its PROXY header is too short for its addresses")
+    port = int.from_bytes(fields[2 * width : 2 * width + 2])
+    return ProxyHeader(size, (str(address(fields[:width])), port))

@@ -1,0 +1,43 @@
+"""Defines the setting that says which load balancers send the PROXY protocol to which listeners."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from ipaddress import IPv4Network, IPv6Network, ip_network
+from typing import Final
+
+from streamlog.model.settings.setting import Setting, refusal
+
+ENTRIES_MAX: Final = 100
+
+Network = IPv4Network | IPv6Network
+
+
+def proxies_by_listener(text: str) -> dict[str, list[Network]]:
+    """Return the networks of each listener in the setting's value. Raises ValueError."""
+    networks: dict[str, list[Network]] = {}
+    for entry in text.split(",") if text else []:
+        name, _, network = entry.partition("=")
+        networks.setdefault(name.strip(), []).append(ip_network(network.strip()))
+    return networks
+
+
+@dataclass(frozen=True, slots=True)
+class ProxiesSetting(Setting[str]):
+    """A setting that holds comma-separated entries such as "devices=10.0.0.0/24"."""
+
+    @property
+    def allowed(self) -> str:
+        return (
+            f"at most {ENTRIES_MAX} comma-separated entries of the form listener=IP-address or"
+            " listener=network, such as devices=10.0.0.0/24"
+        )
+
+    def check(self, value: object) -> str:
+        if not isinstance(value, str) or value.count(",") >= ENTRIES_MAX:
+            raise refusal(self.key, value, self.allowed)
+        try:
+            proxies = proxies_by_listener(value)
+        except ValueError:
+            raise refusal(self.key, value, self.allowed) from None
+        return ",".join(f"{name}={each}" for name in proxies for each in proxies[name])

@@ -66,6 +66,7 @@ def run_pytest(
     variables = {
         "PYTHONPATH": os.pathsep.join(map(str, (PLUGINS, job.folder))),
         "PYTEST_ADDOPTS": "",
+        "PYTHONDONTWRITEBYTECODE": "",
         "OUTSIDE_OUTCOMES": str(report),
         "OUTSIDE_SELECTION": str(selection),
     }

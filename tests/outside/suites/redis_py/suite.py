@@ -48,6 +48,7 @@ def run(job):
                 *("--asyncio-mode=auto", "-o", "asyncio_default_fixture_loop_scope=function"),
                 *(f"--redis-url={url}", f"--redis-mod-url={url}", f"--protocol={protocol}"),
                 *("-p", "without_flushdb", "-m", "not onlycluster", "--timeout=60"),
+                "--tb=native",  # Otherwise each failure parses a file of 10,000 lines.
                 counted=f"{COMMANDS}|{PUB_SUB}",
                 variant=f"RESP{protocol}:",
             )

@@ -24,6 +24,14 @@ class ObjectExists(StoreFailed):
     """An exclusive write has found that the name is taken."""
 
 
+class StoreUnavailable(StoreFailed):
+    """The store is overloaded or has stopped answering, so the same request may succeed later."""
+
+
+class ExclusiveWriteUnsupported(StoreFailed):
+    """The store cannot write an object only if its name is free. Nothing was written."""
+
+
 class StoredObject(NamedTuple):
     """One entry of a listing."""
 
@@ -40,7 +48,10 @@ class ObjectStore(Protocol):
     """The store's URL or path, for messages."""
 
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
-        """Write a whole object atomically. With `exclusive`, raise ObjectExists if there is one."""
+        """Write a whole object atomically.
+
+        With `exclusive`, raise ObjectExists if there is one, or ExclusiveWriteUnsupported.
+        """
 
     async def get(self, name: str, start: int = 0, length: int | None = None) -> bytes:
         """Return an object, or `length` bytes from `start`, or fewer if it ends before.

@@ -7,7 +7,7 @@ import pytest
 
 from streamlog.adapters.object_stores import s3
 from streamlog.adapters.object_stores.location import open_store
-from streamlog.model.object_store import ObjectExists, ObjectMissing, StoreFailed
+from streamlog.model.object_store import ObjectExists, ObjectMissing, StoreFailed, StoreUnavailable
 from tests.support.s3_server import PASSWORD, S3Server
 
 
@@ -59,10 +59,13 @@ async def test_a_server_that_has_stopped_is_named(tmp_path, monkeypatch):
     monkeypatch.setattr(s3, "RETRIES", 0)
     with S3Server(tmp_path) as server:
         store = open_store("s3://bucket", server.environment)
-    with pytest.raises(
-        StoreFailed, match=f"{server.address} cannot be reached .Connection refused"
-    ):
+        await (used := open_store("s3://bucket", server.environment)).put("a", b"")
+    refused = f"{server.address} cannot be reached .Connection refused"
+    with pytest.raises(StoreFailed, match=refused) as raised:
         await store.get("a")
+    assert raised.type is StoreFailed, "a server that has never answered is not waited for"
+    with pytest.raises(StoreUnavailable):
+        await used.get("a")
 
 
 @pytest.mark.parametrize(

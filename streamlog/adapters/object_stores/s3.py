@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import atexit
 import re
 import sys
@@ -10,44 +11,53 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import timedelta
+from functools import partial
 from typing import Any, Final
 
 import obstore.store
 from obstore.exceptions import AlreadyExistsError, BaseError
 
-from streamlog.model.object_store import ObjectExists, ObjectMissing, StoredObject, StoreFailed
+from streamlog.adapters.object_stores.s3_variables import (
+    CA_BUNDLE,
+    store_config,
+    trusted_certificates,
+)
+from streamlog.model.object_store import (
+    ExclusiveWriteUnsupported,
+    ObjectExists,
+    ObjectMissing,
+    StoredObject,
+    StoreFailed,
+    StoreUnavailable,
+)
 from streamlog.model.redaction import redact_urls
 
 RETRIES: Final = 5
 EXIT_WAIT_S: Final = 30.0
 REQUEST_TIMEOUT: Final = timedelta(minutes=2)
-INSTANCE_ROLE: Final = "STREAMLOG_S3_INSTANCE_ROLE"
-"""Without credentials, obstore asks EC2's metadata service. Elsewhere that only ends in a confusing
-timeout, so this variable must allow it."""
 
 _LOCATION: Final = re.compile(r"s3://([\w.-]+)((?:/[\w=+-][\w.=+-]*)*)/?", re.ASCII)
-_OPTIONS: Final = {
-    "AWS_ACCESS_KEY_ID": "access_key_id",
-    "AWS_SECRET_ACCESS_KEY": "secret_access_key",
-    "AWS_SESSION_TOKEN": "session_token",
-    "AWS_REGION": "region",
-    "AWS_ENDPOINT_URL": "endpoint",
-}
-_CREDENTIALS: Final = (
-    ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
-    ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
-    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
-    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",),
-)
+_CHECKSUM: Final = {"checksum_algorithm": "sha256"}
+_TRANSIENT_STATUSES: Final = ("408", "429", "500", "502", "503", "504")
 _ADVICE: Final = {
     "InvalidAccessKeyId": "; check AWS_ACCESS_KEY_ID",
     "SignatureDoesNotMatch": "; check AWS_SECRET_ACCESS_KEY",
     "NoSuchBucket": "; create the bucket first",
+    "InvalidCertificate": f"; if its CA is a private one, set {CA_BUNDLE} to that CA's certificate",
 }
 
 
+class _ChecksumRequired(StoreFailed):
+    """The bucket accepts only writes that have a checksum header."""
+
+
 class S3Store:
-    """Implements `ObjectStore` with obstore, which retries a request for a few seconds."""
+    """Implements `ObjectStore` with obstore, which retries a request for about a second.
+
+    Servers differ, so it uses as little of S3 as it can. It deletes objects one by one. A bucket with
+    Object Lock needs a checksum header in each write, which some servers refuse, so a server other
+    than Amazon's gets that header only after it has asked for it.
+    """
 
     def __init__(self, location: str, environment: Mapping[str, str]) -> None:
         """Raise ValueError if the location or the AWS_* variables are not valid."""
@@ -57,24 +67,48 @@ class S3Store:
                 " letters, digits, '.', '-' and '_', and give a server's address in AWS_ENDPOINT_URL"
             )
         self.location = location.removesuffix("/")
-        options = _options(environment)
-        self._server = options.get("endpoint", "Amazon S3")
+        config: Any = {**store_config(environment), "disable_bulk_delete": True}
+        self._server = config.get("endpoint", "Amazon S3")
+        options: Any = {
+            "allow_http": self._server.startswith("http://"),
+            "timeout": REQUEST_TIMEOUT,
+        }
+        if certificates := trusted_certificates(environment):
+            options["root_certificate"] = certificates
+        self._connect = partial(
+            obstore.store.S3Store,
+            found[1],
+            prefix=found[2][1:] or None,
+            client_options=options,
+            retry_config={"max_retries": RETRIES},
+        )
+        self._with_checksum: Any = _CHECKSUM | config
         try:
-            self._store = obstore.store.S3Store(
-                found[1],
-                prefix=found[2][1:] or None,
-                config=options,
-                client_options={
-                    "allow_http": self._server.startswith("http://"),
-                    "timeout": REQUEST_TIMEOUT,
-                },
-                retry_config={"max_retries": RETRIES},
+            self._store = self._connect(
+                config=config if "endpoint" in config else self._with_checksum
             )
         except BaseError as error:
             raise ValueError(f"cannot use {location}: {str(error).splitlines()[0]}") from None
+        self._has_answered = False
+        """Until a request has succeeded, a server that cannot be reached may be a typing error."""
+        self._lacks_conditions = False
 
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
-        with self._explaining("write", name):
+        used = self._store
+        try:
+            await self._put(name, content, exclusive=exclusive)
+        except _ChecksumRequired:
+            if self._store is used:
+                if "checksum_algorithm" in used.config:
+                    raise
+                # This loads the system's certificates, which takes too long for the event loop.
+                self._store = await asyncio.to_thread(self._connect, config=self._with_checksum)
+            await self._put(name, content, exclusive=exclusive)
+
+    async def _put(self, name: str, content: bytes, *, exclusive: bool) -> None:
+        if exclusive and self._lacks_conditions:
+            raise ExclusiveWriteUnsupported(f"{self._server} has no conditional writes")
+        with self._explaining("write", name, exclusive=exclusive):
             mode: Any = "create" if exclusive else "overwrite"
             await self._store.put_async(name, content, mode=mode, use_multipart=False)
 
@@ -99,24 +133,37 @@ class S3Store:
         return sorted(found)
 
     @contextmanager
-    def _explaining(self, verb: str, name: str) -> Iterator[None]:
+    def _explaining(self, verb: str, name: str, *, exclusive: bool = False) -> Iterator[None]:
         """Replace obstore's errors, which have dozens of lines, by the server's own explanation."""
         try:
             yield
-        except (BaseError, OSError) as error:
-            kind, code = StoreFailed, ""
-            if answer := re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)\.?</Message>", str(error)):
+        except (BaseError, OSError, NotImplementedError) as error:
+            text, code, is_transient = str(error), "", False
+            status = found[1] if (found := re.search(r"status code: (\d{3})", text)) else ""
+            if answer := re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)\.?</Message>", text):
                 code = answer[1]
-                why = f"{answer[2]} ({code}){_ADVICE.get(code, '')}"
-            elif causes := re.findall(r'message: "(.*)"|(TimedOut|InvalidCertificate)', str(error)):
-                why = f"{self._server} cannot be reached ({''.join(causes[-1])})"
+                why = f"{answer[2]} ({code})"
+            elif causes := re.findall(r'message: "(.*)"|(TimedOut|InvalidCertificate)', text):
+                code = "".join(causes[-1])
+                why = f"{self._server} cannot be reached ({code})"
             else:
-                why = str(error).partition("\n")[0][:500]
+                why = text.partition("\n")[0][:500]
+            if status:
+                is_transient = status in _TRANSIENT_STATUSES or code == "RequestTimeout"
+            elif "HttpError" in text:
+                is_transient = self._has_answered and code != "InvalidCertificate"
+            kind = StoreUnavailable if is_transient else StoreFailed
             if isinstance(error, AlreadyExistsError):
                 kind = ObjectExists
             elif isinstance(error, FileNotFoundError) and code != "NoSuchBucket":
                 kind = ObjectMissing
-            raise kind(redact_urls(f"cannot {verb} {name} in {self.location}: {why}")) from None
+            elif status == "400" and re.search("(?i)content-md5|x-amz-checksum", why):
+                kind = _ChecksumRequired
+            elif exclusive and (status == "501" or "NotImplemented" in text):
+                kind, self._lacks_conditions = ExclusiveWriteUnsupported, True
+            message = f"cannot {verb} {name} in {self.location}: {why}{_ADVICE.get(code, '')}"
+            raise kind(redact_urls(message)) from None
+        self._has_answered = True
 
 
 @atexit.register
@@ -132,27 +179,3 @@ def _wait_for_library_threads() -> None:
         if running <= {each.ident for each in threading.enumerate()}:
             return
         time.sleep(0.001)
-
-
-def _options(environment: Mapping[str, str]) -> Any:
-    """Return obstore's configuration. It reads the variables of roles from the process itself."""
-    has_credentials = any(all(map(environment.get, names)) for names in _CREDENTIALS)
-    if not has_credentials and environment.get(INSTANCE_ROLE) != "true":
-        raise ValueError(
-            "there are no credentials for S3; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or set"
-            f" {INSTANCE_ROLE}=true to use the role of an EC2 instance"
-        )
-    options = {}
-    for variable, key in _OPTIONS.items():
-        if value := environment.get(variable, "").strip():
-            if not (value.isascii() and value.isprintable()):
-                raise ValueError(f"{variable} must consist of printable ASCII characters")
-            options[key] = value
-    endpoint = options.get("endpoint")
-    if endpoint and not re.fullmatch(
-        r"https?://([\w.-]+|\[[\w:]+\])(:\d{1,5})?(/[\w./-]*)?", endpoint
-    ):
-        raise ValueError(
-            f"AWS_ENDPOINT_URL is {redact_urls(endpoint)!r}; write it as https://HOST:PORT"
-        )
-    return options

@@ -101,7 +101,7 @@ def create(
         tally, catalog = Tally(), Catalog(repository)
         async with (
             calls_to(target) as calls,
-            locked(repository.store, secrets.token_hex(8), holder),
+            locked(repository.store, secrets.token_hex(8), holder, note),
         ):
             saver = Saver(calls, repository, excluded or (), tally, cache(note))
             async with shown(tally, lambda: calls.trouble):

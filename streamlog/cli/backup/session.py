@@ -50,6 +50,7 @@ Excluded = Annotated[
 def repository_at(location: str) -> Iterator[Repository]:
     """Open a backup location, and turn the failures of its store into CommandFailed."""
     from streamlog.adapters.object_stores.location import open_store
+    from streamlog.tools.backup.patient_store import PatientStore
     from streamlog.tools.backup.repository import Repository
 
     try:
@@ -57,7 +58,7 @@ def repository_at(location: str) -> Iterator[Repository]:
     except ValueError as error:
         raise CommandFailed(str(error), EXIT_USAGE) from None
     try:
-        yield Repository(store)
+        yield Repository(PatientStore(store, note))
     except StoreFailed as error:
         raise CommandFailed(str(error)) from None
 

@@ -1,6 +1,7 @@
 """Saves a running cluster to an object store, and restores it (ADR 61). It is a client of the cluster.
 
 - `repository` reads and writes the objects at a backup location, and `housekeeping` locks and prunes it.
+- `patient_store` repeats the requests that a busy store has refused.
 - `calls` talks to the cluster, whose side is `streamlog.backup`.
 - `saving` makes a backup, and `partition_copy` brings the copy of one partition up to a cut.
 - `queue_hold` keeps stored queues from deleting messages meanwhile.

@@ -2,6 +2,7 @@
 
 The lock only saves work and gives an early error. No backup is harmed if it fails, because manifests
 are created exclusively, and data is removed only once a manifest with its number or a later one exists.
+In a store without exclusive writes, however, only the lock keeps two writers apart.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import re
 from bisect import bisect_left
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
@@ -22,6 +23,7 @@ from streamlog.tools.backup.repository import (
     DATA,
     Damaged,
     Repository,
+    create_object,
     manifest_name,
     object_name,
     parts_of,
@@ -32,12 +34,16 @@ LOCKS, HOLDS = "locks", "holds"
 LOCK_MS: Final = 60_000
 """A lock that was not renewed for this long is that of a process that has died."""
 RENEW_S: Final = 10.0
+WATCH_S: Final = 2.0
+"""How often a process that waits for another one's lock looks at it."""
 HOLD_MS: Final = 7 * DAY_MS
 """An interrupted restore keeps its backup from being removed for this long."""
 
 
 @asynccontextmanager
-async def locked(store: ObjectStore, token: str, holder: str) -> AsyncIterator[None]:
+async def locked(
+    store: ObjectStore, token: str, holder: str, note: Callable[[str], None]
+) -> AsyncIterator[None]:
     """Be the only writer during the block. `token` is random, and `holder` describes this process."""
     name, content = f"{LOCKS}/{token}", holder.encode()
 
@@ -47,27 +53,54 @@ async def locked(store: ObjectStore, token: str, holder: str) -> AsyncIterator[N
             with suppress(StoreFailed):
                 await store.put(name, content)
 
-    await store.put(name, content)
+    # The lock is written like a manifest, so that a store refuses that before anything is copied.
+    if not await create_object(store, name, content):
+        note(
+            f"{store.location} has no conditional writes, so only the lock keeps two backups apart;"
+            " do not start two at the same time"
+        )
     renewing = asyncio.create_task(renew())
     try:
-        locks = await store.objects(LOCKS)
-        now_ms = max((each.modified_at_ms for each in locks), default=0)  # The store's own time.
-        for other in (each for each in locks if not each.name.startswith(name)):
-            if now_ms - other.modified_at_ms > LOCK_MS:
-                await store.delete(other.name)
-                continue
-            with suppress(ObjectMissing):
-                who = (await store.get(other.name))[:200].decode(errors="replace")
-                raise CommandFailed(
-                    f"another backup is writing to {store.location} ({who}); wait until it ends. If it"
-                    f" was killed, its lock expires within {LOCK_MS // 1_000} s"
-                )
+        await _outlast_other_locks(store, name, note)
         yield
     finally:
         renewing.cancel()
         await asyncio.wait([renewing])
         with suppress(StoreFailed):
             await store.delete(name)
+
+
+async def _outlast_other_locks(store: ObjectStore, own: str, note: Callable[[str], None]) -> None:
+    """Wait until the other locks have expired. Raise CommandFailed as soon as one is renewed.
+
+    A scheduler such as Kubernetes repeats a killed backup long before its lock has expired.
+    """
+    clock = asyncio.get_running_loop().time
+    first_seen: dict[str, tuple[int, float]] = {}
+    while True:
+        locks, must_wait = await store.objects(LOCKS), False
+        now_ms = max((each.modified_at_ms for each in locks), default=0)  # The store's own time.
+        for other in (each for each in locks if not each.name.startswith(own)):
+            is_new = other.name not in first_seen
+            written_ms, seen_s = first_seen.setdefault(other.name, (other.modified_at_ms, clock()))
+            if other.modified_at_ms != written_ms:
+                with suppress(ObjectMissing):
+                    who = (await store.get(other.name))[:200].decode(errors="replace")
+                    raise CommandFailed(
+                        f"another backup is writing to {store.location} ({who}); wait until it ends"
+                    )
+            elif max(now_ms - written_ms, (clock() - seen_s) * 1_000) > LOCK_MS:
+                await store.delete(other.name)
+            else:
+                must_wait = True
+                if is_new:
+                    note(
+                        f"another backup has locked {store.location}; waiting for up to"
+                        f" {LOCK_MS // 1_000} s to see whether it still runs"
+                    )
+        if not must_wait:
+            return
+        await asyncio.sleep(WATCH_S)
 
 
 @asynccontextmanager

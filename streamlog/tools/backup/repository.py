@@ -22,7 +22,13 @@ from streamlog.backup.v1.manifest_pb2 import Manifest, Part
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.client.transport import Environment
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.object_store import ObjectExists, ObjectMissing, ObjectStore, StoreFailed
+from streamlog.model.object_store import (
+    ExclusiveWriteUnsupported,
+    ObjectExists,
+    ObjectMissing,
+    ObjectStore,
+    StoreFailed,
+)
 
 FORMAT_VERSION: Final = 1
 MANIFESTS, DATA, UNFINISHED = "backups", "data", "unfinished"
@@ -55,6 +61,20 @@ def parts_of(manifest: Manifest) -> Iterator[tuple[Part, str]]:
     for source in sorted(manifest.states):
         yield from ((part, f"the state of {source}") for part in manifest.states[source].pages)
     yield from ((part, "a list of erasures") for part in manifest.erasures)
+
+
+async def create_object(store: ObjectStore, name: str, content: bytes) -> bool:
+    """Write an object unless there is one, and return True.
+
+    If the store has no exclusive writes, write the object regardless, and return False.
+    """
+    try:
+        with suppress(ObjectExists):  # A retry may have met its own first attempt.
+            await store.put(name, content, exclusive=True)
+    except ExclusiveWriteUnsupported:
+        await store.put(name, content)
+        return False
+    return True
 
 
 class Repository:
@@ -107,8 +127,7 @@ class Repository:
         """Make a backup exist, unless another process has made one since its predecessor."""
         name, content = manifest_name(manifest.number), _encoded(manifest)
         if max(await self.numbers(), default=0) == manifest.number - 1:
-            with suppress(ObjectExists):  # The store's own retry may have met its first attempt.
-                await self.store.put(name, content, exclusive=True)
+            await create_object(self.store, name, content)
             if await self.store.get(name) == content:
                 return
         raise CommandFailed(

@@ -7,9 +7,10 @@ import pytest
 
 from streamlog.backup import frames
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.object_store import StoreFailed
+from streamlog.model.object_store import StoreFailed, StoreUnavailable
 from streamlog.tools.backup import following, partition_copy, repository, saving
 from streamlog.tools.backup.housekeeping import Catalog, held, locked
+from streamlog.tools.backup.patient_store import PATIENCE_S, PatientStore
 from streamlog.tools.backup.repository import Damaged, manifest_name, object_name, parts_of
 from streamlog.tools.backup.tally import Tally
 from streamlog.tools.backup.verifying import damaged_objects
@@ -91,17 +92,50 @@ def test_a_backup_that_found_the_store_full_does_not_exist_and_continues_later(w
 
 def test_a_second_writer_is_refused_while_the_first_one_lives(world):
     async def write(token, seconds=0):
-        async with locked(world.store, token, f"process {token}"):
+        async with locked(world.store, token, f"process {token}", world.notes.append):
             await asyncio.sleep(seconds)
 
     world.complete(world.store.put("locks/killed", b""))
     world.store.times_ms["locks/killed"] -= 61_000
-    first = world.loop.create_task(write("a", 70))
+    first = world.loop.create_task(write("a", 90))
     world.run(65)
     with pytest.raises(CommandFailed, match=r"another backup is writing to memory \(process a\)"):
         world.complete(write("b"))
-    world.scheduler.complete(first, 10)
+    world.scheduler.complete(first, 30)
     assert world.store.content == {}
+
+
+def test_a_backup_that_is_repeated_at_once_waits_out_the_lock_of_the_killed_one(world):
+    async def write():
+        async with locked(world.store, "second", "process", world.notes.append):
+            return world.loop.time() - killed_s
+
+    world.complete(world.store.put("locks/killed", b""))
+    killed_s = world.loop.time()
+    world.run(10)
+    assert 60 <= world.scheduler.complete(world.loop.create_task(write()), 70) <= 72
+    assert (world.store.content, len(world.notes)) == ({}, 1)
+
+
+def test_a_busy_store_is_waited_for_once(world):
+    async def before(verb, name):
+        if world.loop.time() < busy_until_s:
+            raise StoreUnavailable("slow down")
+
+    async def seconds_until_it_gives_up():
+        began_s = world.loop.time()
+        for name in ("data/1", "locks/1"):
+            with pytest.raises(StoreUnavailable):
+                await store.delete(name)
+        return world.loop.time() - began_s
+
+    store, world.store.before = PatientStore(world.store, world.notes.append), before
+    busy_until_s = world.loop.time() + 70
+    world.scheduler.complete(world.loop.create_task(store.put("data/1", b"1")), 80)
+    assert (world.store.content, len(world.notes)) == ({"data/1": b"1"}, 1)
+    busy_until_s += 1_000
+    waited_s = world.scheduler.complete(world.loop.create_task(seconds_until_it_gives_up()), 300)
+    assert PATIENCE_S <= waited_s < PATIENCE_S + 10
 
 
 def test_a_writer_that_lost_its_lock_stores_no_backup(world):

@@ -1,0 +1,72 @@
+"""Checks the AWS_* variables, and converts them to obstore's configuration.
+
+obstore reads the process's variables too, but this configuration overrides them. It always has the
+credentials that were checked here, because obstore would otherwise ask EC2's metadata service.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from streamlog.model.redaction import redact_urls
+
+INSTANCE_ROLE: Final = "STREAMLOG_S3_INSTANCE_ROLE"
+"""Outside of EC2, a request to its metadata service only ends in a confusing timeout, so this
+variable must allow it."""
+CA_BUNDLE: Final = "AWS_CA_BUNDLE"
+
+_CREDENTIALS: Final = (
+    ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
+    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
+    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",),
+)
+_OTHERS: Final = ("AWS_SESSION_TOKEN", "AWS_REGION", "AWS_CHECKSUM_ALGORITHM")
+_ENDPOINTS: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
+"""The first of these that is set has the server's address."""
+_URL: Final = re.compile(r"https?://([\w.-]+|\[[\w:]+\])(:\d{1,5})?(/[\w./-]*)?", re.ASCII)
+
+
+def store_config(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the credentials, the region and the server's address. Raises ValueError."""
+    given = {
+        variable: value
+        for variables in (*_CREDENTIALS, _OTHERS)
+        for variable in variables
+        if (value := environment.get(variable, "").strip())
+    }
+    has_credentials = any(all(map(given.get, variables)) for variables in _CREDENTIALS)
+    if not has_credentials and environment.get(INSTANCE_ROLE) != "true":
+        raise ValueError(
+            "there are no credentials for S3; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or set"
+            f" {INSTANCE_ROLE}=true to use the role of an EC2 instance"
+        )
+    for variable, value in given.items():
+        if not (variable.endswith("_FILE") or (value.isascii() and value.isprintable())):
+            raise ValueError(f"{variable} must consist of printable ASCII characters")
+    config = {variable.removeprefix("AWS_").lower(): value for variable, value in given.items()}
+    for variable in (each for each in _ENDPOINTS if each in environment):
+        # An empty value is refused too, because data for a private server must not go to Amazon.
+        if not _URL.fullmatch(endpoint := environment[variable].strip()):
+            raise ValueError(
+                f"{variable} is {redact_urls(endpoint)!r}; write it as https://HOST:PORT, or unset it"
+                " to use Amazon S3"
+            )
+        return config | {"endpoint": endpoint}
+    return config
+
+
+def trusted_certificates(environment: Mapping[str, str]) -> bytes | None:
+    """Return the CAs to trust besides the system's, in PEM format. Raises ValueError."""
+    if not (path := environment.get(CA_BUNDLE)):
+        return None
+    try:
+        content = Path(path).expanduser().read_bytes()
+    except OSError as error:
+        raise ValueError(f"{CA_BUNDLE} is {path}, which cannot be read: {error.strerror}") from None
+    if b"-----BEGIN CERTIFICATE-----" not in content:
+        raise ValueError(f"{CA_BUNDLE} is {path}, which has no certificate in PEM format")
+    return content

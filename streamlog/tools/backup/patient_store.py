@@ -1,0 +1,61 @@
+"""Lets a backup or a restore outlast a store that is overloaded, or briefly away."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+
+from streamlog.model.object_store import ObjectStore, StoredObject, StoreUnavailable
+
+PATIENCE_S: Final = 120.0
+"""S3 answers 503 while it scales up to a higher rate, and it does that gradually."""
+PAUSE_S_MAX: Final = 8.0
+
+_ResultT = TypeVar("_ResultT")
+
+
+class PatientStore:
+    """Implements `ObjectStore` on another store, and repeats requests that raise StoreUnavailable.
+
+    A request is repeated for PATIENCE_S. If no request at all has succeeded for that long, new ones
+    are not repeated, so that a command does not wait again for each step of its clean-up.
+    `note` reports the waiting, at most once in PATIENCE_S.
+    """
+
+    def __init__(self, store: ObjectStore, note: Callable[[str], None]) -> None:
+        self._store, self._note, self.location = store, note, store.location
+        self._failing_since_s: float | None = None
+        self._noted_at_s = -PATIENCE_S
+
+    async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
+        await self._repeat(lambda: self._store.put(name, content, exclusive=exclusive))
+
+    async def get(self, name: str, start: int = 0, length: int | None = None) -> bytes:
+        return await self._repeat(lambda: self._store.get(name, start, length))
+
+    async def delete(self, name: str) -> None:
+        await self._repeat(lambda: self._store.delete(name))
+
+    async def objects(self, folder: str) -> list[StoredObject]:
+        return await self._repeat(lambda: self._store.objects(folder))
+
+    async def _repeat(self, request: Callable[[], Awaitable[_ResultT]]) -> _ResultT:
+        now_s = asyncio.get_running_loop().time
+        began_s, pause_s = now_s(), 0.5
+        while True:
+            try:
+                result = await request()
+            except StoreUnavailable as error:
+                if self._failing_since_s is None:
+                    self._failing_since_s = now_s()
+                if now_s() - min(began_s, self._failing_since_s) >= PATIENCE_S:
+                    raise
+                if now_s() - self._noted_at_s >= PATIENCE_S:
+                    self._noted_at_s = now_s()
+                    self._note(f"{error}; trying again for up to {PATIENCE_S:.0f} s")
+            else:
+                self._failing_since_s = None
+                return result
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_S_MAX)

@@ -93,11 +93,12 @@ class Client(ScheduleOperations):
         tracing: bool | TracerProvider | None = None,
         environment: Environment | None = None,
     ) -> None:
-        environment = environment_with(tracing, client_id, security, environment)
+        bootstrap = parse_bootstrap(bootstrap)
+        environment = environment_with(tracing, bootstrap, client_id, security, environment)
         check_text(client_id=client_id)
         self._channels = SharedChannels(environment.connector)
         self.settings: dict[str, Any] = {
-            "bootstrap": parse_bootstrap(bootstrap),
+            "bootstrap": bootstrap,
             "client_id": client_id,
             "policy": call_policy(policy),
             "environment": replace(environment, connector=self._channels),

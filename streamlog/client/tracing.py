@@ -12,11 +12,13 @@ application, where it would leak into unrelated code.
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 from opentelemetry import context, propagate, trace
+from opentelemetry.propagators.textmap import Getter
 from opentelemetry.trace import Link, Span, SpanKind, StatusCode
 
 from streamlog.client.errors import ClientError, NotReady
@@ -25,12 +27,16 @@ from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, header_
 from streamlog.client.produce.record_forms import Sendable, parts_of
 from streamlog.client.queues.message import Message, error_text
 from streamlog.client.records import ConsumerRecord
+from streamlog.model.hosts import split_address
 from streamlog.model.record_set import HEADERS_MAX
 
 HEADERS_WITH_CONTEXT_MAX: Final = HEADERS_MAX - 8
 """A record gets no context if it would then lack room for the headers of a dead letter."""
 _PARTITION: Final = "messaging.destination.partition.id"
 _OFFSET: Final = "messaging.streamlog.offset"
+_ALIASES: Final = ("googclient_traceparent", "diagnostic-id")
+"""The names of `traceparent` in the clients of Google Pub/Sub and of Azure."""
+_TRACEPARENT: Final = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-")
 
 
 class _WithContext(list[tuple[str, bytes | None]]):
@@ -40,13 +46,18 @@ class _WithContext(list[tuple[str, bytes | None]]):
 class Tracing:
     """Starts the spans of one client."""
 
-    def __init__(self, provider: object, client_id: str) -> None:
-        """Use this tracer provider, or the global one if it is True. Raises TypeError."""
+    def __init__(self, provider: object, client_id: str, address: str) -> None:
+        """Use this tracer provider, or the global one if it is True. Raises TypeError.
+
+        The spans name the cluster by `address`, which has the form "host:port".
+        """
         if provider is not True and not isinstance(provider, trace.TracerProvider):
             raise TypeError(f"tracing is {provider!r}; give True, False or a TracerProvider")
         own = provider if isinstance(provider, trace.TracerProvider) else None
         self._tracer = trace.get_tracer("streamlog.client", tracer_provider=own)
-        self._common = {"messaging.system": "streamlog"}
+        self._common: dict[str, Any] = {"messaging.system": "streamlog"}
+        if server := split_address(address):
+            self._common["server.address"], self._common["server.port"] = server
         if client_id:
             self._common["messaging.client.id"] = client_id
 
@@ -94,8 +105,14 @@ class Tracing:
         span.end()
 
     @contextmanager
-    def processing(self, record: ConsumerRecord | Message[Any], group: str = "") -> Iterator[None]:
-        """Continue a record's trace in a span that is the current one inside the block."""
+    def processing(
+        self, record: ConsumerRecord | Message[Any], group: str = "", *, nested: bool = False
+    ) -> Iterator[None]:
+        """Continue a record's trace in a span that is the current one inside the block.
+
+        With `nested`, an active span becomes the parent, and the record's span is only linked.
+        Handlers do not use that, because a span around a worker would collect all of its records.
+        """
         attributes: dict[str, Any] = {_PARTITION: str(record.partition), _OFFSET: record.offset}
         if isinstance(record, Message):
             attributes["messaging.destination.subscription.name"] = record.queue.name
@@ -103,17 +120,24 @@ class Tracing:
             attributes["messaging.streamlog.delivery_count"] = record.deliveries
         elif group:
             attributes["messaging.consumer.group.name"] = group
-        origin = _context_in(record.headers)
+        parent = origin = _context_in(record.headers)
+        links, active = _links_to(origin), _links_to(context.get_current())
+        if nested and active:
+            # The block sees the baggage of both the caller and the record.
+            merged = _context_in(record.headers, context.get_current())
+            parent = trace.set_span_in_context(trace.get_current_span(), merged)
+        else:
+            links += active
         span = self._start(
             "process",
             "process",
             record.topic,
             attributes,
             kind=SpanKind.CONSUMER,
-            context=origin,
-            links=_links_to(origin, context.get_current()),
+            context=parent,
+            links=links,
         )
-        token = context.attach(trace.set_span_in_context(span, origin))
+        token = context.attach(trace.set_span_in_context(span, parent))
         try:
             yield
         except BaseException as error:
@@ -157,7 +181,7 @@ class Sending:
         propagate.inject(carrier, trace.set_span_in_context(span))
         self._span = span
         self._context = [(name, text.encode()) for name, text in carrier.items()]
-        self._names = carrier.keys() - {"baggage", "tracestate"}
+        self._names = set(map(str.lower, carrier)) - {"baggage", "tracestate"}
         """The names of the headers that identify a span."""
         self.headers = self._added_to(headers)
         """The call's own headers, with the context."""
@@ -168,7 +192,7 @@ class Sending:
         own = _carrier(pairs) if pairs else {}
         has_context = not self._names.isdisjoint(own)
         if not has_context and len(pairs) + len(self._context) <= HEADERS_WITH_CONTEXT_MAX:
-            pairs.extend(each for each in self._context if each[0] not in own)
+            pairs.extend(each for each in self._context if each[0].lower() not in own)
         return pairs
 
     def record(self, record: Sendable, *, lists: bool, common: Iterable[Any] = ()) -> Sendable:
@@ -196,24 +220,41 @@ class Sending:
 
 
 def _carrier(headers: Iterable[Any]) -> dict[str, str]:
-    """Return the headers as text. Of equal names the last counts, because Kafka's clients append."""
+    """Return the headers as text, with their names in lower case.
+
+    Of equal names the last counts, because Kafka's clients append.
+    """
     carrier = {}
     for header in headers:
         match header:  # The producer refuses a header of any other form, with a clear error.
             case (str() as name, value) if isinstance(value, BYTES_LIKE):
-                carrier[name] = bytes(value).decode(errors="replace")
+                carrier[name.lower()] = bytes(value).decode(errors="replace")
+    for alias in _ALIASES:  # Azure's older clients write ids of another form.
+        if alias in carrier and _TRACEPARENT.match(carrier[alias]):
+            carrier.setdefault("traceparent", carrier[alias])
     return carrier
 
 
-def _context_in(headers: Iterable[Any]) -> context.Context:
+class _AnyCase(Getter[dict[str, str]]):
+    """Reads a `_carrier` for a propagator, whose own names may have capitals."""
+
+    def get(self, carrier: dict[str, str], key: str) -> list[str] | None:
+        return None if (value := carrier.get(key.lower())) is None else [value]
+
+    def keys(self, carrier: dict[str, str]) -> list[str]:
+        return list(carrier)
+
+
+def _context_in(headers: Iterable[Any], base: context.Context | None = None) -> context.Context:
+    base = context.Context() if base is None else base
     with suppress(Exception):  # Another producer's header must never stop a consumer.
-        return propagate.extract(_carrier(headers), context.Context())
-    return context.Context()
+        return propagate.extract(_carrier(headers), base, _AnyCase())
+    return base
 
 
-def _links_to(*contexts: context.Context) -> list[Link]:
-    spans = (trace.get_current_span(each).get_span_context() for each in contexts)
-    return [Link(each) for each in spans if each.is_valid]
+def _links_to(origin: context.Context) -> list[Link]:
+    span = trace.get_current_span(origin).get_span_context()
+    return [Link(span)] if span.is_valid else []
 
 
 def _fail(span: Span, error: BaseException) -> None:

@@ -15,7 +15,11 @@ if TYPE_CHECKING:
 
 
 def environment_with(
-    tracing: object, client_id: str, security: Security | None, environment: Environment | None
+    tracing: object,
+    bootstrap: tuple[str, ...],
+    client_id: str,
+    security: Security | None,
+    environment: Environment | None,
 ) -> Environment:
     """Return a client's environment. With `tracing=None`, it keeps the tracing of its `Client`."""
     environment = environment_of(client_id, security, environment)
@@ -26,7 +30,7 @@ def environment_with(
     require_extra("tracing", "opentelemetry", "opentelemetry.trace")
     from streamlog.client.tracing import Tracing
 
-    return replace(environment, tracing=Tracing(tracing, client_id))
+    return replace(environment, tracing=Tracing(tracing, client_id, bootstrap[0]))
 
 
 def tracing_of(environment: Environment) -> Tracing | None:

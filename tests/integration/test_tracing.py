@@ -84,7 +84,7 @@ async def process(client, traces, topic, count):
 
 
 @pytest.mark.quick
-async def test_a_consumer_continues_the_producers_trace(client, traces, topic):
+async def test_a_consumer_continues_the_producers_trace(client, traces, topic, bootstrap):
     token = context.attach(baggage.set_baggage("tenant", "7"))
     with traces.span("request"):
         await client.producer().send(topic, b"v", headers=(headers := {"a": b"b"}))
@@ -106,6 +106,8 @@ async def test_a_consumer_continues_the_producers_trace(client, traces, topic):
         "messaging.destination.name": topic,
         "messaging.destination.partition.id": "0",
         "messaging.streamlog.offset": 0,
+        "server.address": "127.0.0.1",
+        "server.port": int(bootstrap.rpartition(":")[2]),
     }
 
 
@@ -139,12 +141,44 @@ async def test_own_contexts_and_full_headers_are_left_alone(client, traces, topi
     for headers in given:
         await producer.send(topic, b"v", headers=iter(headers))
     context.detach(token)
-    with traces.span("loop"):
-        found = await process(client, traces, topic, 3)
+    found = await process(client, traces, topic, 3)
     assert [list(record.headers) for record, _ in found] == given
     parents = [each.parent and each.parent.span_id for each in traces.named("process")]
     assert parents == [0xBBBB_BBBB_BBBB_BBBB, None, None]
     assert traces.named("send")[0].kind is SpanKind.CLIENT
+
+
+@pytest.mark.parametrize(
+    "name", ["Traceparent", "TRACEPARENT", "googclient_traceparent", "Diagnostic-Id"]
+)
+async def test_the_context_is_found_under_the_names_of_other_clients(client, traces, topic, name):
+    legacy = {"Diagnostic-Id": b"|1.2."}
+    for headers in ({name: OWN}, legacy):
+        await client.producer().send(topic, b"v", headers=headers)
+    found = await process(client, traces, topic, 2)
+    names = [[key for key, _ in record.headers] for record, _ in found]
+    assert names == [[name], ["Diagnostic-Id", "traceparent"]]
+    assert traces.named("process")[0].parent.span_id == 0xBBBB_BBBB_BBBB_BBBB
+
+
+async def test_a_block_stays_in_the_active_trace_and_a_handler_joins_the_producers(
+    client, traces, topic
+):
+    await client.admin().create_queue(topic)
+    queue, token = client.queue(topic), context.attach(baggage.set_baggage("tenant", "7"))
+    await queue.send(b"v")
+    context.detach(token)
+
+    async def handle(_):
+        queue.stop()
+
+    with traces.span("request"):
+        ((_, carried),) = await process(client, traces, topic, 1)
+        await queue.run(handle)
+    assert traces.paths("process") == ["request > process", "send > process"]
+    assert carried == {"tenant": "7"}
+    (link,) = traces.named("process")[0].links
+    assert link.context.span_id == traces.named("send")[0].context.span_id
 
 
 async def test_errors_are_recorded_and_raised_as_without_tracing(client, traces, topic):

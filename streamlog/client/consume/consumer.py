@@ -26,7 +26,11 @@ from streamlog.client.arguments import (
     check_text,
     whole_number,
 )
-from streamlog.client.connections.cluster_metadata import CallPolicy, ClusterMetadata
+from streamlog.client.connections.cluster_metadata import (
+    CallPolicy,
+    ClusterMetadata,
+    parse_bootstrap,
+)
 from streamlog.client.connections.leader_calls import LeaderCalls
 from streamlog.client.connections.offset_lookup import OffsetLookup
 from streamlog.client.consume.fetch_stream import FetchPolicy
@@ -217,11 +221,12 @@ class Consumer(GroupCalls):
             )
         elif topics or pattern:
             raise ValueError("topics and pattern need a group; without one, assign partitions")
+        bootstrap = parse_bootstrap(bootstrap)
         self._metadata = ClusterMetadata(
             bootstrap,
             client_id=client_id,
             policy=policy,
-            environment=environment_with(tracing, client_id, security, environment),
+            environment=environment_with(tracing, bootstrap, client_id, security, environment),
         )
         environment = self._metadata.environment
         self._make_producer = partial(
@@ -447,7 +452,7 @@ class Consumer(GroupCalls):
             raise TypeError(f"record is {record!r:.200}; give one ConsumerRecord")
         if self._tracing is None:
             return nullcontext()
-        return self._tracing.processing(record, self._group_name)
+        return self._tracing.processing(record, self._group_name, nested=True)
 
     async def stored_batches(self) -> AsyncIterator[StoredBatch]:
         """Yield undecoded batches forever, for programs that only forward them.

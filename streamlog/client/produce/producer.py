@@ -31,7 +31,12 @@ from streamlog.client.arguments import (
     whole_number,
 )
 from streamlog.client.connections.backoff import Backoff
-from streamlog.client.connections.cluster_metadata import CallPolicy, ClusterMetadata, TopicView
+from streamlog.client.connections.cluster_metadata import (
+    CallPolicy,
+    ClusterMetadata,
+    TopicView,
+    parse_bootstrap,
+)
 from streamlog.client.errors import (
     ClientError,
     NotReady,
@@ -226,11 +231,12 @@ class Producer:
             compressor = ZstdCompressor(level)
         if compressor is not None and not isinstance(compressor, Compressor):
             raise TypeError(f"compressor is {compressor!r}; give an object with compress, offloads")
+        bootstrap = parse_bootstrap(bootstrap)
         self._metadata = ClusterMetadata(
             bootstrap,
             client_id=client_id,
             policy=policy,
-            environment=environment_with(tracing, client_id, security, environment),
+            environment=environment_with(tracing, bootstrap, client_id, security, environment),
         )
         self._environment = environment = self._metadata.environment
         self._tracing = tracing_of(environment)

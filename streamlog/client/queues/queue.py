@@ -22,7 +22,11 @@ from streamlog.client.arguments import (
     several,
     whole_number,
 )
-from streamlog.client.connections.cluster_metadata import CallPolicy, ClusterMetadata
+from streamlog.client.connections.cluster_metadata import (
+    CallPolicy,
+    ClusterMetadata,
+    parse_bootstrap,
+)
 from streamlog.client.errors import WrongUse, closed
 from streamlog.client.home import Home
 from streamlog.client.produce.record_encoder import Headers
@@ -123,11 +127,12 @@ class Queue:
         check_range("lease_ms", lease_ms, LEASE_MS_MIN, DURATION_MS_MAX, none=True)
         self.name = name
         prefetch = whole_number("prefetch", prefetch, 1, RECEIVE_MESSAGES_MAX)
+        bootstrap = parse_bootstrap(bootstrap)
         self._metadata = ClusterMetadata(
             bootstrap,
             client_id=client_id,
             policy=policy,
-            environment=environment_with(tracing, client_id, security, environment),
+            environment=environment_with(tracing, bootstrap, client_id, security, environment),
         )
         self._own_jobs = Jobs(
             {
@@ -284,7 +289,7 @@ class Queue:
         """
         if not isinstance(message, Message):
             raise TypeError(f"message is {message!r:.200}; give one Message")
-        return self._tracing.processing(message) if self._tracing else nullcontext()
+        return self._tracing.processing(message, nested=True) if self._tracing else nullcontext()
 
     async def run(
         self,

@@ -286,6 +286,20 @@ def test_messages_are_kept_for_the_retention_period(make, native):
     assert queue.counts() == [0, 1, 0]
 
 
+def test_a_queue_reports_no_longer_retention_than_its_topic_has(make, native):
+    def reported():
+        found = queue.get_queue_attributes(AttributeNames=["All"])
+        return found["Attributes"]["MessageRetentionPeriod"]
+
+    queue = make(MessageRetentionPeriod=3_600)
+    native.admin().alter_topic(queue.stored, config={"retention.ms": 120_000})
+    assert reported() == "120"
+    for seconds in ("3600", "600"):
+        native.admin().alter_topic(queue.stored, config={"retention.ms": 120_000})
+        queue.set_queue_attributes(Attributes={"MessageRetentionPeriod": seconds})
+        assert reported() == seconds
+
+
 def test_a_burst_of_failures_neither_pauses_a_queue_nor_drops_a_message(make):
     queue = make()
     for _ in range(11):

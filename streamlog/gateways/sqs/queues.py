@@ -185,12 +185,29 @@ async def _set_queue_attributes(call: Call) -> Result:
     labels = {**labels, **await call.store.scope_labels(queue, given)}
     before_s = number(queue, _RETENTION)
     after_s = int(given.get(_RETENTION, before_s))
+    if _RETENTION in given:  # An operator may have shortened the topic's retention.
+        before_s = await _retention_s(call, queue)
     if after_s > before_s:  # Whichever step fails, the topic keeps messages long enough.
         await call.store.retain(queue, after_s)
     await call.store.alter(queue, {**labels, "modified_ms": str(now_ms())}, settings)
-    if after_s < before_s:
-        await call.store.retain(queue, after_s)
+    if after_s != before_s:
+        await _follow_retention(call, queue)
     return {}
+
+
+async def _retention_s(call: Call, queue: Resource) -> int:
+    """Return the queue's retention period, or that of its topic if it is shorter."""
+    own_s, kept_s = number(queue, _RETENTION), await call.store.kept_s(queue)
+    return own_s if kept_s is None else min(own_s, kept_s)
+
+
+async def _follow_retention(call: Call, queue: Resource) -> None:
+    """Give the topic the queue's period, which a concurrent call may change again meanwhile."""
+    written_s = 0
+    while latest := await call.store.describe(queue.stored_name):
+        if (wanted_s := number(latest, _RETENTION)) == written_s:
+            return
+        await call.store.retain(queue, written_s := wanted_s)
 
 
 async def _not_due(call: Call, queue: Resource) -> int:
@@ -220,6 +237,8 @@ async def _get_queue_attributes(call: Call) -> Result:
     for name in names:
         if name not in ("All", _DELAYED, *found, *attributes.FIFO_QUEUE):
             raise AwsError("InvalidAttributeName", f"Unknown Attribute {name:.300}.")
+    if {"All", _RETENTION} & {*names}:
+        found[_RETENTION] = str(await _retention_s(call, queue))
     if {"All", _DELAYED} & {*names}:
         try:
             found[_DELAYED] = str(described.delayed + early + await call.store.delayed(queue))

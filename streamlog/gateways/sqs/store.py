@@ -37,6 +37,7 @@ from streamlog.gateways.sqs.resources import (
 )
 from streamlog.gateways.sqs.subscription_labels import PROOF_CHARACTERS
 from streamlog.gateways.sqs.writer import Writer
+from streamlog.model.settings.topic import TopicConfig
 
 CACHE_S: Final = 1.0
 CACHED_MAX: Final = 4_096
@@ -234,6 +235,16 @@ class Store:
             **labels,
             **deduplication.end_epoch(resource, await self.reader.offset(resource), now_ms()),
         }
+
+    async def kept_s(self, resource: Resource) -> int | None:
+        """Return how long the resource's topic keeps messages, or None if it is unlimited or hidden."""
+        try:
+            config = (await self._admin.describe_topic(resource.stored_name)).config
+        except (PermissionDenied, TopicUnknown):
+            return None
+        stored = TopicConfig.from_stored({e.key: e.value for e in config if e.overridden})
+        kept_ms = stored.effective_retention_ms
+        return kept_ms // 1_000 if kept_ms > 0 else None
 
     async def retain(self, resource: Resource, retention_s: int) -> None:
         """Set the retention time of the resource's topic."""

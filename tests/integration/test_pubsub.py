@@ -15,9 +15,9 @@ from google.rpc.status_pb2 import Status
 
 from streamlog.cli.gateway.pubsub import serving_pubsub
 from streamlog.cli.http_endpoint import Endpoint
-from streamlog.client import Client, Security
+from streamlog.client import Admin, Client, Security
 from streamlog.client.operate import propagation
-from streamlog.gateways.pubsub import caller, leases
+from streamlog.gateways.pubsub import caller, leases, topics
 from streamlog.gateways.pubsub.api import pb
 from streamlog.gateways.pubsub.names import Names
 from streamlog.model.shares import Shares
@@ -262,14 +262,16 @@ async def test_native_records_arrive_unless_they_are_beyond_the_retention(one, b
     assert (message.ordering_key, message.attributes) == (r"\xff", {"a": r"\xfe", "b": ""})
 
 
-async def test_a_message_beyond_the_topics_limit_fails_its_whole_request(one, bootstrap):
+async def test_a_message_beyond_the_topics_limit_fails_its_whole_request(one, two, bootstrap):
     await one.subscribe()
     await one.publish(large := os.urandom(9_999_000))
     assert data(await one.take()) == [large]
-    async with Client(bootstrap) as client:
-        await client.admin().alter_topic(one.name, config={"max.batch.bytes": 100_000})
-    await refused("INVALID_ARGUMENT", "max.batch.bytes", one.publish(b"a", large[:300_000]))
-    assert not await one.now()
+    for gateway, limit in ((one, 100_000), (two, 1_024)):
+        async with Client(bootstrap) as client:
+            await client.admin().alter_topic(one.name, config={"max.batch.bytes": limit})
+        for values in ([b"a", large[:limit]], [large[:limit]]):
+            await refused("INVALID_ARGUMENT", "max.batch.bytes", gateway.publish(*values))
+        assert not await one.now()
 
 
 async def test_a_cancelled_stream_frees_its_place(one, two, monkeypatch):
@@ -312,6 +314,78 @@ async def test_a_topic_keeps_messages_as_long_as_its_subscriptions_ask(one):
     assert await one.call("UpdateTopic", **reset) == expected
     await one.on("DeleteSubscription")
     assert (await one.call("UpdateTopic", **reset)).message_retention_duration.seconds == 604_800
+
+
+def days(count):
+    return {"message_retention_duration": {"seconds": count * 86_400}}
+
+
+@pytest.mark.parametrize("slow_method", ["CreateSubscription", "UpdateTopic"])
+@pytest.mark.parametrize("held", ["set_retention", "create_queue"])
+async def test_concurrent_changes_keep_the_longest_retention(
+    one, two, monkeypatch, slow_method, held
+):
+    """One call is held before a step, while the other one runs from start to end."""
+    owner = topics if held == "set_retention" else Admin
+    step, reached, resume = getattr(owner, held), asyncio.Event(), asyncio.Event()
+
+    async def hold_once(*arguments, **options):
+        if not reached.is_set():
+            reached.set()
+            await resume.wait()
+        return await step(*arguments, **options)
+
+    def shorter():
+        if slow_method == "CreateSubscription":
+            return two.subscribe(name=f"{two.subscription}-short", **days(10))
+        topic = {"name": two.topic, **days(10)}
+        return two.call("UpdateTopic", topic=topic, update_mask={"paths": [*days(10)]})
+
+    monkeypatch.setattr(owner, held, hold_once)
+    calls = [shorter(), one.subscribe(**days(20))]
+    first, second = calls if held == "set_retention" else reversed(calls)
+    slow = asyncio.create_task(first)
+    await reached.wait()
+    await second
+    resume.set()
+    await slow
+    assert await one.call("GetTopic", topic=one.topic) == pb.Topic(name=one.topic, **days(20))
+
+
+async def test_a_subscription_reports_no_longer_retention_than_its_topic_has(one, bootstrap):
+    created = await one.subscribe(**days(1))
+    assert created.message_retention_duration.seconds == 86_400
+    assert created.topic_message_retention_duration.seconds == 7 * 86_400
+    async with Client(bootstrap) as client:
+        await client.admin().alter_topic(one.name, config={"retention.ms": 3_600_000})
+    plain = await one.subscribe(name=f"{one.subscription}-plain")
+    for found in (plain, await one.on("GetSubscription")):
+        assert found.message_retention_duration.seconds == 3_600
+        assert found.topic_message_retention_duration.seconds == 3_600
+
+
+@pytest.mark.parametrize(
+    ("exactly_once", "given", "seconds"), [(False, 0, 10), (True, 0, 60), (True, 20, 20)]
+)
+async def test_exactly_once_has_a_longer_default_deadline(one, exactly_once, given, seconds):
+    found = await one.subscribe(
+        enable_exactly_once_delivery=exactly_once, ack_deadline_seconds=given
+    )
+    assert found.ack_deadline_seconds == seconds
+
+
+async def test_a_trace_context_gets_the_name_that_its_reader_knows(one, bootstrap):
+    await one.subscribe()
+    await one.publish(b"a", attributes={"googclient_traceparent": "00-1"})
+    await one.take()
+    async with Client(bootstrap) as client:
+        (record,) = [each async for each in client.read(one.name)]
+        assert dict(record.headers)["traceparent"] == b"00-1"
+        own = {"Traceparent": b"00-2", "tracestate": b"a=b"}
+        await client.producer().send(one.name, b"b", headers=own)
+    attributes = (await one.take())[0].message.attributes
+    assert attributes["googclient_traceparent"] == "00-2"
+    assert attributes["googclient_tracestate"] == "a=b"
 
 
 async def test_the_state_of_a_login_does_not_keep_its_client_alive(one, bootstrap):

@@ -22,6 +22,8 @@ from streamlog.model.settings.queue import ORPHAN_LABEL, QUEUE_SETTINGS, QueueCo
 DAY_S: Final = 86_400
 DEADLINE_S_MIN: Final = 10
 DEADLINE_S_MAX: Final = 600
+EXACTLY_ONCE_DEADLINE_S: Final = 60
+"""The default ack deadline with exactly-once delivery. Without it, the default is the minimum."""
 BACKOFF_S_MAX: Final = 600
 RETENTION: Final = "message_retention_duration"
 CREATION_LABEL: Final = "pubsub.creation"
@@ -50,6 +52,8 @@ def settings_of(given: Proto, fields: Collection[str], names: Names) -> dict[str
         raise unsupported("push subscriptions (push_config)")
     if "ack_deadline_seconds" in fields:
         seconds = in_range("ack_deadline_seconds", given.ack_deadline_seconds, 0, DEADLINE_S_MAX)
+        if not seconds and given.enable_exactly_once_delivery:
+            seconds = EXACTLY_ONCE_DEADLINE_S
         settings["lease.ms"] = max(seconds, DEADLINE_S_MIN) * 1_000
     if "enable_message_ordering" in fields:
         settings["order"] = "key" if given.enable_message_ordering else "none"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, MutableMapping
 from typing import Final
 
 from streamlog.client import ConsumerRecord
@@ -15,6 +16,8 @@ TEXT_BYTES_MAX: Final = 1_024
 """The longest ordering key, and the longest value of an attribute."""
 _TIME_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999. Clients cannot read a later time."""
+_GOOGLES_NAMES: Final = {name: f"googclient_{name}" for name in ("traceparent", "tracestate")}
+"""W3C's headers for the trace context, with the attributes in which Google's clients have it."""
 
 
 def message_id(partition: int, offset: int) -> str:
@@ -23,11 +26,15 @@ def message_id(partition: int, offset: int) -> str:
 
 
 def checked_headers(message: Proto) -> list[tuple[str, bytes]]:
-    """Return the headers of a message that may be published. Raises Refusal for any other."""
+    """Return the headers of a message that may be published. Raises Refusal for any other.
+
+    A trace context of Google's clients is first copied to W3C's names in the message.
+    """
     if not (message.attributes or message.data):
         raise invalid("A message is empty. Give it data or at least one attribute.")
     in_range("The ordering key's size", len(message.ordering_key.encode()), 0, TEXT_BYTES_MAX)
     in_range("The number of attributes", len(message.attributes), 0, ATTRIBUTES_MAX)
+    _copy_context(message.attributes, {b: a for a, b in _GOOGLES_NAMES.items()})
     headers = sorted((name, value.encode()) for name, value in message.attributes.items())
     for name, value in headers:
         in_range("The size of an attribute's name", len(name.encode()), 1, HEADER_NAME_BYTES_MAX)
@@ -53,6 +60,7 @@ def message_of(record: ConsumerRecord, names: Names) -> Proto:
         }
         attributes = {k: v for k, v in attributes.items() if not k.startswith(PREFIX)}
         attributes |= {f"CloudPubSubDeadLetterSource{k}": v for k, v in source.items()}
+    _copy_context(attributes, _GOOGLES_NAMES)
     return _published_at(
         record.timestamp_ms,
         data=record.value,
@@ -60,6 +68,14 @@ def message_of(record: ConsumerRecord, names: Names) -> Proto:
         message_id=message_id(record.partition, record.offset),
         ordering_key=_text(record.key),
     )
+
+
+def _copy_context(attributes: MutableMapping[str, str], names: Mapping[str, str]) -> None:
+    """Copy attributes to their other names, unless one of those exists or there is no room."""
+    copies = {names[key.lower()]: attributes[key] for key in attributes if key.lower() in names}
+    fits = 0 < len(copies) <= ATTRIBUTES_MAX - len(attributes)
+    if fits and not any(key.lower() in names.values() for key in attributes):
+        attributes.update(copies)
 
 
 def _published_at(time_ms: int, **fields: object) -> Proto:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final
 from uuid import uuid4
@@ -11,7 +12,7 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.field_mask_pb2 import FieldMask
 from grpc import StatusCode
 
-from streamlog.client import PermissionDenied, QueueExists, QueueUnknown
+from streamlog.client import PermissionDenied, QueueExists, QueueUnknown, TopicUnknown
 from streamlog.gateways.pubsub import definitions, topics
 from streamlog.gateways.pubsub.api import (
     Proto,
@@ -44,11 +45,11 @@ async def create(caller: Caller, given: Proto) -> Proto:
         bindings = bindings_of(topic, given.filter)
     except ValueError as error:
         raise invalid(str(error)) from None
-    await _extend_retention(caller, given, topic)
     try:
-        await caller.admin.create_queue(
-            queue, bindings=bindings, settings=settings, labels=labels, from_end=True
-        )
+        async with _retained(caller, topic, definitions.retention_ms(given)):
+            await caller.admin.create_queue(
+                queue, bindings=bindings, settings=settings, labels=labels, from_end=True
+            )
     except QueueExists:
         why = f"The subscription {given.name} already exists."
         raise Refusal(StatusCode.ALREADY_EXISTS, why) from None
@@ -76,9 +77,11 @@ async def update(caller: Caller, request: Proto) -> Proto:
     check_supported(after, (*FIELDS, *_FIXED))
     settings = definitions.settings_of(after, fields, caller.names)
     labels, removed = definitions.labels_of(after, fields)
-    if RETENTION in fields:
-        await _extend_retention(caller, after, before.bindings[0].topic)
-    await caller.admin.alter_queue(queue, settings=settings, labels=labels, remove_labels=removed)
+    wanted_ms = definitions.retention_ms(after) if RETENTION in fields else 0
+    async with _retained(caller, before.bindings[0].topic, wanted_ms):
+        await caller.admin.alter_queue(
+            queue, settings=settings, labels=labels, remove_labels=removed
+        )
     caller.forget_subscriptions()
     return await _described(caller, queue)
 
@@ -122,26 +125,26 @@ async def seek(caller: Caller, request: Proto) -> Proto:
 
 
 async def _described(caller: Caller, queue: str) -> Proto:
-    found = definitions.subscription_of(await caller.admin.describe_queue(queue), caller.names)
-    if not found.message_retention_duration.seconds:
-        found.message_retention_duration.FromMilliseconds(topics.RETENTION_MS_MIN)
+    """Describe a subscription, with no longer retention than its topic provides."""
+    described = await caller.admin.describe_queue(queue)
+    found = definitions.subscription_of(described, caller.names)
+    kept_ms = found.message_retention_duration.ToMilliseconds() or topics.RETENTION_MS_MIN
+    with suppress(TopicUnknown, PermissionDenied):
+        config = await topics.config_of(caller, described.bindings[0].topic)
+        if (topic_ms := config.effective_retention_ms) > 0:
+            found.topic_message_retention_duration.FromMilliseconds(topic_ms)
+            kept_ms = min(kept_ms, topic_ms)
+    found.message_retention_duration.FromMilliseconds(kept_ms)
     return found
 
 
-async def _extend_retention(caller: Caller, subscription: Proto, topic: str) -> None:
-    """Make the topic keep messages as long as the subscription asks.
+@asynccontextmanager
+async def _retained(caller: Caller, topic: str, wanted_ms: int) -> AsyncIterator[None]:
+    """Make the topic keep messages as long as the subscription that the block stores asks.
 
-    This comes before the subscription's change, so that an interrupted call keeps too much, not too little.
+    The step before the block makes an interrupted call keep too much, not too little. The step after
+    it repairs a concurrent change that could not see the subscription yet.
     """
-    if not (wanted_ms := definitions.retention_ms(subscription)):
-        return
-    kept_ms = (await topics.config_of(caller, topic)).effective_retention_ms
-    if 0 < kept_ms < wanted_ms:
-        try:
-            await topics.set_retention(caller, topic, wanted_ms)
-        except PermissionDenied as error:
-            raise Refusal(
-                StatusCode.PERMISSION_DENIED,
-                f"{RETENTION} is {wanted_ms // 1_000:,} s, but the topic keeps messages for only"
-                f" {kept_ms // 1_000:,} s, and you may not raise that: {error.message}",
-            ) from None
+    await topics.extend_retention(caller, topic, wanted_ms)
+    yield
+    await topics.extend_retention(caller, topic, wanted_ms)

@@ -7,11 +7,13 @@ from contextlib import suppress
 from typing import Final
 
 from google.protobuf.empty_pb2 import Empty
+from grpc import StatusCode
 
 from streamlog.client import PermissionDenied, QueueUnknown, TopicUnknown
 from streamlog.client.operate.propagation import wait_for_topic
 from streamlog.gateways.pubsub.api import (
     Proto,
+    Refusal,
     check_supported,
     in_range,
     invalid,
@@ -28,15 +30,15 @@ from streamlog.gateways.pubsub.definitions import (
 )
 from streamlog.gateways.pubsub.messages import checked_headers, message_id
 from streamlog.model.settings.queue import ORPHAN_LABEL
-from streamlog.model.settings.topic import DAY_MS, TopicConfig
+from streamlog.model.settings.topic import DAY_MS, KIB, TopicConfig
 
 PUBLISH_MESSAGES_MAX: Final = 1_000
 PUBLISH_BYTES_MAX: Final = 10_000_000
-LARGE_BYTES: Final = 64 << 10
-"""A larger message is compared with the topic's limit first. The cluster would refuse only that
-message, and store the rest of its request.
-"""
 _FRAMING_BYTES: Final = 256
+SMALL_BYTES: Final = KIB - _FRAMING_BYTES
+"""A message of this size fits into any topic. A larger one is compared with the topic's limit first,
+because the cluster would refuse only that message, and store the rest of its request.
+"""
 RETENTION_MS_MIN: Final = 7 * DAY_MS
 """Pub/Sub keeps a subscription's backlog this long by default, and here the topic holds it."""
 _CONFIG: Final[dict[str, str | int]] = {
@@ -68,14 +70,8 @@ async def update(caller: Caller, request: Proto) -> Proto:
             raise invalid(f"The update_mask has {path[:100]!r}, but it must name {RETENTION}.")
         if path != RETENTION:
             raise unsupported(f"Topic.{path}")
-    kept_ms = max(retention_ms(request.topic), RETENTION_MS_MIN)
-    for queue in await _queues_on(caller, name):
-        with suppress(QueueUnknown):
-            each = subscription_of(await caller.admin.describe_queue(queue), caller.names)
-            if each.topic == request.topic.name:
-                kept_ms = max(kept_ms, each.message_retention_duration.ToMilliseconds())
-    await set_retention(caller, name, kept_ms)
-    return _topic(request.topic.name, kept_ms)
+    wanted_ms = max(retention_ms(request.topic), RETENTION_MS_MIN)
+    return _topic(request.topic.name, await _keep_at_least(caller, name, wanted_ms))
 
 
 async def list_(caller: Caller, request: Proto) -> Proto:
@@ -127,7 +123,8 @@ async def publish(caller: Caller, request: Proto) -> Proto:
     checked = [(each, checked_headers(each)) for each in request.messages]
     with caller.publishing.holding(size_bytes):
         await caller.producer.writer(name)
-        if (largest := max(each.ByteSize() for each in request.messages)) > LARGE_BYTES:
+        largest = max(each.ByteSize() for each in request.messages)
+        if len(checked) > 1 and largest > SMALL_BYTES:
             allowed = (await config_of(caller, name)).max_batch_bytes - _FRAMING_BYTES
             if largest > allowed:
                 raise invalid(
@@ -140,6 +137,41 @@ async def publish(caller: Caller, request: Proto) -> Proto:
         ]
         places = await asyncio.gather(*sends)
     return pb.PublishResponse(message_ids=[message_id(p.partition, p.offset) for p in places])
+
+
+async def extend_retention(caller: Caller, name: str, wanted_ms: int) -> None:
+    """Raise the retention of the topic with this name in the cluster, if it is below `wanted_ms`."""
+    kept_ms = (await config_of(caller, name)).effective_retention_ms if wanted_ms else 0
+    if 0 < kept_ms < wanted_ms:
+        try:
+            await _keep_at_least(caller, name, wanted_ms)
+        except PermissionDenied as error:
+            raise Refusal(
+                StatusCode.PERMISSION_DENIED,
+                f"{RETENTION} is {wanted_ms // 1_000:,} s, but the topic keeps messages for only"
+                f" {kept_ms // 1_000:,} s, and you may not raise that: {error.message}",
+            ) from None
+
+
+async def _keep_at_least(caller: Caller, name: str, wanted_ms: int) -> int:
+    """Set the retention to `wanted_ms` or to the longest of a subscription, and return it.
+
+    A write may replace that of another gateway, so the subscriptions are read again after each one.
+    """
+    kept_ms = 0
+    while (needed_ms := max(wanted_ms, await _longest_retention_ms(caller, name))) > kept_ms:
+        await set_retention(caller, name, kept_ms := needed_ms)
+    return kept_ms
+
+
+async def _longest_retention_ms(caller: Caller, name: str) -> int:
+    longest_ms = 0
+    for queue in await _queues_on(caller, name):
+        with suppress(QueueUnknown):
+            each = subscription_of(await caller.admin.describe_queue(queue), caller.names)
+            if each.topic == caller.names.path("topics", name):
+                longest_ms = max(longest_ms, each.message_retention_duration.ToMilliseconds())
+    return longest_ms
 
 
 async def set_retention(caller: Caller, name: str, kept_ms: int) -> None:

@@ -27,7 +27,6 @@ previous release.
 | 16 | the locks, rules and message sessions of Service Bus (ADR 72) |
 | 17 | API keys that verify shared access signatures (ADR 72) |
 | 17 | fences before the conditional deletion of stored queues (ADR 66), and their delayed retries |
-| 17 | fences before the conditional deletion of stored queues (ADR 66) |
 | 17 | imported schemas with invalid Avro defaults, and registrations with a version (ADR 59) |
 
 A new cluster starts with the newest version that its first node supports.

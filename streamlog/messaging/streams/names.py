@@ -1,4 +1,4 @@
-"""Converts between the key of a stream and the name of its topic.
+"""Converts the key of a stream to the name of its topic.
 
 In the default virtual host, a key that is a valid name for a user's topic is that name. Any other
 key becomes `redis.VHOST.KEY`, in which a colon is written as a dot, an underscore is doubled, and
@@ -24,8 +24,6 @@ _ESCAPES: Final = {
     ord(":"): ".",
     ord("_"): "__",
 }
-_UNESCAPES: Final = {escape: chr(byte) for byte, escape in _ESCAPES.items()}
-_ESCAPE: Final = re.compile(r"\.|__|_[0-9a-f]{2}")
 
 
 def topic_of(vhost: str, key: bytes) -> str:
@@ -34,15 +32,6 @@ def topic_of(vhost: str, key: bytes) -> str:
     if vhost == DEFAULT_VHOST and _PLAIN.fullmatch(text) and not text.startswith(_RESERVED):
         return text
     return _prefix(vhost) + text.translate(_ESCAPES)
-
-
-def key_of(vhost: str, topic: str) -> bytes | None:
-    """Return the key that names a topic in this virtual host, or None if there is none."""
-    text = topic.removeprefix(_prefix(vhost))
-    if text != topic:
-        text = _ESCAPE.sub(lambda found: _UNESCAPES.get(found[0], ""), text)
-    key = text.encode("latin-1")
-    return key if topic_of(vhost, key) == topic else None
 
 
 def _prefix(vhost: str) -> str:

@@ -1,5 +1,6 @@
 """Streams on topics that use other features, and the forms in which keys and fields are stored."""
 
+import re
 from functools import partial
 
 import pytest
@@ -9,7 +10,7 @@ from hypothesis import strategies as st
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.messaging.streams.entries import FIELDS_HEADER, fields_of, record_of
-from streamlog.messaging.streams.names import key_of, topic_of
+from streamlog.messaging.streams.names import topic_of
 from streamlog.messaging.streams.stream import Stream
 from streamlog.storage.segments.log_state import TRIMS_MAX
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
@@ -39,6 +40,18 @@ def keep(request):
     """Return a function that disposes of a world after the test."""
     with silence():
         yield lambda world: request.addfinalizer(world.dispose) or world
+
+
+def key_of(vhost, topic):
+    """Undo `topic_of`, which shows that no two keys share a topic."""
+    text = topic.removeprefix(topic_of(vhost, b":")[:-1])
+    if text != topic:
+        plain = {".": ":", "__": "_"}
+        text = re.sub(
+            r"\.|__|_[0-9a-f]{2}", lambda m: plain.get(m[0]) or chr(int(m[0][1:], 16)), text
+        )
+    key = text.encode("latin-1")
+    return key if topic_of(vhost, key) == topic else None
 
 
 def values(entries):

@@ -9,7 +9,8 @@ key, because the route was set up with a permission for the whole exchange. Deni
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
@@ -21,7 +22,7 @@ from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.cluster.view import ClusterView
 from streamlog.messaging.catalog.router import keys_of, reaches
 from streamlog.messaging.catalog.topology import Topology
-from streamlog.model.access.entries import Operation, ResourceType
+from streamlog.model.access.entries import Operation, ResourceType, resource_text
 from streamlog.model.access.policy import Policy
 from streamlog.model.access.rules import MESSAGING_RIGHTS, Right, Usage
 from streamlog.model.access.topic_filters import name_of_key, name_of_pattern
@@ -35,7 +36,8 @@ from streamlog.queues.v1.owner_pb2 import Owner
 NATIVE_QUEUE: Final = "native queue"
 KEY: Final = "routing key"
 PATTERN: Final = "binding key"
-"""These two kinds of thing belong to the exchange `amq.topic`."""
+START: Final = "start of routing keys"
+"""These three kinds of thing belong to the exchange `amq.topic`."""
 ALLOWED_MAX: Final = 100
 """The most decisions that one connection caches."""
 _INTERNAL_FIELDS: Final = ("queue_id", "member", "session", "was_consumed", "owner", "owner_roles")
@@ -43,6 +45,9 @@ _INTERNAL_FIELDS: Final = ("queue_id", "member", "session", "was_consumed", "own
 
 def needed(vhost: str, verb: str, kind: str, name: str) -> tuple[Right, str]:
     """Return the permission that a use needs, and the name that ACLs have for the thing."""
+    if kind == START:
+        right, resource = needed(vhost, verb, KEY, name)
+        return replace(right, is_pattern=True), resource
     if kind in (KEY, PATTERN):
         name_of = name_of_key if kind == KEY else name_of_pattern
         return MESSAGING_RIGHTS[f"{verb} an MQTT topic"], name_of(vhost, name)
@@ -56,7 +61,26 @@ def check_owner(view: ClusterView, entry: Queue | Binding, verb: str, kind: str,
     """Raise PERMISSION_DENIED unless an entry's owner may still do this."""
     owner = Owner(user=entry.owner, given_roles=entry.owner_roles)
     if not _needs_no_acl(entry.owner, kind, name):
-        _require_of(view, owner, *needed(entry.vhost, verb, kind, name))
+        right, resource = needed(entry.vhost, verb, kind, name)
+        with _naming(_known_as(kind, name), right, resource):
+            _require_of(view, owner, right, resource)
+
+
+def _known_as(kind: str, name: str) -> str:
+    return f"the queue {name!r}" if kind == QUEUE else ""
+
+
+@contextmanager
+def _naming(known_as: str, right: Right, resource: str) -> Iterator[None]:
+    """Make a denial name the thing as its user knows it, as well as ACLs do."""
+    try:
+        yield
+    except StreamlogError as error:
+        if not known_as:
+            raise
+        text = resource_text(right.resource_type, resource)
+        message = error.message.replace(text, f"{known_as} (in ACLs, {text})")
+        raise StreamlogError(error.reason, message, error.metadata) from None
 
 
 def _needs_no_acl(user: str, kind: str, name: str) -> bool:
@@ -132,15 +156,20 @@ class Guard:
         self._allowed: set[tuple[str, str, str]] = set()
         self._has_all_keys: dict[str, bool] = {}
 
-    def check(self, verb: str, kind: str, name: str) -> None:
-        """Raise PERMISSION_DENIED, and audit that, unless the caller may do this."""
+    def check(self, verb: str, kind: str, name: str, known_as: str = "") -> None:
+        """Raise PERMISSION_DENIED, and audit that, unless the caller may do this.
+
+        `known_as` describes the thing in the error, if the client has another name for it.
+        """
         if not self.user:
             return
         if self._edition is not self._view.policy.edition or len(self._allowed) > ALLOWED_MAX:
             self._forget()
         if (verb, kind, name) not in self._allowed:
             if verb == "declare" or not _needs_no_acl(self.user, kind, name):
-                require(self.call, *needed(self._vhost, verb, kind, name))
+                right, resource = needed(self._vhost, verb, kind, name)
+                with _naming(known_as or _known_as(kind, name), right, resource):
+                    require(self.call, right, resource)
             self._allowed.add((verb, kind, name))
 
     def check_key(self, verb: str, key: str) -> None:
@@ -177,7 +206,9 @@ class Guard:
         """Return whether the caller may do this, without auditing a denial."""
         (right, resource), policy = needed(self._vhost, verb, kind, name), self._view.policy
         principals = policy.principals_of(self.user, self.roles)
-        decision = policy.decide(principals, right.operation, right.resource_type, resource)
+        decision = policy.decide(
+            principals, right.operation, right.resource_type, resource, prefixed=right.is_pattern
+        )
         return decision.allowed or not self.user
 
     def _forget(self) -> None:

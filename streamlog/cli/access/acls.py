@@ -35,7 +35,7 @@ from streamlog.cli.options import DryRun
 from streamlog.cli.output import Output, OutputOption, note, show
 from streamlog.cli.target import Target
 from streamlog.model.access.entries import ANY, Acl, ResourceType, principal_of
-from streamlog.model.access.topic_filters import OWN_LEVEL, intended_name, levels_of, overlaps
+from streamlog.model.access.topic_filters import OWN_LEVEL, doubts_about, levels_of, overlaps
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.messaging.entities import entity_name
 from streamlog.model.messaging.names import DEFAULT_VHOST, TOPIC_EXCHANGE
@@ -83,26 +83,11 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
             return made
 
         change(target, alter, output, dry_run=dry_run)
-        for each in mqtt_topics or ():
-            _note_doubtful_filter(each)
+        for doubt in dict.fromkeys(each for acl in acls for each in doubts_about(acl)):
+            note(doubt)
 
     add.__doc__ = help_text
     return add
-
-
-def _note_doubtful_filter(name: str) -> None:
-    """Point out a valid filter that probably does not mean what its author intends."""
-    if (meant := intended_name(name)) != name:
-        note(
-            f"in {name!r}, dots and > are ordinary characters; for a NATS subject, a Redis channel"
-            f" or a JMS topic, write {meant!r}"
-        )
-    if name.endswith("/"):
-        note(f"{name!r} does not match the topics below it; for those, write '{name}#'")
-    if name.startswith("default/"):
-        note(f"in {name!r}, 'default' is a level of the topic; a virtual host is written as VHOST:")
-    if (vhost := levels_of(name)[0]) != "default" and name != ANY:
-        note(f"{name!r} applies to the virtual host {vhost!r}")
 
 
 async def _note_missing_topics(admin: Admin, names: list[str]) -> None:
@@ -210,8 +195,9 @@ async def list_acls(
 def _applies(acl: Acl, resource: Resource) -> bool:
     kind, name = resource
     if kind is ResourceType.MQTT_TOPIC and name != ANY:
-        ours, asked = (levels_of(each.replace(OWN_LEVEL, "+")) for each in (acl.name, name))
+        asked = levels_of(name.replace(OWN_LEVEL, "+"))
         if acl.resource_type is kind:
+            ours = levels_of(acl.name.replace(OWN_LEVEL, "+"), prefixed=acl.prefixed)
             return overlaps(ours, asked)
         kind, name = ResourceType.EXCHANGE, f"{asked[0]}/{TOPIC_EXCHANGE}"
     fits = name.startswith(acl.name) if acl.prefixed else acl.name in (name, ANY)

@@ -18,11 +18,13 @@ from streamlog.model.access.entries import (
     API_KEY_RANDOM_BYTES,
     AccessDecision,
     AccessEntry,
+    Acl,
     ResourceType,
     RoleMember,
     User,
     new_api_key,
 )
+from streamlog.model.access.topic_filters import doubts_about
 from streamlog.v1 import access_service_pb2 as pb
 
 
@@ -40,6 +42,12 @@ class AccessChange:
     added: tuple[AccessEntry, ...]
     removed: tuple[AccessEntry, ...]
     unconfirmed_node_ids: tuple[int, ...]
+
+    @property
+    def warnings(self) -> list[str]:
+        """The reasons why added ACLs may not mean what was intended, as with `orders.>`."""
+        acls = [each for each in self.added if isinstance(each, Acl)]
+        return list(dict.fromkeys(each for acl in acls for each in doubts_about(acl)))
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,14 +14,14 @@ from typing import Final
 
 from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.flow import Flow
-from streamlog.messaging.guard import KEY, PATTERN
+from streamlog.messaging.guard import KEY, PATTERN, START
 from streamlog.messaging.hub.uplink import DELIVERY_BYTES, Message
 from streamlog.messaging.live.relay import TURN_STEPS, too_slow
 from streamlog.messaging.live.routes import LiveSubscription
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import EXACT, GLOB
-from streamlog.model.messaging.globs import covering_pattern
+from streamlog.model.messaging.globs import literal_start
 from streamlog.model.messaging.names import check_name
 from streamlog.partitions.leader_calls import unavailable
 
@@ -205,4 +205,6 @@ def _scope(kind: str, key: str) -> tuple[str, str]:
     """Return the kind and the name of the thing on which a subscription needs a permission."""
     if kind == EXACT:
         return KEY, key
-    return PATTERN, covering_pattern(key) if kind == GLOB else key
+    if kind != GLOB:
+        return PATTERN, key
+    return (START, start) if (start := literal_start(key)) else (PATTERN, "#")

@@ -20,7 +20,7 @@ from streamlog.messaging.streams.streams import Streams
 from streamlog.messaging.waiting import OPERATION_S
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import TOPIC
+from streamlog.model.messaging.values import to_text
 from streamlog.queues.core.pending import DELETED_AT_ONCE
 from streamlog.queues.stream_groups.pages import PAGE_ENTRIES, id_from, stored_id
 from streamlog.queues.v1 import stream_groups_pb2 as pb
@@ -84,8 +84,11 @@ class Group:
     def check(self, verb: pb.GroupVerb) -> None:
         """Raise PERMISSION_DENIED unless the user may make such a request."""
         use = "look at" if verb in _LOOKING else "take from"
-        self._guard.check(use, TOPIC, self._streams.topic_name(self.key))
-        self._guard.check("change" if verb in _AUDITED else use, NATIVE_QUEUE, self._queue)
+        self._streams.check(use, self.key)
+        known_as = f"the consumer group {to_text(self._name)!r}"
+        self._guard.check(
+            "change" if verb in _AUDITED else use, NATIVE_QUEUE, self._queue, known_as
+        )
 
     async def create(self, after: EntryId | None, *, makes_stream: bool) -> bool:
         """Create the group after an id, or else at the end. Return False if it exists."""

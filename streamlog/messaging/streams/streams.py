@@ -26,6 +26,7 @@ from streamlog.messaging.waiting import retrying
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import TOPIC
+from streamlog.model.messaging.values import to_text
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.append import writable_config
 from streamlog.partitions.keys import missing_key
@@ -60,7 +61,13 @@ class Streams:
 
     def check_visible(self, key: bytes) -> None:
         """Raise PERMISSION_DENIED unless the user may describe the key's topic."""
-        self._guard.check("look at", TOPIC, topic_of(self._vhost, key))
+        self.check("look at", key)
+
+    def check(self, verb: str, key: bytes) -> None:
+        """Raise PERMISSION_DENIED unless the user may do this with the key's topic."""
+        if self._guard.user:
+            name, text = topic_of(self._vhost, key), to_text(key[:TOPIC_NAME_CHARACTERS_MAX])
+            self._guard.check(verb, TOPIC, name, "" if name == text else f"the stream {text!r}")
 
     async def exists_now(self, key: bytes) -> bool:
         """Do what `exists` does, but with the controllers' latest metadata."""
@@ -74,7 +81,7 @@ class Streams:
 
     async def _topic(self, key: bytes, verb: str) -> Topic | None:
         name, view = topic_of(self._vhost, key), self._core.view
-        self._guard.check(verb, TOPIC, name)
+        self.check(verb, key)
         if view.topic(name) is None:  # Another node may just have created it.
             await retrying(self._core.cluster.operations.current_metadata)
         return view.topic(name)
@@ -93,7 +100,7 @@ class Streams:
             why += f" may have at most {TOPIC_NAME_CHARACTERS_MAX} characters"
             raise StreamlogError(Reason.INVALID_TOPIC_NAME, why)
         if cluster.view.topic(name) is None:
-            self._guard.check("declare", TOPIC, name)
+            self.check("declare", key)
             create = partial(cluster.create_topic, name, partition_count=1, user=self._guard.user)
             create = partial(create, overrides=_TOPIC_SETTINGS)
             await self._change("CreateTopic", name, create, Reason.TOPIC_EXISTS)
@@ -162,7 +169,7 @@ class Streams:
         config = writable_config(stream.topic) if stream else TopicConfig()
         record = _checked_record(name, config, fields)
         if trim is not None:
-            guard.check("delete", TOPIC, name)
+            self.check("delete", key)
         stream = stream or await self.create(key)
         topic, size_bytes = stream.topic, record.ByteSize()
         if topic.config.validates_schemas:

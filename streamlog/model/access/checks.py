@@ -113,8 +113,11 @@ def _check_acl(acl: Acl) -> None:
     named = acl.resource_type is not ResourceType.CLUSTER
     _require(named, "name", acl.name, f"{ANY} for the cluster, and no prefix")
     if acl.resource_type is ResourceType.MQTT_TOPIC:
-        _require(not acl.prefixed, "name", acl.name, "a filter that ends with /#, and not a prefix")
-        _require(topic_filters.is_valid(acl.name), "name", acl.name, topic_filters.FORM)
+        if acl.prefixed:
+            is_valid, form = topic_filters.is_valid_prefix, topic_filters.PREFIX_FORM
+        else:
+            is_valid, form = topic_filters.is_valid, topic_filters.FORM
+        _require(is_valid(acl.name), "name", acl.name, form)
         return
     if acl.resource_type is ResourceType.EXCHANGE:
         form = _VHOST + ("(/[^*]{0,255})?" if acl.prefixed else "/[^*]{1,255}")

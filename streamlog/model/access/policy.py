@@ -136,7 +136,7 @@ class Policy:
         `name`.
         """
         if resource_type is ResourceType.MQTT_TOPIC:
-            return self._decide_mqtt_topic(principals, operation, name)
+            return self._decide_mqtt_topic(principals, operation, name, prefixed)
         allowing = None
         # These hold data of all topics, subjects or exchanges, whose ACLs a wildcard would bypass.
         by_name_only = (
@@ -158,9 +158,9 @@ class Policy:
         return AccessDecision(principals[0], operation, allowing is not None, allowing)
 
     def _decide_mqtt_topic(
-        self, principals: Sequence[str], operation: Operation, name: str
+        self, principals: Sequence[str], operation: Operation, name: str, prefixed: bool
     ) -> AccessDecision:
-        levels, first = levels_of(name), principals[0]
+        levels, first = levels_of(name, prefixed=prefixed), principals[0]
         user = first.removeprefix(USER) if first.startswith(USER) else OWN_LEVEL
         acls = [
             acl

@@ -3,6 +3,8 @@
 A name may begin with `VHOST:`. Otherwise it belongs to the default virtual host. A request names a
 topic or a filter in the same way. An allowance applies if it matches every topic of the request,
 and a denial applies if it matches any.
+
+A prefixed name, such as `default:news:`, matches every topic that begins with its text.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from collections.abc import Iterator
 from itertools import takewhile, zip_longest
 from typing import Final
 
-from streamlog.model.access.entries import ANY, Acl
+from streamlog.model.access.entries import ANY, Acl, ResourceType
 from streamlog.model.messaging.mqtt_topics import filter_of_pattern, topic_of_key
 from streamlog.model.messaging.names import NAME_BYTES_MAX, exchange_resource
 
@@ -23,6 +25,10 @@ FORM: Final = (
     f" VHOST:sensors/+/state, in which +, a final # and {OWN_LEVEL} are whole levels and the only"
     " placeholders; write the subject, channel or routing key a.*.c as a/+/c"
 )
+PREFIX_FORM: Final = (
+    "the beginning of an MQTT topic, which does not end with a wildcard or a placeholder; a colon"
+    " ends the name of the virtual host, so write the prefix news: as default:news:"
+)
 _DEFAULT: Final = "default"
 _VHOST: Final = re.compile("([a-zA-Z0-9_-]{1,62}):")
 _SPECIAL: Final = ("+", "#", OWN_LEVEL)
@@ -32,13 +38,27 @@ _MISTAKE: Final = re.compile(r"[+#*{}]|^%[uc]$")
 Levels = tuple[str, ...]
 
 
-def levels_of(name: str) -> Levels:
+class _Start(str):
+    """The last level of a prefix. It matches every level that begins with this text."""
+
+    __slots__ = ()
+
+
+def levels_of(name: str, *, prefixed: bool = False) -> Levels:
     """Return a name's virtual host, followed by the levels of its filter."""
     if name == ANY:
         return ("#",)
+    if prefixed:
+        *whole, last = levels_of(name)
+        return (*whole, _Start(last) if last else "+", "#")
     found = _VHOST.match(name)
     vhost, text = (found[1], name[found.end() :]) if found else (_DEFAULT, name)
     return (vhost, *text.split("/"))
+
+
+def is_valid_prefix(name: str) -> bool:
+    """Return whether a name has the form that PREFIX_FORM describes."""
+    return is_valid(name) and "#" not in name and levels_of(name)[-1] not in _SPECIAL
 
 
 def is_valid(name: str) -> bool:
@@ -71,13 +91,30 @@ def other_spelling(name: str) -> str:
     return f" (the subject, channel, JMS topic or routing key {key!r})"
 
 
-def intended_name(name: str) -> str:
+def doubts_about(acl: Acl) -> Iterator[str]:
+    """Explain why a valid ACL on MQTT topics may not mean what its author intends."""
+    if acl.resource_type is not ResourceType.MQTT_TOPIC or (name := acl.name) == ANY:
+        return
+    if (meant := _intended_name(name)) != name:
+        yield (
+            f"in {name!r}, dots and > are ordinary characters; for a NATS subject, a Redis channel"
+            f" or a JMS topic, write {meant!r}"
+        )
+    if name.endswith("/") and not acl.prefixed:
+        yield f"{name!r} does not match the topics below it; for those, write '{name}#'"
+    if name.startswith(f"{_DEFAULT}/"):
+        yield f"in {name!r}, 'default' is a level of the topic; a virtual host is written as VHOST:"
+    if (vhost := levels_of(name)[0]) != _DEFAULT:
+        yield f"{name!r} applies to the virtual host {vhost!r}"
+
+
+def _intended_name(name: str) -> str:
     """Translate a name that looks like a NATS subject or a routing key. Return others unchanged."""
     text = "/".join(levels_of(name)[1:])
     levels = text.split("/" if "/" in text else ".")
     if levels[-1] == ">":
         levels[-1] = "#"
-    return name if name == ANY else name.removesuffix(text) + "/".join(levels)
+    return name.removesuffix(text) + "/".join(levels)
 
 
 def _name(vhost: str, text: str) -> str:
@@ -91,9 +128,15 @@ def covers(wide: Levels, narrow: Levels) -> bool:
     for ours, theirs in zip_longest(wide, narrow):
         if ours == "#":
             return True
-        if theirs in (None, "#") or ours not in ("+", theirs):
+        if ours is None or theirs in (None, "#") or not _level_covers(ours, theirs):
             return False
     return True
+
+
+def _level_covers(wide: str, narrow: str) -> bool:
+    if isinstance(wide, _Start):
+        return narrow.startswith(wide)
+    return wide == "+" or (wide == narrow and not isinstance(narrow, _Start))
 
 
 def overlaps(first: Levels, second: Levels) -> bool:
@@ -101,7 +144,7 @@ def overlaps(first: Levels, second: Levels) -> bool:
     for pair in zip_longest(first, second):
         if "#" in pair:
             return True
-        if None in pair or (pair[0] != pair[1] and "+" not in pair):
+        if None in pair or not (_level_covers(*pair) or _level_covers(*pair[::-1])):
             return False
     return True
 
@@ -116,8 +159,8 @@ class FilterAcls:
 
     def add(self, acl: Acl) -> None:
         """Index one more ACL."""
-        levels = levels_of(acl.name)
-        start = tuple(takewhile(lambda each: each not in _SPECIAL, levels))
+        levels = levels_of(acl.name, prefixed=acl.prefixed)
+        start = tuple(takewhile(lambda x: x not in _SPECIAL and not isinstance(x, _Start), levels))
         self._by_start.setdefault(start, []).append((levels, acl))
         self._lengths[len(start)] = None
         if acl.deny:

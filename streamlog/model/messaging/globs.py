@@ -40,7 +40,6 @@ def _set_of(members: bytes, *, is_negated: bool) -> bytes:
     return b"." if is_negated else b"(?!)"
 
 
-def covering_pattern(glob: str) -> str:
-    """Return a binding key that matches every routing key that the glob matches."""
-    whole_words, dot, _ = re.split(r"[*?\[\\]", glob, maxsplit=1)[0].rpartition(".")
-    return f"{whole_words}{dot}#"
+def literal_start(glob: str) -> str:
+    """Return the text with which every name begins that the glob matches."""
+    return re.split(r"[*?\[\\]", glob, maxsplit=1)[0]

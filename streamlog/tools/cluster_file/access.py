@@ -8,6 +8,7 @@ from typing import Final
 
 from streamlog.client import Admin
 from streamlog.model.access.entries import ANY, OIDC, ROLE, USER, Acl, Quota
+from streamlog.model.access.topic_filters import doubts_about
 from streamlog.model.settings.quantity import quantity_text
 from streamlog.tools.cluster_file.changes import Change, Difference, Step
 from streamlog.tools.cluster_file.layout import Layout
@@ -30,7 +31,14 @@ def access_steps(
             continue
         line, obstacle = wanted.access[entry], _unknown_user(entry, present.users)
         if isinstance(entry, Acl):
-            changes[entry] = Change("create", "acl", str(entry), line, obstacle=obstacle)
+            changes[entry] = Change(
+                "create",
+                "acl",
+                str(entry),
+                line,
+                warnings=list(doubts_about(entry)),
+                obstacle=obstacle,
+            )
         else:
             old = quotas.get(entry.user)
             rates = list(_rate_differences(old, entry))

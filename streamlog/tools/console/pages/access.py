@@ -100,6 +100,7 @@ def _done(visit: Visit, change: AccessChange) -> Response:
         for verb, entries in (
             ("Added", change.added),
             ("Removed", change.removed),
+            ("Warning", change.warnings),
             ("Not yet confirmed by nodes", change.unconfirmed_node_ids),
         )
         if entries

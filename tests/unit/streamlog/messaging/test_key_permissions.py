@@ -61,7 +61,7 @@ def test_an_allowed_binding_key_matches_only_allowed_routing_keys():
         assert not [(key, found) for key in secrets if (found := allowed.match(key, {}))]
 
 
-@pytest.mark.parametrize("name", ["a/#/b", "a.#", "a/*/b", "a/*", "x{user}", "{id}", "a/%u", "v:"])
+@pytest.mark.parametrize("name", ["a/#/b", "a.#", "a/*/b", "x{user}", "{id}", "a/%u", "v:"])
 def test_a_filter_that_would_not_mean_what_it_seems_to_is_refused(name):
     with pytest.raises(StreamlogError, match="filter"):
         check_entry(acl("a", f"READ mqtt_topic {name}"))

@@ -1,8 +1,10 @@
 """Tests Redis's pub/sub, and the order of its messages and replies."""
 
+from dataclasses import replace
+
 import pytest
 
-from streamlog.model.access.entries import Quota
+from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType
 from tests.support.simulated.redis_world import CLOSED
 
 
@@ -94,6 +96,28 @@ def test_connections_outlive_any_other_node(world, dead):
     assert reader.ask("SUBSCRIBE b") == ["subscribe", "b", 2]
     assert sender.pipeline("PUBLISH a 1", "PUBLISH b 2") == [1, 1]
     assert reader.take() == [["message", "a", "1"], ["message", "b", "2"]]
+
+
+def test_a_prefix_allows_a_family_of_channels_with_colons(world):
+    key = world.user("ann")
+    allowed = Acl("User:ann", Operation.READ, ResourceType.MQTT_TOPIC, "default:news:", True)
+    world.alter(allowed, replace(allowed, name="default:news:secret", deny=True))
+    for line in "PSUBSCRIBE news:eu*", "PSUBSCRIBE news:e?.*", "SUBSCRIBE news:a.b":
+        assert world.redis(key).ask(line)[-1] == 1
+    for line in "PSUBSCRIBE news*", "PSUBSCRIBE news:*", "PSUBSCRIBE *", "SUBSCRIBE news:secrets":
+        assert world.redis(key).ask(line).startswith("-NOPERM")
+    assert "begin with 'default:sport:'" in world.redis(key).ask("PSUBSCRIBE sport:*")
+    world.alter(remove=[replace(allowed, name="default:news:secret", deny=True)])
+    (ann := world.redis(key)).ask("PSUBSCRIBE news:*")
+    world.redis().ask("PUBLISH news:eu.fr m")
+    assert ann.next() == ["pmessage", "news:*", "news:eu.fr", "m"]
+
+
+def test_a_denial_names_what_the_client_knows_and_what_an_acl_needs(world):
+    ann = world.redis(world.user("ann"))
+    assert "the queue 'my:jobs' (in ACLs, topic 'mq.default.my_jobs--" in ann.ask("RPUSH my:jobs a")
+    assert "the stream 'a:b' (in ACLs, topic 'redis.default.a.b')" in ann.ask("XLEN a:b")
+    assert ann.ask("XLEN plain").endswith("topic 'plain'")
 
 
 def test_the_acl_of_a_channel_with_a_colon_names_its_virtual_host(world):

@@ -18,6 +18,12 @@ async def admin():
     return Admin("one:1", environment=FakeCluster("one:1").environment())
 
 
+def test_a_nats_subject_in_an_acl_gets_a_warning(admin):
+    wanted = parse_layout("acls: [{principal: '*', deny: [read], mqtt_topic: 'orders.>'}]")
+    (step,) = access_steps(admin, Layout(), wanted, [])
+    assert step.changes[0].warnings[0].endswith("write 'orders/#'")
+
+
 @pytest.mark.parametrize(
     ("before", "after", "loses"),
     [

@@ -20,7 +20,7 @@ async def admin():
 
 def test_a_nats_subject_in_an_acl_gets_a_warning(admin):
     wanted = parse_layout("acls: [{principal: '*', deny: [read], mqtt_topic: 'orders.>'}]")
-    (step,) = access_steps(admin, Layout(), wanted, [])
+    (step,) = access_steps(admin, parse_layout("acls: []"), wanted, [])
     assert step.changes[0].warnings[0].endswith("write 'orders/#'")
 
 

@@ -43,7 +43,7 @@ def defects_reported_to(on_defect: Callable[[BackgroundDefect], None]) -> Iterat
     def on_loop_error(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         if work := _failed_work(context):
             on_defect(BackgroundDefect(work, context["exception"]))
-        else:
+        elif not _is_abandoned_handshake(context):
             loop.default_exception_handler(context)
 
     def on_thread_error(failure: threading.ExceptHookArgs) -> None:
@@ -58,6 +58,12 @@ def defects_reported_to(on_defect: Callable[[BackgroundDefect], None]) -> Iterat
     finally:
         loop.set_exception_handler(handler_before)
         threading.excepthook = hook_before
+
+
+def _is_abandoned_handshake(context: dict[str, Any]) -> bool:
+    """Return whether uvloop reports its own future, after a TLS handshake was cancelled early."""
+    error = context.get("exception")
+    return "future" in context and isinstance(error, ConnectionError) and not error.__traceback__
 
 
 def _failed_work(context: dict[str, Any]) -> str:

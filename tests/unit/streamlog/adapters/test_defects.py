@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import socket
+import ssl
 import threading
 
 import pytest
@@ -100,3 +101,21 @@ def test_an_error_that_nobody_waited_for_is_only_logged(defects_of, caplog):
 
     assert defects_of(scenario) == []
     assert "planted" in caplog.text
+
+
+def test_a_tls_handshake_that_is_cancelled_at_any_moment_logs_nothing(defects_of, caplog):
+    async def scenario(loop):
+        tls = {"ssl": ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), "server_hostname": "node"}
+        for turns in range(1, 6):
+            ours, theirs = socket.socketpair()
+            task = loop.create_task(loop.create_connection(asyncio.Protocol, sock=ours, **tls))
+            theirs.close()
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+        await asyncio.sleep(0.01)
+        gc.collect(1)
+
+    assert defects_of(scenario) == []
+    assert caplog.text == ""

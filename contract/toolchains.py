@@ -134,10 +134,7 @@ LANGUAGES: Final = (
     ),
 )  # fmt: skip
 
-OTHERS: Final = (
-    Language("buf", "buf, which lints proto/ (npm has it)", (NPM,)),
-    Language("grpcurl", "grpcurl, a generic client (Go's proxy has it)", (GO,)),
-)
+OTHERS: Final = (Language("buf", "buf, which lints proto/ (npm has it)", (NPM,)),)
 """`make test-clients` also needs these tools, which do not build a client."""
 
 

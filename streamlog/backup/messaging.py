@@ -44,7 +44,7 @@ def pieces_of_catalog(stored: Stored) -> Iterator[State]:
 
 async def restore_catalog(core: Core, saved: Sequence[bytes]) -> None:
     """Declare entries, which must come after those that they depend on. Raises StreamlogError."""
-    entries = list(map(_checked, saved))
+    entries = list(map(checked_entry, saved))
     await core.current()
     for _, alike in groupby(entries, type):
         commands = (core.mirror.execute(ACTION_DECLARE, each) for each in alike)
@@ -61,8 +61,8 @@ def _is_saved(entry: Entry) -> bool:
     return isinstance(entry, VirtualHost | Exchange)
 
 
-def _checked(data: bytes) -> Entry:
-    """Refuse what the catalog's leader could not decide, because that would stop its node."""
+def checked_entry(data: bytes) -> Entry:
+    """Decode an entry. Refuse what the catalog's leader could not decide, or it would stop."""
     try:
         entry = decode_entry(data)
         arguments = json.loads(getattr(entry, "arguments", "{}"))

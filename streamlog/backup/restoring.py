@@ -21,17 +21,19 @@ from consumer_groups.types import (
     TopicPartition,
 )
 from streamlog.backup.erasures import ErasureList
+from streamlog.backup.features import newest_feature
 from streamlog.backup.messaging import restore_catalog
 from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreStateResponse
 from streamlog.backup.v1.leaders_pb2 import Done
 from streamlog.backup.v1.state_pb2 import GroupOffset, State
 from streamlog.cluster.cluster import Cluster
+from streamlog.cluster.view import require_version
 from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.groups.groups import Groups
 from streamlog.messaging.core import Core
 from streamlog.messaging.hub.saved import restore_pieces
-from streamlog.model.cluster_version import DEVICES
+from streamlog.model.cluster_version import UNCHECKED_DEFAULTS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.partitioning import PartitionId
@@ -41,9 +43,13 @@ from streamlog.queues.core.restored import restored_queue
 from streamlog.queues.queues import Queues
 from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule.state import PENDING
+from streamlog.registry.changes import check_version
 from streamlog.registry.coordinator import Registry
 from streamlog.registry.decisions import restore as restore_schemas
+from streamlog.registry.lookups import proposed_source
+from streamlog.registry.v1.registry_pb2 import RegistrySnapshot
 from streamlog.serving.error_mapping import parse
+from streamlog.v1.schema_service_pb2 import SCHEMA_TYPE_AVRO
 
 PIECES_MAX: Final = 1_000
 _METHOD: Final = "RestoreState"
@@ -72,10 +78,13 @@ class StateRestorer:
     async def restore(self, request: RestoreStateRequest) -> RestoreStateResponse:
         """Return once all pieces are committed. Raises StreamlogError."""
         state = parse(State, request.state)
+        state.ClearField("access")  # AlterAccess restores those entries.
         if (count := sum(len(pieces) for _, pieces in state.ListFields())) > PIECES_MAX:
             why = f"{count} pieces of state in one call, at most {PIECES_MAX} are allowed"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         topics = (await self._cluster.operations.current_metadata()).topics
+        if feature := newest_feature(state):
+            require_version(self._cluster.view, feature.name, feature.version)
         shares: defaultdict[PartitionId, State] = defaultdict(State)
 
         async def share_of(coordinators: Coordinators[Any], key: str) -> State:
@@ -100,7 +109,6 @@ class StateRestorer:
         if state.messaging:
             await restore_catalog(self._messaging, state.messaging)
         if state.hub:
-            self._messaging.require_version("MQTT sessions and retained messages", DEVICES)
             await self._messaging.current()
             to = (await self._messaging.replicas.topic.ensured()).topic_id, 0
             await self._calls.call(to, _HUB_METHOD, State(hub=state.hub), Done)
@@ -113,9 +121,13 @@ class StateRestorer:
 
     async def _store(self, partition: Partition, state: State) -> Done:
         # A coordinator would drop what refers to a topic that it has not heard of yet.
-        await self._cluster.operations.current_metadata()
+        metadata = await self._cluster.operations.current_metadata()
         for queue in state.queues:
             await self._queues.on(partition).execute(restored_queue(queue))
+        if metadata.cluster_version < UNCHECKED_DEFAULTS:
+            for piece in state.schemas:
+                await self._store_checked_schema(partition, piece)
+            state.ClearField("schemas")
         commands: list[Awaitable[object]] = []
         for group in state.groups:
             offsets, name = list(map(_to_commit, group.offsets)), GroupName(group.name)
@@ -134,6 +146,17 @@ class StateRestorer:
             if isinstance(result, BaseException):
                 raise result
         return Done()
+
+    async def _store_checked_schema(self, partition: Partition, piece: RegistrySnapshot) -> None:
+        """Parse a piece's schema first. That needs the earlier pieces, to which it may refer."""
+        registry = self._registry.on(partition)
+        for each in piece.schemas:
+            if each.schema.schema_type == SCHEMA_TYPE_AVRO:
+                source = proposed_source(
+                    await registry.current(), each.schema, include_deleted=True
+                )
+                await check_version(self._cluster.view, self._registry.parser, source)
+        await registry.execute(partial(restore_schemas, piece))
 
 
 def _to_commit(saved: GroupOffset) -> OffsetToCommit:

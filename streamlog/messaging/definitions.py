@@ -28,7 +28,6 @@ from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import is_temporary, retrying
 from streamlog.model.access.entries import ANY
 from streamlog.model.access.rules import Usage
-from streamlog.model.cluster_version import STREAMS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import (
@@ -37,7 +36,6 @@ from streamlog.model.messaging.arguments import (
     exchange_options,
     queue_options,
 )
-from streamlog.model.messaging.conditions import CORRELATION_FILTER, SQL_FILTER
 from streamlog.model.messaging.entries import (
     EXCHANGE,
     QUEUE,
@@ -49,6 +47,7 @@ from streamlog.model.messaging.entries import (
     VirtualHost,
     key_of,
 )
+from streamlog.model.messaging.features import features_of_entry
 from streamlog.model.messaging.values import Table
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.topics import require_topics
@@ -166,9 +165,7 @@ class Definitions:
         """Create a queue whose name and permissions have been checked. Adapters do not call this."""
         mirror = self.core.mirror
         if queue[:2] not in mirror.topology.queues:
-            versions = check_new_queue(queue.arguments, is_transient=bool(queue.node))
-            for name, version in versions.items():
-                self.core.require_version(f"queues with the argument {name}", version)
+            check_new_queue(queue.arguments, is_transient=bool(queue.node))
 
         async def attempt() -> QueueCounts:
             if (known := mirror.topology.queues.get(queue[:2])) is None and not queue.node:
@@ -271,8 +268,6 @@ class Definitions:
         A source or a destination with TOPIC_PREFIX names a topic.
         """
         entry, uses = await self._binding(source, kind, destination, key, arguments)
-        if (arguments or {}).keys() & {SQL_FILTER, CORRELATION_FILTER}:
-            self.core.require_version("the rules of Service Bus", STREAMS)
         await require_topics(self.core.view, [name for _, of, name in uses if of == TOPIC])
         is_new = key_of(entry) not in self.core.mirror.topology.entries
         if isinstance(entry, Queue):
@@ -345,6 +340,12 @@ class Definitions:
 
     async def _change(self, action: catalog.Action, entry: Entry) -> bool:
         verb = "Declare" if action == catalog.ACTION_DECLARE else "Delete"
+        if (
+            action == catalog.ACTION_DECLARE
+            and key_of(entry) not in self.core.mirror.topology.entries
+        ):
+            for feature, version in features_of_entry(entry):
+                self.core.require_version(feature, version)
         await self.guard.wait(Usage.CHANGE)
         try:
             has_changed = await self.core.mirror.execute(action, entry)

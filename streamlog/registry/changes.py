@@ -7,14 +7,15 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from streamlog.cluster.view import require_version
+from streamlog.cluster.view import ClusterView, require_version
 from streamlog.model.access.entries import Operation
 from streamlog.model.cluster_version import UNCHECKED_DEFAULTS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.subjects import NUMBER_MAX
 from streamlog.registry import decisions
 from streamlog.registry.context import Context
-from streamlog.registry.parsing import level_name
+from streamlog.registry.lookups import Source
+from streamlog.registry.parsing import Parser, level_name
 from streamlog.registry.state import State
 from streamlog.v1 import schema_service_pb2 as pb
 
@@ -60,14 +61,19 @@ async def import_schema(context: Context, asked: pb.ImportSchemaRequest) -> obje
     async def attempt(state: State) -> object:
         basis = decisions.basis_of(state, asked.subject, asked.schema, imported_id=schema_id)
         content = await parser.content(basis.source)
-        if (await parser.parse(basis.source)).flaw:
-            require_version(context.view, "imports of invalid Avro defaults", UNCHECKED_DEFAULTS)
+        await check_version(context.view, parser, basis.source)
         if state.schemas.get(schema_id) and await parser.is_same(state, schema_id, content):
             content = state.content(schema_id)
         command = partial(decisions.import_version, asked, basis, content, context.user)
         return await context.at.execute(command)
 
     return await _until_current(context, asked.subject, attempt)
+
+
+async def check_version(view: ClusterView, parser: Parser, source: Source) -> None:
+    """Raise UNSUPPORTED_VERSION if older nodes could not parse an imported or a restored schema."""
+    if (await parser.parse(source)).flaw:
+        require_version(view, "imports of invalid Avro defaults", UNCHECKED_DEFAULTS)
 
 
 async def delete(context: Context, asked: pb.DeleteSubjectVersionsRequest) -> object:

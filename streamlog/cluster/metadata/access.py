@@ -62,7 +62,7 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
     Even a request that changes nothing produces a record. Otherwise a late retry of it could undo a
     change that was made in between.
     """
-    for what, needed in _features_of(command.put):
+    for what, needed in features_of_access(command.put):
         if state.cluster_version < needed:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION, version_needed(what, needed, state.cluster_version)
@@ -91,7 +91,7 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
     return Decision(() if command.validate_only else (record,), change)
 
 
-def _features_of(entries: tuple[AccessEntry, ...]) -> Iterator[tuple[str, int]]:
+def features_of_access(entries: tuple[AccessEntry, ...]) -> Iterator[tuple[str, int]]:
     """Yield the features that these entries use, each with the cluster version that it needs."""
     yield "users and ACLs", ACCESS
     used = {entry.resource_type for entry in entries if isinstance(entry, Acl)}

@@ -47,6 +47,11 @@ _RETRY_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-delayed-retry-max": range(1 << 63),
 }
 """The queue arguments of RabbitMQ 4.3. Before cluster version 17, they were stored unchecked."""
+ARGUMENT_VERSIONS: Final = {
+    **dict.fromkeys(ENTITY_ARGUMENTS, STREAMS),
+    **dict.fromkeys(_RETRY_ARGUMENTS, DELAYED_RETRIES),
+}
+"""The cluster version that a new queue needs for each of those arguments."""
 _QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-queue-type": ("classic", "quorum"),
     "x-message-ttl": range(TTL_MS_MAX + 1),
@@ -150,15 +155,11 @@ def queue_options(arguments: str) -> QueueOptions:
     return options
 
 
-def check_new_queue(arguments: str, *, is_transient: bool) -> dict[str, int]:
-    """Apply the rules that older queues may break. Return the cluster version that each argument needs."""
+def check_new_queue(arguments: str, *, is_transient: bool) -> None:
+    """Apply the rules that older queues may break."""
     given, options = json.loads(arguments), queue_options(arguments)
-    versions = {
-        name: version
-        for table, version in ((ENTITY_ARGUMENTS, STREAMS), (_RETRY_ARGUMENTS, DELAYED_RETRIES))
-        for name, allowed in table.items()
-        if argument(given, name, allowed) is not None
-    }
+    for name in ARGUMENT_VERSIONS:
+        argument(given, name, _QUEUE_ARGUMENTS[name])
     if options.requires_session and (
         is_transient or options.max_priority or options.single_active_consumer
     ):
@@ -172,7 +173,6 @@ def check_new_queue(arguments: str, *, is_transient: bool) -> dict[str, int]:
         raise _invalid("x-delayed-retry-type", "it also needs x-delayed-retry-min")
     if "x-max-age" in given:
         raise _invalid("x-max-age", "it applies only to streams; use x-message-ttl")
-    return versions
 
 
 def consumer_options(given: Table) -> tuple[int, int | None]:

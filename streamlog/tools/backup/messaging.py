@@ -115,10 +115,12 @@ class SavedCatalog:
         return [each for each in self._entries if key_of(each) in keys]
 
     def _renewed(self, entry: Entry) -> Entry:
-        """Give a queue a new id, and let an auto-delete queue wait for its first consumer again."""
+        """Give a queue a new id, and forget its earlier consumers and any deletion under way."""
         if not isinstance(entry, Queue):
             return entry
-        return entry._replace(queue_id=(entry.queue_id ^ self._cut_id) or 1, was_consumed=False)
+        return entry._replace(
+            queue_id=(entry.queue_id ^ self._cut_id) or 1, was_consumed=False, fence=0
+        )
 
 
 def _topic_of(queue: Queue) -> str:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
+from streamlog.backup.features import Feature, newest_feature
 from streamlog.backup.frames import FRAMES_MAX, empty_draft
 from streamlog.backup.restoring import PIECES_MAX
 from streamlog.backup.v1 import backup_service_pb2 as pb
@@ -18,7 +19,7 @@ from streamlog.backup.v1.manifest_pb2 import Manifest
 from streamlog.backup.v1.state_pb2 import Erasure, State
 from streamlog.client import ClientError
 from streamlog.model.batch import read_place
-from streamlog.model.cluster_version import DEVICES, MESSAGING, version_needed
+from streamlog.model.cluster_version import version_needed
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason
 from streamlog.model.internal_topics import ERASURES
@@ -70,10 +71,8 @@ class Restorer:
             if source.partition("/")[0] in wanted:
                 saved.MergeFrom(await repository.state(state.pages, f"the state of {source}"))
         plan = plan_restore(manifest, saved, target, choice)
-        if plan.state.hub:
-            await self._check_version("MQTT sessions and retained messages", DEVICES)
-        elif plan.state.messaging:
-            await self._check_version("exchanges and their queues", MESSAGING)
+        if feature := newest_feature(plan.state):
+            await self._check_version(feature)
         for topic in plan.topics:
             await self._create(topic, validate_only=True)
         await self._add_access(plan.state.access[:ENTRIES_PER_CALL], validate_only=True)
@@ -85,13 +84,15 @@ class Restorer:
             raise problem
         return plan
 
-    async def _check_version(self, what: str, needed: int) -> None:
+    async def _check_version(self, feature: Feature) -> None:
         cluster = await self._calls.at_any(
             admin.DescribeClusterRequest(), admin.DescribeClusterResponse
         )
-        if cluster.cluster_version < needed:
-            why = version_needed(what, needed, cluster.cluster_version)
-            raise CommandFailed(f"nothing was restored, because {why}, or add --without messaging")
+        if cluster.cluster_version < feature.version:
+            why = version_needed(feature.name, feature.version, cluster.cluster_version)
+            raise CommandFailed(
+                f"nothing was restored, because {why}, or add --without {feature.kind}"
+            )
 
     async def _learn_erasures(self, plan: Plan, target: Cut, choice: Choice) -> None:
         numbers = await self._repository.numbers()

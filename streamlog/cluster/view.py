@@ -15,7 +15,7 @@ from functools import cached_property
 
 from replication.types import METADATA_GROUP, GroupId, NodeId, Position
 from streamlog.cluster.metadata.hosts import host_count
-from streamlog.cluster.metadata.records import Record
+from streamlog.cluster.metadata.records import Record, users_deleted_by
 from streamlog.cluster.metadata.state import MetadataState, Node, Partition, Topic
 from streamlog.cluster.remembered_nodes import RememberedAddress
 from streamlog.cluster.topic_changes import TopicChanges
@@ -68,6 +68,7 @@ class ClusterView:
         self._waiting: dict[Future[None], None] = {}
         """The futures that wait for the next change."""
         self._policy_watchers: list[Callable[[], None]] = []
+        self._user_watchers: list[Callable[[Sequence[str]], None]] = []
         self.topic_changes = TopicChanges()
         self.addresses = NodeAddresses(self)
         self._list_others()
@@ -95,6 +96,13 @@ class ClusterView:
     def on_policy_changed(self, watcher: Callable[[], None]) -> None:
         """Call `watcher` synchronously at each policy change, before anyone else learns of it."""
         self._policy_watchers.append(watcher)
+
+    def on_users_deleted(self, watcher: Callable[[Sequence[str]], None]) -> None:
+        """Call `watcher` synchronously with deleted users, even if they exist again by then.
+
+        A snapshot hides the deletions that it contains.
+        """
+        self._user_watchers.append(watcher)
 
     def nodes(self) -> Sequence[Node]:
         """Return the registered nodes, ordered by id."""
@@ -221,6 +229,9 @@ class ClusterView:
             vars(self).pop("policy", None)
             for watcher in self._policy_watchers:
                 watcher()
+        if deleted := [name for each in records or () for name in users_deleted_by(each)]:
+            for user_watcher in self._user_watchers:
+                user_watcher(deleted)
         if self._forget_remembered() or nodes_changed:
             self._list_others()
         waiting, self._waiting = self._waiting, {}

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from replication.types import DirectoryId, GroupId, NodeId, Replica, ReplicaId
 from streamlog.cluster.metadata.state import NodeCondition
-from streamlog.model.access.entries import AccessEntry
+from streamlog.model.access.entries import AccessEntry, User
 from streamlog.model.cluster_version import FIRST
 
 
@@ -432,3 +432,11 @@ def topics_changed_by(record: Record) -> list[int]:
             return [topic_id for topic_id, _ in record.partitions]
         case _:
             return []
+
+
+def users_deleted_by(record: Record) -> list[str]:
+    """Return the users that a record removes without replacing them."""
+    if not isinstance(record, AccessChanged):
+        return []
+    kept = {each.name for each in record.added if isinstance(each, User)}
+    return [e.name for e in record.removed if isinstance(e, User) and e.name not in kept]

@@ -7,7 +7,7 @@ Each entry comes with a *place*, after which a later call can continue.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator
 from itertools import islice, takewhile
 from typing import Any, Final
 
@@ -121,12 +121,6 @@ def _summary(row: Session | Group, name: str, topology: Topology) -> pb.MqttSess
 
 def _filter(pattern: str, group: str) -> str:
     return (f"$share/{group}/" if group else "") + filter_of_pattern(pattern)
-
-
-async def sessions_of(state: Sessions, users: Collection[str]) -> list[Session]:
-    """Return all sessions of these users."""
-    found = _mailboxes(state, ())
-    return [each async for _, each in found if isinstance(each, Session) and each.user in users]
 
 
 async def end_sessions(hub: Hub, found: list[Session], why: StreamlogError) -> int:

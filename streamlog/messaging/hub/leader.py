@@ -9,6 +9,7 @@ Invariant: only the task of the rounds changes rows.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import deque
 from contextlib import suppress
 from typing import Any, Final
@@ -37,6 +38,11 @@ ROUND_BYTES: Final = 1 << 20
 TIDY_S: Final = 0.25
 POLL_S: Final = 2.0
 RETRY_S: Final = 0.1
+QUIET_MS: Final = 1_000
+"""A commit may fail for this long without a log line, as it does when the leader changes."""
+LOG_EVERY_MS: Final = 60_000
+
+_LOG = logging.getLogger(__name__)
 
 
 class Hub:
@@ -60,6 +66,8 @@ class Hub:
         self.sending_since_ms: dict[Binding, float] = {}
         """When the current batch of forwards began, for each destination that has one."""
         self.deleted_vhosts: dict[str, None] = {}
+        self.deleted_users: dict[str, None] = {}
+        """The next round begins by deleting what these have left, even if they exist again."""
 
     async def do(self, work: Work[ResultT]) -> ResultT:
         """Do work on `state` in the next round, and return its result once that is committed.
@@ -153,9 +161,16 @@ class Hub:
 
     async def _commit(self, change: catalog_pb2.Change) -> None:
         """Insist on a change. An empty one makes a majority confirm that this node still leads."""
+        log_at_ms = self._clock.monotonic_ms() + QUIET_MS
         while True:
-            with suppress(StreamlogError, ReplicationError):
+            try:
                 is_accepted = await self._replica.execute(change)
+            except (StreamlogError, ReplicationError) as error:
+                if (now_ms := self._clock.monotonic_ms()) >= log_at_ms:
+                    log_at_ms = now_ms + LOG_EVERY_MS
+                    reason = error.message if isinstance(error, StreamlogError) else str(error)
+                    _LOG.warning("hub_commit_failed", extra={"reason": reason})
+            else:
                 invariant(bool(is_accepted), "the hub's rows have another writer")
                 return
             await asyncio.sleep(RETRY_S)
@@ -172,6 +187,8 @@ class Hub:
         gone, self.deleted_vhosts = [*gone, *self.deleted_vhosts], {}
         for vhost in gone:
             yield from state.remove_vhost(vhost)
+        while self.deleted_users:
+            yield from state.remove_user(self.deleted_users.popitem()[0])
         for member in list(state.audiences):
             if not self._replica.state.has(Member(member)):
                 yield from state.remove_member(member, self._is_full)

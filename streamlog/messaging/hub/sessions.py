@@ -308,6 +308,14 @@ class Sessions:
             self.audiences.former[member] = sender
             self.rows.remind(sender, self.rows.now_ms + FORMER_MS)
 
+    def remove_user(self, user: str) -> Work[None]:
+        """Delete the sessions of a deleted user, without publishing their wills."""
+        why = StreamlogError(Reason.PERMISSION_DENIED, "the session's user has been deleted")
+        for sessions in list(self.by_vhost.values()):
+            for key in list(sessions.irange((user, ""), (f"{user}\0", ""), (True, False))):
+                self._set_will(sessions[key], b"")
+                yield from self.end(sessions[key], why)
+
     def remove_vhost(self, vhost: str) -> Work[None]:
         """Delete the sessions and the retained messages of a deleted virtual host."""
         deleted = StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {vhost!r} was deleted")

@@ -9,12 +9,19 @@ from streamlog.messaging.catalog.state import CatalogMachine
 from streamlog.messaging.hub import inbox, leader, mailboxes
 from streamlog.messaging.hub.rows import Sender
 from streamlog.messaging.session import Filter
+from streamlog.model.access.entries import User
 from streamlog.model.cluster_version import DEVICES
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import ceiling
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.devices import Device, hub_state, will
-from tests.support.simulated.messaging_world import MessagingWorld, numbered, reason_of
+from tests.support.simulated.messaging_world import (
+    MessagingWorld,
+    numbered,
+    reason_of,
+    subscribe_durably,
+)
 
 
 def test_a_resumed_session_repeats_what_was_in_flight_with_the_same_packet_ids(world):
@@ -227,3 +234,34 @@ def test_an_idle_device_keeps_no_old_policy_alive(world):
     world.user("new")
     world.run(1)
     assert old() is None
+
+
+def test_a_user_who_is_recreated_at_once_inherits_nothing(world):
+    grants = "READ mqtt_topic a", "WRITE mqtt_topic a", "CREATE topic mq.default.amq.user.*"
+    world.user("u", *grants)
+    (old := Device(world, user="u")).subscribe()
+    old.drop()
+    subscribe_durably(world.connect(user="u"))
+    world.run(1)
+    queues = world.parts(1).messaging.core.mirror.topology.queues
+    world.alter(User("u", ()), replace_users=True)  # This changes only the password.
+    assert (hub_state(world).shares.holdings(), len(queues)) == ({"u": 1}, 2)
+    world.alter(remove=[User("u", ())])
+    world.alter(User("u", ()))
+    assert not Device(world, user="u").client.is_resumed
+    world.run(1)
+    assert (hub_state(world).shares.holdings(), len(queues)) == ({"u": 1}, 0)
+
+
+def test_a_commit_that_keeps_failing_is_logged(world, monkeypatch, caplog):
+    device, replica = Device(world), world.parts(1).messaging.core.seat.hub._replica
+
+    async def refuse(_):
+        raise StreamlogError(Reason.OVERLOADED, "no room")
+
+    with monkeypatch.context() as patch, caplog.at_level("WARNING"):
+        patch.setattr(replica, "execute", refuse)
+        device.send(b"m", retain=1)
+        world.run(5)
+    assert [r.reason for r in caplog.records if r.message == "hub_commit_failed"] == ["no room"]
+    world.wait(lambda: device.outcomes == ["OK"])

@@ -342,6 +342,8 @@ class ByteStream(Protocol):
     """The number of bytes that have arrived since the connection began."""
     is_closed: bool
     """Whether the client has left. What it sent before stays in `buffer`."""
+    is_paused: bool
+    """Whether nothing more is added to `buffer` until `fill` needs it."""
     on_writable: Callable[[], None] | None
     """Is called when the client has caught up after `write` returned False."""
 

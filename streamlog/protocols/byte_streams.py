@@ -48,7 +48,7 @@ class _Pieces:
         self.on_writable: Callable[[], None] | None = None
         self._unsent, self._written = bytearray(), Wakeup()
         self._wanted, self._asked, self._arrived = 0, Wakeup(), Wakeup()
-        self._is_finished = self.is_closed = False
+        self._is_finished = self.is_closed = self.is_paused = False
 
     @property
     def unsent_bytes(self) -> int:
@@ -73,7 +73,9 @@ class _Pieces:
                 self.received_bytes += len(piece)
                 self._arrived.notify()
                 while len(self.buffer) >= self._wanted + PIECE_BYTES_MAX:
+                    self.is_paused = True
                     await self._asked.wait()
+                self.is_paused = False
         self.is_closed = True
         self._arrived.notify()
 

@@ -32,13 +32,13 @@ class SocketStream(asyncio.Protocol):
     __slots__ = (
         "_arrived",
         "_caught_up",
-        "_is_paused",
         "_serving",
         "_transport",
         "_wanted",
         "buffer",
         "call",
         "is_closed",
+        "is_paused",
         "on_large",
         "on_writable",
         "received_bytes",
@@ -55,7 +55,7 @@ class SocketStream(asyncio.Protocol):
         self._arrived = Wakeup()
         self._caught_up: asyncio.Event | None = None
         """Exists only while the client is behind, because an event takes almost a kilobyte."""
-        self._is_paused = False
+        self.is_paused = False
         self.user = ""
         self.is_closed, self.received_bytes = False, 0
         self.on_writable: Callable[[], None] | None = None
@@ -122,8 +122,8 @@ class SocketStream(asyncio.Protocol):
     async def fill(self, size: int) -> bool:
         self._wanted = size
         while len(self.buffer) < size and not self.is_closed:
-            if self._is_paused:
-                self._is_paused = False
+            if self.is_paused:
+                self.is_paused = False
                 self._transport.resume_reading()
             await self._arrived.wait()
         return len(self.buffer) >= size
@@ -139,8 +139,8 @@ class SocketStream(asyncio.Protocol):
             on_large(self)
         if len(self.buffer) >= self._wanted:
             self._arrived.notify()
-        if len(self.buffer) >= self._wanted + READ_AHEAD_BYTES and not self._is_paused:
-            self._is_paused = True
+        if len(self.buffer) >= self._wanted + READ_AHEAD_BYTES and not self.is_paused:
+            self.is_paused = True
             self._transport.pause_reading()
 
     def pause_writing(self) -> None:

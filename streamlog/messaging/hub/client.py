@@ -29,6 +29,8 @@ from streamlog.serving.error_mapping import from_proto
 
 WILL_BYTES_MAX: Final = 256 << 10
 LEAVE_S: Final = 5.0
+TAKEOVER_PAUSE_S: Final = 0.008
+"""The first pause while a former connection is being closed. Each later one is twice as long."""
 FILTERS_AT_ONCE: Final = 100
 _RECEIVING, _RELEASED = 3, 4
 """The later stages of a QoS 2 delivery. The first stage of any delivery is its QoS."""
@@ -75,6 +77,9 @@ class ClientListener(Protocol):
     def ready(self) -> None:
         """Call `Client.take` until it returns None, or until the connection's output is full."""
 
+    def ending(self) -> None:
+        """Call `Client.leave` if the client has asked for that. Otherwise its will is published."""
+
 
 class Client:
     """One connection's session. Its methods raise StreamlogError."""
@@ -116,9 +121,12 @@ class Client:
         await self._core.destinations.changes.until(lambda: unstored.fits(guard.user))
         self._check_present()
         self._uplink.add(self._connection, self)
-        self.is_resumed = await self._ask(
-            connect={"session": row, "clean_start": terms.clean_start}
-        )
+        told = {"session": row, "clean_start": terms.clean_start, "may_wait": True}
+        since_ms, pause_s = self._core.clock.monotonic_ms(), TAKEOVER_PAUSE_S
+        while (result := await self._ask(since_ms=since_ms, connect=told)).is_early:
+            await asyncio.sleep(pause_s)
+            pause_s *= 2
+        self.is_resumed = result.existed
 
     def leave(self, *, send_will: bool = False, expiry_s: int | None = None) -> None:
         """End the connection after all its earlier steps. Only the first call counts."""
@@ -131,7 +139,7 @@ class Client:
             self._count(-self._accepting.popitem()[1][0].ByteSize())
 
     async def until_left(self) -> None:
-        """Wait for up to LEAVE_S until `leave` is committed. A later connection cannot overtake it."""
+        """Wait for up to LEAVE_S until `leave` is committed."""
         answered = asyncio.Event()
         self._uplink.tell(pb.Operation(), lambda _: answered.set())
         with suppress(TimeoutError):
@@ -209,10 +217,11 @@ class Client:
 
     async def unsubscribe(self, filters: Sequence[Filter]) -> list[bool]:
         """Unsubscribe, and return whether each subscription existed. Waiting messages still arrive."""
-        return await self._for_each(
+        results = await self._for_each(
             filters,
             lambda each: self._ask(unsubscribe={"pattern": each.pattern, "group": each.group}),
         )
+        return [each.existed for each in results]
 
     async def _for_each(
         self, filters: Sequence[Filter], work: Callable[[Filter], Awaitable[T]]
@@ -304,10 +313,13 @@ class Client:
             self._offer(accept)
 
     def end(self, error: StreamlogError) -> None:
-        self._on_end(error)
+        on_end = self._on_end
+        if self._listener:
+            self._listener.ending()
+        on_end(error)
 
     def _tell(
-        self, done: Done | None, *, even_if_stale: bool = False, **action: Any
+        self, done: Done | None, *, even_if_stale: bool = False, since_ms: float = 0, **action: Any
     ) -> pb.Operation:
         """Send an operation after the client's earlier messages, and count it as not stored."""
         operation = pb.Operation(connection=self._connection, **action)
@@ -320,10 +332,10 @@ class Client:
 
         self.publisher.send_now()
         self._count(size_bytes)
-        self._uplink.tell(operation, answered)
+        self._uplink.tell(operation, answered, since_ms)
         return operation
 
-    async def _ask(self, **action: Any) -> bool:
+    async def _ask(self, **action: Any) -> pb.Result:
         self._check_present()
         answer: asyncio.Future[pb.Result] = asyncio.get_running_loop().create_future()
 
@@ -340,7 +352,7 @@ class Client:
             raise self._uplink.end_stale(self._connection)
         if result.HasField("error"):
             raise from_proto(result.error)
-        return result.existed
+        return result
 
     def _check_present(self) -> None:
         if self._listener is None:

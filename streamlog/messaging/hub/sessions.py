@@ -41,6 +41,8 @@ WILL_BYTES: Final = 2 * ROW_BYTES
 """A session counts once more for each WILL_BYTES of its will."""
 FORMER_MS: Final = 3_600_000
 """For this long, a node that was cut off may return and repeat its last batch without effect."""
+FAREWELL_MS: Final = 1_000
+"""A takeover waits this long for the node of a connection with a will, which may have a DISCONNECT."""
 NEVER: Final = 0xFFFF_FFFF
 """The expiry interval of a session that does not expire."""
 
@@ -140,11 +142,7 @@ class Sessions:
             self.forwards.collect(told.collect)
             return {}
         if action == "connect":
-            return (
-                {"existed": True}
-                if (yield from self._connect(audience, told.connection, told.connect))
-                else {}
-            )
+            return (yield from self._connect(audience, told.connection, told.connect))
         if (session := audience.sessions.get(told.connection)) is not None:
             return {"existed": True} if (yield from self._apply_to(session, action, told)) else {}
         if action == "check":
@@ -183,7 +181,9 @@ class Sessions:
                 yield from self.disconnect(session, None)
         return False
 
-    def _connect(self, audience: Audience, connection: int, told: pb.Connect) -> Work[bool]:
+    def _connect(
+        self, audience: Audience, connection: int, told: pb.Connect
+    ) -> Work[dict[str, Any]]:
         terms, rows = told.session, self.rows
         session = self.by_vhost.get(terms.vhost, {}).get((terms.user, terms.client_id))
         why = f"another connection has taken over the client id {terms.client_id!r}"
@@ -191,18 +191,27 @@ class Sessions:
             StreamlogError(Reason.SESSION_TAKEN_OVER, why),
             rows.now_ms - told.waited_ms,
         )
-        if (
-            session
-            and session.member != audience.sender.member
-            and asked_ms < session.connected_at_ms <= rows.now_ms
+        if session and (
+            connection < session.connection
+            if session.member == audience.sender.member
+            else asked_ms < session.connected_at_ms <= rows.now_ms
         ):
-            raise taken_over  # The client gave up on this attempt, and has connected elsewhere.
+            raise taken_over  # The client gave up on this attempt, and has connected again.
         growth = len(terms.will) // WILL_BYTES - (
             len(session.will) // WILL_BYTES if session else -1
         )
         if growth > 0 and not self.shares.fits(terms.user, growth):
             why = f"the cluster has reached its limit of {self.shares.limit:,} client sessions"
             raise StreamlogError(Reason.HUB_FULL, why + self.shares.explain(terms.user))
+        if (
+            session
+            and session.member
+            and session.will
+            and told.may_wait
+            and told.waited_ms < FAREWELL_MS
+        ):
+            self._close_connection(session, taken_over)
+            return {"is_early": True}
         if session:
             yield from (self.end if told.clean_start else self.disconnect)(session, taken_over)
         is_resumed = session is not None and session.number in rows.all
@@ -216,7 +225,7 @@ class Sessions:
         self._set_will(session, terms.will)
         rows.remind(session, 0)
         yield from self.mailboxes.serve(session)
-        return is_resumed
+        return {"existed": True} if is_resumed else {}
 
     def _set_will(self, session: Session, will: bytes) -> None:
         self.shares.take(session.user, len(will) // WILL_BYTES - len(session.will) // WILL_BYTES)
@@ -265,15 +274,17 @@ class Sessions:
     def _detach(self, session: Session, why: StreamlogError | None) -> None:
         if not session.member:
             return
-        audience = self.audiences[session.member]
-        del audience.sessions[session.connection]
+        del self.audiences[session.member].sessions[session.connection]
         if why:
-            audience.add(None, connection=session.connection, error=to_proto(why))
+            self._close_connection(session, why)
         for receipt in session.receipts.values():
             receipt.token = 0
         session.member, session.connection, session.left_at_ms = 0, 0, self.rows.now_ms
         self.mailboxes.take_back(session)
         self.rows.save(session)
+
+    def _close_connection(self, session: Session, why: StreamlogError) -> None:
+        self.audiences[session.member].add(None, connection=session.connection, error=to_proto(why))
 
     def _publish_will(self, session: Session) -> Work[None]:
         if will := session.will:

@@ -98,9 +98,12 @@ class Uplink:
             self._is_listening = True
             self._tasks.start(self._listen(), "listen to the hub")
 
-    def tell(self, operation: pb.Operation, done: Done | None = None) -> None:
-        """Have an operation committed after all earlier ones, and then call `done`."""
-        self.operations.append((operation, done, self._clock.monotonic_ms()))
+    def tell(self, operation: pb.Operation, done: Done | None = None, since_ms: float = 0) -> None:
+        """Have an operation committed after all earlier ones, and then call `done`.
+
+        For a repeated operation, `since_ms` is the monotonic time of its first attempt.
+        """
+        self.operations.append((operation, done, since_ms or self._clock.monotonic_ms()))
         if not self._is_sending:
             self._is_sending = True
             self._tasks.start(self._send(), "send operations to the hub")

@@ -70,14 +70,16 @@ class Routed(_message.Message):
     def __init__(self, record: _Optional[bytes] = ..., destinations: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Connect(_message.Message):
-    __slots__ = ("session", "clean_start", "waited_ms")
+    __slots__ = ("session", "clean_start", "waited_ms", "may_wait")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     CLEAN_START_FIELD_NUMBER: _ClassVar[int]
     WAITED_MS_FIELD_NUMBER: _ClassVar[int]
+    MAY_WAIT_FIELD_NUMBER: _ClassVar[int]
     session: _rows_pb2.SessionRow
     clean_start: bool
     waited_ms: int
-    def __init__(self, session: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., clean_start: bool = ..., waited_ms: _Optional[int] = ...) -> None: ...
+    may_wait: bool
+    def __init__(self, session: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., clean_start: bool = ..., waited_ms: _Optional[int] = ..., may_wait: bool = ...) -> None: ...
 
 class Leave(_message.Message):
     __slots__ = ("send_will", "expiry_s")
@@ -114,18 +116,20 @@ class TellResponse(_message.Message):
     def __init__(self, taken: _Optional[int] = ..., results: _Optional[_Iterable[_Union[Result, _Mapping]]] = ...) -> None: ...
 
 class Result(_message.Message):
-    __slots__ = ("index", "existed", "is_stale", "error", "number")
+    __slots__ = ("index", "existed", "is_stale", "error", "number", "is_early")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     IS_STALE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
+    IS_EARLY_FIELD_NUMBER: _ClassVar[int]
     index: int
     existed: bool
     is_stale: bool
     error: _error_pb2.Error
     number: int
-    def __init__(self, index: _Optional[int] = ..., existed: bool = ..., is_stale: bool = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., number: _Optional[int] = ...) -> None: ...
+    is_early: bool
+    def __init__(self, index: _Optional[int] = ..., existed: bool = ..., is_stale: bool = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., number: _Optional[int] = ..., is_early: bool = ...) -> None: ...
 
 class ListenRequest(_message.Message):
     __slots__ = ("member", "generation")

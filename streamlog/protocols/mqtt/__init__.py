@@ -3,6 +3,7 @@
 - `packets` and `requests` are the codec, and `errors` has the reason codes.
 - `messages` converts between a PUBLISH and the core's envelope.
 - `connection` runs a connection, and `answers` encodes and orders what it answers.
+  `pings` answers its pings.
 - `publishing` handles the messages from a client, and `delivering` the messages for it.
 
 Sessions, subscriptions, wills and retained messages belong to the core.

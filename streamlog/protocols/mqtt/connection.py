@@ -1,7 +1,7 @@
 """Runs the connection of an MQTT client, and provides the service of the MQTT listeners.
 
 Packets are handled in the order of their arrival. While one waits for the cluster, the later ones
-wait too, and deliveries and acknowledgements continue.
+wait too, and deliveries, acknowledgements and the answers to pings continue.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from streamlog.protocols.mqtt.delivering import Delivering
 from streamlog.protocols.mqtt.errors import Code, MqttError, malformed, violation
 from streamlog.protocols.mqtt.messages import envelope_of
 from streamlog.protocols.mqtt.packets import DISCONNECT, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL
+from streamlog.protocols.mqtt.pings import Pings
 from streamlog.protocols.mqtt.publishing import ALIASES_MAX, RECEIVE_MAX, Publishing, Shared
 from streamlog.protocols.mqtt.requests import FIELDS_BYTES_MAX
 
@@ -40,7 +41,6 @@ WORK_PER_TURN: Final = 64 << 10
 """A connection yields after this many bytes, and each packet counts as PACKET_WORK more."""
 PACKET_WORK: Final = 256
 _NEVER: Final = 0xFFFFFFFF
-_PINGRESP: Final = packets.packet(packets.PINGRESP, b"")
 _LIMITS: Final = {
     "receive_maximum": RECEIVE_MAX,
     "maximum_packet_size": PACKET_BYTES_MAX,
@@ -67,6 +67,7 @@ class MqttConnection(Connection[MqttError]):
         "_delivering",
         "_is_bridge",
         "_order",
+        "_pings",
         "_publishing",
         "_shared",
     )
@@ -75,6 +76,7 @@ class MqttConnection(Connection[MqttError]):
     _client: Client
     _publishing: Publishing
     _delivering: Delivering
+    _pings: Pings
 
     def __init__(self, shared: Shared, stream: ByteStream) -> None:
         super().__init__(SERVICE, stream, shared.resources)
@@ -172,6 +174,7 @@ class MqttConnection(Connection[MqttError]):
         self._publishing = Publishing(
             self._shared, self.call, name, client, answers, self._order, self.end
         )
+        self._pings = Pings(self._stream, self._output, connect.keep_alive_s)
         self._is_connected, self._is_persistent = True, terms.expiry_s > 0
         self._keep_alive_s = connect.keep_alive_s
         self.ready()
@@ -214,7 +217,7 @@ class MqttConnection(Connection[MqttError]):
                 self._client.received(packet_id, partial(self._delivering.release, packet_id))
         elif kind == packets.PINGREQ:
             packets.Reader(data).check_end()
-            self._output.add(_PINGRESP)
+            self._pings.answer()
         elif kind in (packets.SUBSCRIBE, packets.UNSUBSCRIBE):
             await self._change_subscriptions(kind, data)
         elif kind == DISCONNECT:
@@ -222,7 +225,9 @@ class MqttConnection(Connection[MqttError]):
             if send_will:
                 await self._until_stored()
             self._client.leave(send_will=send_will, expiry_s=expiry_s)
-            await self._client.until_left()  # Otherwise its next CONNECT could count as a takeover.
+            await (
+                self._client.until_left()
+            )  # The client may take the closed socket as a confirmation.
             raise HangUp
         else:
             raise violation(f"a connected client must not send a packet of type {kind}")
@@ -262,16 +267,10 @@ class MqttConnection(Connection[MqttError]):
     def _release(self) -> None:
         if not self._is_connected:
             return
-        client, buffer, self._is_connected = self._client, self._stream.buffer, False
-        del self._client, self._publishing, self._delivering
-        with suppress(MqttError):  # A DISCONNECT counts even if packets before it were held up.
-            at = 0
-            while isinstance(self._end, HangUp) and at < len(buffer):
-                first, (size, start) = buffer[at], packets.varint_at(buffer, at + 1)
-                if (at := start + size) <= len(buffer) and first == DISCONNECT << 4:
-                    send_will, expiry_s = self._farewell(bytes(buffer[start:at]))
-                    client.leave(send_will=send_will, expiry_s=expiry_s)
-                    return
+        if isinstance(self._end, HangUp):
+            self.ending()
+        self._is_connected = False
+        del self._client, self._publishing, self._delivering, self._pings
 
     def _refusal_of(self, error: StreamlogError) -> MqttError:
         return MqttError.of(error)
@@ -286,7 +285,9 @@ class MqttConnection(Connection[MqttError]):
         if 0 < 1_500 * self._keep_alive_s <= client_ms:
             why = f"the client sent nothing for 1.5 times its keep-alive of {self._keep_alive_s} s"
             self.end(MqttError(Code.KEEP_ALIVE_TIMEOUT, why))
-        elif not self._is_connected and self._is_gone():
+        elif self._is_connected:
+            self._pings.sweep(is_waiting=not self._is_reading)
+        elif self._is_gone():
             self.end(HangUp())
 
     def log_closed(self, reason: str) -> None:
@@ -305,3 +306,12 @@ class MqttConnection(Connection[MqttError]):
     def ready(self) -> None:
         if self._is_connected:
             self._delivering.ready()
+
+    def ending(self) -> None:
+        buffer = self._stream.buffer
+        with suppress(MqttError):  # A DISCONNECT counts even if packets before it were held up.
+            for first, start, stop in packets.whole_packets(buffer) if self._is_connected else ():
+                if first == DISCONNECT << 4:
+                    send_will, expiry_s = self._farewell(bytes(buffer[start:stop]))
+                    self._client.leave(send_will=send_will, expiry_s=expiry_s)
+                    return

@@ -12,6 +12,7 @@ A packet has one byte with its type and flags, its remaining length as a "varint
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any, Final
 
 from streamlog.protocols.mqtt.errors import Code, MqttError, malformed, violation
@@ -169,3 +170,11 @@ def sized(data: bytes) -> bytes:
 def packet(packet_type: int, fields: bytes) -> bytes:
     """Return a whole packet, with the flags that its type must have."""
     return (packet_type << 4 | FLAGS.get(packet_type, 0)).to_bytes() + sized(fields)
+
+
+def whole_packets(data: bytearray, at: int = 0) -> Iterator[tuple[int, int, int]]:
+    """Yield the first byte of each complete packet from `at`, and where its fields start and stop."""
+    while at < len(data):
+        first, (size, start) = data[at], varint_at(data, at + 1)
+        if (at := start + size) <= len(data):
+            yield first, start, at

@@ -98,3 +98,6 @@ class Device:
 
     def ready(self):
         pass
+
+    def ending(self):
+        pass

@@ -102,3 +102,15 @@ def test_a_batch_is_applied_once_although_its_node_was_given_up(three):
     assert device.drain(10) == [b"m"]
     three.fabric.unblock(three.node(hub).host, three.node(other).host)
     assert (device.drain(10), sender.outcomes) == ([], {1: "OK"})
+
+
+@pytest.mark.parametrize("outage_s", [0.3, 3])
+def test_a_connect_waits_briefly_for_the_disconnect_on_another_node(three, outage_s):
+    hub, other = hub_and_another(three)
+    watcher, old = Device(three, "watcher", hub), Device(three, node=other, will=will("a"))
+    watcher.subscribe()
+    wire(three, other, "block")
+    old.do(old.client.leave)
+    three.loop.call_later(outage_s, wire, three, other, "unblock")
+    Device(three, node=hub).publish(b"back")
+    assert watcher.drain(3) == [b"gone"] * (outage_s > 1) + [b"back"]

@@ -7,6 +7,7 @@ from streamlog.protocols.mqtt import packets
 from tests.support.simulated.closed_world import PASSWORD
 from tests.support.simulated.mqtt_world import (
     GOODBYE,
+    PING,
     SecuredMqttWorld,
     connect,
     publish,
@@ -67,6 +68,32 @@ def test_only_a_client_that_is_being_read_can_miss_its_keep_alive(start):
     world.run(1.3)
     assert not ann.received
     assert ann.next().code == 0x8D
+
+
+def test_each_ping_behind_a_message_that_is_held_up_is_answered_once(start):
+    ann = held_up(world := start(SecuredMqttWorld), keep_alive_s=10)
+    for data in (publish(body=bytes(200)) + PING, publish(packet_id=2) + PING + PING[:1], PING[1:]):
+        ann.send(data)
+        world.run(1.3)
+        assert [ann.received.pop().type, *ann.received] == [packets.PINGRESP]
+    assert [ann.next().type, ann.next().type] == [packets.PUBACK] * 2
+    assert (ann.is_quiet(), ann.received) == (True, [])
+
+
+def test_a_ping_that_the_node_cannot_see_yet_is_answered_too(start):
+    ann = held_up(world := start(SecuredMqttWorld), keep_alive_s=2)
+    ann.send(publish(body=bytes(1_000), qos=0) * 100, PING)
+    world.run(4)
+    assert 2 <= [each.type for each in ann.received].count(packets.PINGRESP) <= 4
+
+
+@pytest.mark.parametrize("farewell", [GOODBYE, b""], ids=["disconnect", "takeover"])
+def test_a_disconnect_that_is_held_up_counts_before_the_next_connect(start, farewell):
+    world = start(SecuredMqttWorld)
+    watcher, ann = world.mqtt("will", secret=world.admin), held_up(world, name="c", will="will")
+    ann.send(publish() + farewell)
+    world.mqtt(name="c", secret=world.api_key("ann"))
+    assert watcher.is_quiet() == bool(farewell)
 
 
 def test_a_disconnect_counts_although_a_message_before_it_is_held_up(start):

@@ -1,0 +1,57 @@
+"""Answers a client's pings, even while an earlier packet waits for a quota or for the cluster.
+
+A client that gets no answer reconnects, which would publish its will and repeat its messages.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import islice
+from typing import Final
+
+from replication.ports import ByteStream
+from streamlog.protocols.messaging.connection import SWEEP_MS
+from streamlog.protocols.messaging.output import Output
+from streamlog.protocols.mqtt import packets
+from streamlog.protocols.mqtt.errors import MqttError
+
+PACKETS_PER_SWEEP: Final = 250
+UNSEEN_MS_MAX: Final = 4_000
+"""While a ping could be out of sight, answers are at most this far apart."""
+_PINGRESP: Final = packets.packet(packets.PINGRESP, b"")
+
+
+class Pings:
+    """The pings of one connection. The stream's buffer must begin with the start of a packet."""
+
+    __slots__ = ("_answered_to", "_interval_ms", "_output", "_stream", "_waited_ms")
+
+    def __init__(self, stream: ByteStream, output: Output, keep_alive_s: int) -> None:
+        self._stream, self._output = stream, output
+        self._interval_ms = min(500 * keep_alive_s, UNSEEN_MS_MAX)
+        self._waited_ms = 0
+        self._answered_to = 0
+        """The position in the whole stream before which every ping has its answer."""
+
+    def answer(self) -> None:
+        """Answer the ping with which the buffer begins, unless `sweep` has done that."""
+        if self._stream.received_bytes - len(self._stream.buffer) >= self._answered_to:
+            self._output.add(_PINGRESP)
+
+    def sweep(self, *, is_waiting: bool) -> None:
+        """Answer the pings behind the current packet, if the previous sweep found a wait too."""
+        self._waited_ms = self._waited_ms + SWEEP_MS if is_waiting else 0
+        if self._waited_ms <= SWEEP_MS or self._output.is_full:
+            return
+        buffer, count = self._stream.buffer, 0
+        consumed = self._stream.received_bytes - len(buffer)
+        unseen = packets.whole_packets(buffer, max(0, self._answered_to - consumed))
+        with suppress(MqttError):  # A malformed packet is refused when its turn comes.
+            for first, start, stop in islice(unseen, PACKETS_PER_SWEEP):
+                self._answered_to, count = consumed + stop, count + 1
+                if first == packets.PINGREQ << 4 and start == stop:
+                    self._output.add(_PINGRESP)
+        # A client that keeps publishing has its pings behind input that the node does not read yet.
+        may_hide_ping = self._stream.is_paused or count == PACKETS_PER_SWEEP
+        if may_hide_ping and self._interval_ms and not self._waited_ms % self._interval_ms:
+            self._output.add(_PINGRESP)

@@ -11,7 +11,7 @@ from tests.support.brokers import STREAMLOG, background, running_streamlog
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.isolated import require_isolation
 
-ARTEMIS = "artemis"
+ARTEMIS, ARTEMIS_NAME = "artemis", "ActiveMQ Artemis 2.57"
 LOGIN = USER, PASSWORD = "shop", "a-password-for-tests"
 """This user may use the destinations `allowed.*`, and receive from `read-only.*`."""
 
@@ -60,13 +60,34 @@ def streamlog(directory, secure=False):
         assert "Traceback" not in cluster.log_of(node).read_text(), cluster.log_of(node)
 
 
-def _create_user(cluster, directory):
-    shell = Shell(cluster.bootstrap, directory)
+@contextmanager
+def either(directory, is_artemis):
+    """Yield Artemis or three nodes, without TLS and logins."""
+    if is_artemis:
+        with artemis(directory) as (plain, _):
+            yield plain
+    else:
+        with streamlog(directory) as broker:
+            yield broker
+
+
+def admin_shell(cluster):
+    shell = Shell(cluster.bootstrap, cluster.directory)
     shell.environment |= cluster.client_environment
+    return shell
+
+
+def _create_user(cluster, directory):
+    shell = admin_shell(cluster)
     (file := directory / "password").write_text(PASSWORD)
     file.chmod(0o600)
     shell.ok("user", "create", USER, "--new-password-file", str(file))
-    allow = "acl", "allow", USER, "--operation"
+    grant(shell, USER)
+
+
+def grant(shell, user):
+    """Give a user the permissions that `LOGIN` describes."""
+    allow = "acl", "allow", user, "--operation"
     for operations, prefix in ("read,write", "allowed"), ("read", "read-only"):
         shell.ok(*allow, f"create,{operations}", "--prefix", "--topic", f"mq.default.{prefix}")
         shell.ok(*allow, operations, "--mqtt-topic", f"{prefix}/#")

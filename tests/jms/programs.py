@@ -18,10 +18,8 @@ POM = SOURCES / "java" / "pom.xml"
 JARS = peer.CACHE / f"jms-{zlib.crc32(POM.read_bytes()):08x}"
 BUILT = ROOT / "var" / "jms"
 GO_SCENARIOS = BUILT / "go-scenarios"
-JAVA = [
-    *("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"),
-    *("-cp", f"{JARS}/*:{BUILT}", f"-Dwait.ms={WAIT_S * 1000:.0f}"),
-]
+JAVA_OPTIONS = "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"
+JAVA = ["java", *JAVA_OPTIONS, "-cp", f"{JARS}/*:{BUILT}", f"-Dwait.ms={WAIT_S * 1000:.0f}"]
 
 
 def scenarios_of(*classes):
@@ -66,10 +64,18 @@ def running_jvm():
         yield Jvm(process)
 
 
+def compile_java(jars, folder, *sources):
+    options = "-J-XX:TieredStopAtLevel=1", "-proc:none", "-encoding", "UTF-8", "-cp", f"{jars}/*"
+    subprocess.run(["javac", *options, "-d", folder, *sources], check=True)
+
+
+async def build_java():
+    await peer.install_jars(POM, JARS.name)
+    compile_java(JARS, BUILT, *POM.parent.glob("*.java"))
+
+
 def build():
-    asyncio.run(peer.install_jars(POM, JARS.name))
-    options = "-J-XX:TieredStopAtLevel=1", "-proc:none", "-encoding", "UTF-8", "-cp", f"{JARS}/*"
-    subprocess.run(["javac", *options, "-d", BUILT, *POM.parent.glob("*.java")], check=True)
+    asyncio.run(build_java())
     peer.require("go", "Go")
     subprocess.run(["go", "test", "-c", "-o", GO_SCENARIOS], cwd=SOURCES / "go", check=True)
 

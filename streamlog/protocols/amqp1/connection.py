@@ -32,7 +32,8 @@ from streamlog.protocols.messaging.resources import Holding, Resources
 
 PROTOCOL: Final = "AMQP1"
 SESSIONS_MAX: Final = 2_048
-HANDSHAKE_BYTES_MAX: Final = 32 << 10
+HANDSHAKE_BYTES_MAX: Final = 64 << 10
+"""This leaves room for the longest JWT."""
 IDLE_MS: Final = 60_000
 """The node closes a connection that is silent for this long. It announces half of this time."""
 _SOLE: Final = "sole-connection-for-container"

@@ -147,7 +147,7 @@ def test_a_bad_frame_ends_only_its_own_connection_and_says_why(world):
         assert words in summary((bad := world.amqp1()).write(data).next())
         assert bad.next() is None
     assert "at least 512" in world.amqp1(max_frame_size=100)
-    (early := world.peer()).write(SASL_HEADER + HEARTBEAT * 5_000).take()
+    (early := world.peer()).write(SASL_HEADER + HEARTBEAT * 8_200).take()
     assert early.reader.done()
     assert bystander.fill("m", TOPIC).texts() == "m"
 

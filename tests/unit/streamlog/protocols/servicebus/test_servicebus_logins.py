@@ -4,6 +4,7 @@ import pytest
 
 from streamlog.access.ports import Claims, KeysUnavailable
 from streamlog.model.access.entries import Quota, User
+from streamlog.model.access.tokens import TOKEN_CHARACTERS_MAX
 from streamlog.protocols.amqp1.frames import HEARTBEAT
 from tests.support.simulated.amqp1_world import message, summary
 from tests.support.simulated.closed_world import acl
@@ -41,8 +42,8 @@ def test_a_connection_without_a_token_is_limited_in_frames_bytes_and_time(world)
     for _ in range(100):
         busy.flow()
     assert "100 frames" in summary(busy.next())
-    assert "32,768 bytes" in summary(world.stranger().write(HEARTBEAT * 5_000).next())
-    assert "32,768 bytes" in world.stranger().put_token("x" * 40_000)
+    assert "65,536 bytes" in summary(world.stranger().write(HEARTBEAT * 8_200).next())
+    assert "65,536 bytes" in world.stranger().put_token("x" * 66_000)
     world.run(70)
     assert (idle.reader.done(), known.reader.done()) == (True, False)
 
@@ -57,6 +58,12 @@ def test_a_jwt_expires_unless_its_user_renews_it(world):
     assert world.stranger().put_token(f"{JWT}-down-9").startswith("503")
     assert idle.next().kind == changed.next().kind == "close"
     renewed.fill("a")
+
+
+@pytest.mark.parametrize("world", [{"verify_jwt": verify}], indirect=True)
+def test_the_longest_jwt_logs_in_with_a_token_and_with_sasl(world):
+    token = f"{JWT}-ann-99-".ljust(TOKEN_CHARACTERS_MAX, "x")
+    assert (world.stranger().put_token(token), world.peer().log_in(token)) == ("200 OK", 0)
 
 
 @pytest.mark.parametrize("world", [{"authentication": "optional"}], indirect=True)

@@ -29,6 +29,9 @@ class Messaging:
     def __init__(self, core: Core) -> None:
         self.core, self.sessions = core, dict[int, Session]()
         self.is_stopping = False
+        self._addresses: dict[str, list[str]] = {}
+        self._addresses_of: object = None
+        """The metadata from which the addresses were taken. Every sweep asks for them."""
         core.mirror.watchers.append(self._follow)
 
     async def start(self) -> None:
@@ -38,7 +41,7 @@ class Messaging:
 
     async def warn_of_stop(self, timeout_ms: int) -> None:
         """Warn the clients whose protocol has such a notice, and wait for them to leave."""
-        self.is_stopping = True
+        self.is_stopping, self._addresses = True, {}
         warned = {key: each.on_stopping for key, each in self.sessions.items() if each.on_stopping}
         for warn in warned.values():
             warn()
@@ -76,6 +79,18 @@ class Messaging:
     async def has_vhost(self, name: str) -> bool:
         """Implement `streamlog.messaging.session.Sessions`."""
         return name in (await self.core.current()).vhosts
+
+    def addresses(self, listener: str) -> list[str]:
+        """Implement `streamlog.messaging.session.Sessions`."""
+        view = self.core.view
+        if self._addresses_of is not view.state:
+            self._addresses_of, self._addresses = view.state, {}
+        if listener not in self._addresses:
+            leaving = self.core.mirror.caller.node if self.is_stopping else None
+            nodes = [each for each in view.nodes() if each.node_id != leaving]
+            found = [url for each in nodes for name, url in each.listeners if name == listener]
+            self._addresses[listener] = found
+        return self._addresses[listener]
 
     async def _take_part(self) -> None:
         while (topic := self.core.replicas.topic.known) is None:

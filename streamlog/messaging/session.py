@@ -91,6 +91,10 @@ class Sessions(Protocol):
         """
         ...
 
+    def addresses(self, listener: str) -> list[str]:
+        """Return the nodes' addresses for a listener's name. A stopping node leaves out its own."""
+        ...
+
     async def has_vhost(self, name: str) -> bool:
         """Return whether a virtual host exists. Raises StreamlogError."""
         ...

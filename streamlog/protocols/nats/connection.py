@@ -66,6 +66,8 @@ def _info(resources: Resources, listener_name: str, **more: object) -> bytes:
         "tls_required": protocol.has_tls,
         "tls_verify": protocol.is_mutual,
     }
+    if not fields["auth_required"] and len(urls := resources.sessions.addresses(listener_name)) > 1:
+        fields["connect_urls"] = urls
     given = {name: value for name, value in (fields | more).items() if value is not False}
     return f"INFO {json.dumps(given, separators=(',', ':'))}\r\n".encode()
 
@@ -77,6 +79,8 @@ class NatsConnection(Connection[NatsError]):
         super().__init__(SERVICE, stream, resources)
         self.must_log_in = self._login.session.must_log_in
         self._options, self._pings, self._urls = Options(), 0, list[str]()
+        self._takes_info = False
+        """Whether the client accepts a further INFO. It does not before its first PONG."""
         self._pubsub: PubSub | None = None
 
     async def _serve(self) -> None:
@@ -148,23 +152,22 @@ class NatsConnection(Connection[NatsError]):
         return self._session
 
     def _pong(self) -> None:
-        """Answer a PING, and then list the cluster's nodes if the client does not know them."""
-        urls = self._serving_urls()
+        self._require_session()
         self._output.add(b"PONG\r\n")
-        if self._options.protocol and len(urls) > 1 and urls != self._urls:
+        self._takes_info = bool(self._options.protocol)
+        self._list_nodes()
+
+    def _list_nodes(self) -> None:
+        """Send the addresses of the cluster's nodes, if the client does not know them."""
+        urls = self._resources.sessions.addresses(listener := self.call.listener)
+        if self._takes_info and len(urls) > 1 and urls != self._urls:
             self._urls = urls
-            self._output.add(_info(self._resources, self.call.listener, connect_urls=urls))
+            self._output.add(_info(self._resources, listener, connect_urls=urls))
 
     def _warn_of_stop(self) -> None:
         """Send the notice of NATS's "lame duck mode", which lists only the other nodes."""
-        self._urls = urls = self._serving_urls()
-        self._output.add(_info(self._resources, self.call.listener, connect_urls=urls, ldm=True))
-
-    def _serving_urls(self) -> list[str]:
-        resources, listener = self._resources, self.call.listener
-        leaving = resources.settings.now.node_id if resources.sessions.is_stopping else None
-        nodes = [n for n in self._require_session().core.view.nodes() if n.node_id != leaving]
-        return [url for each in nodes for name, url in each.listeners if name == listener]
+        self._urls = urls = self._resources.sessions.addresses(listener := self.call.listener)
+        self._output.add(_info(self._resources, listener, connect_urls=urls, ldm=True))
 
     # The base class calls these methods.
 
@@ -193,6 +196,7 @@ class NatsConnection(Connection[NatsError]):
         self._output.add(refusal.line)
 
     def _check_silence(self, client_ms: float, node_ms: float) -> None:
+        self._list_nodes()
         before, self._pings = self._pings, int(client_ms // PING_MS)
         if self._pings > PINGS_MAX:
             self.end(NatsError("Stale Connection"))

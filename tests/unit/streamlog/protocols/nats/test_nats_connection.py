@@ -3,6 +3,7 @@
 import gc
 import json
 import weakref
+from dataclasses import replace
 
 import pytest
 
@@ -113,6 +114,20 @@ def test_a_stopping_node_warns_its_clients_and_serves_them_while_they_move(world
     login = json.dumps({"auth_token": world.admin})
     assert world.socket().do(f"CONNECT {login}") == [CLOSED]
     assert (old.next(), len(staying.take())) == (CLOSED, 2)
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+def test_an_idle_client_learns_of_a_new_address(world):
+    client, node = world.nats(protocol=1), world.node(3)
+    client.next()
+    world.kill(3)
+    *others, listener = node.config.listeners
+    moved = listener.advertised.replace(":6380", ":6381")
+    listeners = *others, replace(listener, bind=moved, advertised=moved)
+    node.config = replace(node.config, listeners=listeners)
+    world.cluster.start(node)
+    (info,) = client.take(10)
+    assert json.loads(info.removeprefix("INFO"))["connect_urls"][2] == moved
 
 
 def test_a_node_stops_as_soon_as_its_warned_clients_have_left(world):

@@ -11,42 +11,29 @@ import pytest
 from benchmarks.peers import kafka
 from streamlog.tools import local_cluster
 from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
+from tests.outside.kafka_brokers import SmallKafka
 
 PATIENCE_S = 300
 
 
-class SingleKafka(kafka.Kafka):
+class SingleKafka(SmallKafka):
     """Anybody may do anything at `bootstrap`; `sasl_address` wants a login and rights."""
 
-    flags = kafka.QUICK_START
-
     def __init__(self, directory):
-        super().__init__(directory, nodes=1)
-        controller = self._internal_addresses[1]
-        free = {f"{HOST}:{port}" for port in free_ports(3)}
-        self.sasl_address = min(free - {self.bootstrap, controller})
-        listeners = f"PLAINTEXT://{self.bootstrap},SASL://{self.sasl_address}"
-        self.settings = {
-            "listeners": f"{listeners},CONTROLLER://{controller}",
-            "advertised.listeners": listeners,
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL:SASL_PLAINTEXT",
+        settings = {
             "sasl.enabled.mechanisms": "SCRAM-SHA-256",
-            "listener.name.sasl.scram-sha-256.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
-            "min.insync.replicas": 1,
-            "offsets.topic.num.partitions": 1,
-            "offsets.topic.replication.factor": 1,
-            "transaction.state.log.num.partitions": 1,
-            "transaction.state.log.replication.factor": 1,
-            "transaction.state.log.min.isr": 1,
             "group.share.enable": "true",
             "share.coordinator.state.topic.num.partitions": 1,
             "share.coordinator.state.topic.replication.factor": 1,
             "share.coordinator.state.topic.min.isr": 1,
             "group.initial.rebalance.delay.ms": 0,
-            "log.cleaner.dedupe.buffer.size": 4 << 20,
-            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "allow.everyone.if.no.acl.found": "false",
             "super.users": "User:ANONYMOUS",
         }
+        super().__init__(directory, 1, settings)
+        free = {f"{HOST}:{port}" for port in free_ports(3)}
+        self.sasl_address = min(free - {self.bootstrap, self._internal_addresses[1]})
+        self.listen(self.bootstrap, self.sasl_address)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -11,9 +11,11 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 
 from benchmarks.peers.peer import require
-from tests.outside.suite import FAILED, NOT_RUN, PASSED, SKIPPED, Job, Outcome, Outcomes
+from tests.outside.suite import FAILED, NOT_RUN, PASSED, SKIPPED, Job, Outcome, Outcomes, as_regex
 
 STATUSES = {"PASS": PASSED, "FAIL": FAILED, "SKIP": SKIPPED}
+QUICK_BUILD = "-gcflags=-N -l", "-ldflags=-s -w"
+"""With these flags, a large package is built without optimization and debugging symbols."""
 
 
 def build_tests(job: Job, package: str, *flags: str) -> None:
@@ -25,6 +27,14 @@ def build_tests(job: Job, package: str, *flags: str) -> None:
     source = subprocess.check_output(where, cwd=job.folder, text=True).strip()
     shutil.copytree(source, job.downloads / "source", copy_function=shutil.copyfile)
     subprocess.run(["chmod", "-R", "u+w", job.downloads / "source"], check=True)
+
+
+def tests_that_mention(job: Job, names: str) -> str:
+    """Return a value for `counted`: the tests whose source contains a match of `names`."""
+    files = (job.downloads / "source").glob("*_test.go")
+    source = "".join(each.read_text() for each in files)
+    tests = re.findall(r"(?ms)^func (Test\w+)\((.*?)^}", source)
+    return as_regex([test for test, body in tests if re.search(names, body)])
 
 
 def run_tests(

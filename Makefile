@@ -171,9 +171,9 @@ test-engines: install
 	$(BIN)/pip --python $(VENV)/engines/bin/python install --quiet --group engines --editable '.[server]'
 	$(VENV)/engines/bin/python -m pytest -p no:xdist tests/engines
 
-# Test the Kafka listener with Kafka's tools, a real Kafka and more clients. Needs Java 17, Maven, Go, npm and PostgreSQL.
+# Test the Kafka listener with Kafka's tools, a real Kafka and more clients. Needs Java 17, Maven, Go and npm.
 test-kafka: install
-	$(BIN)/pytest -p no:xdist $(REPORT) tests/kafka
+	$(BIN)/pytest -p no:xdist $(REPORT) tests/kafka --ignore=tests/kafka/applications
 
 # Test queues and the outbox with real processes. Needs PostgreSQL.
 test-queues: install

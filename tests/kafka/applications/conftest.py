@@ -9,14 +9,13 @@ import pytest
 from confluent_kafka import OFFSET_BEGINNING, KafkaError, TopicPartition
 
 from benchmarks.peers import kafka
-from benchmarks.peers.peer import CACHE, install_jars
 from streamlog.client.sync import Client
 from streamlog.tools.local_cluster import LocalCluster
+from tests.kafka.applications import jars
 from tests.support.patience import PATIENT
 from tests.support.processes.kafka_traffic import confluent_consumer
 
 HERE = Path(__file__).parent
-LIBS = CACHE / f"kafka-applications-{kafka.VERSION}"
 PATIENCE_S = 300
 LOG_END_CHARACTERS = 3_000
 
@@ -70,7 +69,7 @@ class Site:
         self.client = Client(self.cluster.bootstrap, policy=PATIENT)
         self.admin = self.client.admin()
 
-    def start(self, name, *arguments, class_path=f"{LIBS}/*"):
+    def start(self, name, *arguments, class_path=f"{jars.APPLICATIONS}/*"):
         self.programs.append(Program(self.directory / f"{name}.log", arguments, class_path))
         return self.programs[-1]
 
@@ -136,7 +135,7 @@ class Site:
 
 @pytest.fixture
 def site(tmp_path):
-    asyncio.run(install_jars(HERE / "kafka-applications-pom.xml", LIBS.name))
+    jars.install(jars.APPLICATIONS)
     site = Site(tmp_path)
     try:
         asyncio.run(site.cluster.start())

@@ -1,19 +1,16 @@
 """Workers of Kafka Connect run Debezium's connector on a real PostgreSQL."""
 
-import asyncio
 import json
 from contextlib import closing, suppress
 from http.client import HTTPConnection
-from pathlib import Path
 
 import pytest
 
-from benchmarks.peers.peer import CACHE, install_jars
 from streamlog.tools.local_cluster import HOST, free_ports
+from tests.kafka.applications import jars
 from tests.support.patience import PATIENCE_S
 from tests.support.processes.postgres import running_postgres
 
-DEBEZIUM = CACHE / "debezium-3.7.1"
 CHANGES, OFFSETS = "shop.public.accounts", "connect-offsets"
 STORES = {"config": "connect-configs", "offset": OFFSETS, "status": "connect-status"}
 HOUR_MS = 3_600_000
@@ -28,9 +25,9 @@ def postgres():
 
 @pytest.fixture
 def plugins(tmp_path):
-    asyncio.run(install_jars(Path(__file__).with_name("debezium-pom.xml"), DEBEZIUM.name))
+    jars.install(jars.DEBEZIUM)
     (folder := tmp_path / "plugins").mkdir()
-    (folder / "debezium").symlink_to(DEBEZIUM)
+    (folder / "debezium").symlink_to(jars.DEBEZIUM)
     return folder
 
 

@@ -1,17 +1,15 @@
 """A Flink job with the exactly-once KafkaSink is killed, and is restored from its checkpoint."""
 
-import asyncio
 import subprocess
 from collections import Counter
 from pathlib import Path
 
 import pytest
 
-from benchmarks.peers.peer import CACHE, install_jars
 from streamlog.tools.local_cluster import HOST
+from tests.kafka.applications import jars
 
 HERE = Path(__file__).parent
-FLINK = CACHE / "flink-2.2.1"
 SUBTASKS, STAGE = 2, 200
 LOOPBACK = {
     # By default, Flink listens on every interface. There is no web UI without flink-runtime-web.
@@ -27,11 +25,11 @@ LOOPBACK = {
 @pytest.fixture(scope="module")
 def class_path(tmp_path_factory):
     """Compile the job. Flink could not load the classes of a source file that `java` runs."""
-    asyncio.run(install_jars(HERE / "flink-pom.xml", FLINK.name))
-    classes, jars = tmp_path_factory.mktemp("flink"), f"{FLINK}/*"
-    javac = ["javac", "-proc:none", "-cp", jars, "-d", classes, HERE / "FlinkCopy.java"]
+    jars.install(jars.FLINK)
+    classes, flink = tmp_path_factory.mktemp("flink"), f"{jars.FLINK}/*"
+    javac = ["javac", "-proc:none", "-cp", flink, "-d", classes, HERE / "FlinkCopy.java"]
     subprocess.run(javac, check=True)
-    return f"{classes}:{jars}"
+    return f"{classes}:{flink}"
 
 
 def start_job(site, name, class_path, naming):

@@ -13,6 +13,11 @@ import psycopg
 from streamlog.tools.local_cluster import free_ports
 
 
+def _has_other_users():
+    """Return False in an isolated network, whose only user is root. PostgreSQL refuses root."""
+    return Path("/proc/self/uid_map").read_text().split()[2:] != ["1"]
+
+
 class Postgres:
     def __init__(self, directory, setting):
         self.setting = setting
@@ -23,6 +28,9 @@ class Postgres:
         (directory / "password").write_text(self.password)
         (directory / "passfile").write_text(f"*:*:*:*:{self.password}")
         (directory / "passfile").chmod(0o600)
+        self.prefix = []
+        if self.user and not _has_other_users():
+            self.prefix, self.user = ["unshare", f"--map-user={self.user}"], None
         if self.user:
             shutil.chown(directory, self.user)
         self.run(
@@ -39,7 +47,10 @@ class Postgres:
         found = max(Path("/usr/lib/postgresql").glob(f"*/bin/{program}"), default=None)
         assert found, "apt-get install postgresql"
         subprocess.run(
-            [found, "-Ddata", *arguments], user=self.user, cwd=self.directory, check=True
+            [*self.prefix, found, "-Ddata", *arguments],
+            user=self.user,
+            cwd=self.directory,
+            check=True,
         )
 
     def control(self, verb):

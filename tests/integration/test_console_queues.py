@@ -67,6 +67,18 @@ def test_a_queue_is_created_with_its_topic_and_a_refusal_leaves_nothing(visitor,
     assert [admin.describe_queue(each).backlog for each in (name, f"{name}-2")] == [1, 0]
 
 
+def test_a_topics_page_lists_the_queues_that_read_it(visitor, client, name):
+    client.admin().create_queue(f"{name}.workers", topic=name, create_topic=True)
+    until(lambda: f"{name}.workers" in visitor.read("/topic/groups", topic=name), "it is listed")
+
+
+def test_a_service_bus_dead_letter_queue_warns_against_its_deletion(visitor, name):
+    visitor.submit(
+        "/messaging", action="create", vhost="/", name=(queue := f"{name}/$deadletterqueue")
+    )
+    assert "purge it instead" in visitor.read("/messaging/queue", vhost="/", queue=queue)
+
+
 def test_a_queue_is_paused_peeked_at_resumed_and_purged(visitor, client, name):
     admin, page = client.admin(), f"/queue?queue={name}"
     visitor.submit("/queues", action="create", name=name)

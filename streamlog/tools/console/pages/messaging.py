@@ -10,6 +10,7 @@ from starlette.responses import Response
 from streamlog.client.errors import rejected
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import parse_arguments
+from streamlog.model.messaging.entities import is_dead_letter_queue
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE
 from streamlog.model.messaging.mqtt_topics import why_mistaken
 from streamlog.model.messaging.names import DEFAULT_VHOST
@@ -44,6 +45,7 @@ async def one_queue(visit: Visit) -> Response:
     return visit.page(
         "messaging_queue.html",
         queue=queue,
+        is_dead_letter_queue=is_dead_letter_queue(name),
         bindings=visit.paged(bindings),
         listing=listing,
         consumers=consumers,

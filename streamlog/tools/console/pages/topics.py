@@ -15,7 +15,7 @@ from streamlog.model.settings.quantity import quantity_text
 from streamlog.model.settings.setting import readable
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
 from streamlog.tools.console.cluster import by_lag, lags_of, storage_of, traffic_charts
-from streamlog.tools.console.visit import Page, Visit
+from streamlog.tools.console.visit import PAGE_ROWS, Page, Visit
 from streamlog.tools.doctor.cleaning import holders_of, is_held, remarks, state_of
 from streamlog.tools.doctor.replicas import by_partition
 
@@ -118,12 +118,23 @@ async def partitions(visit: Visit) -> Response:
 
 
 async def readers(visit: Visit) -> Response:
-    """Show the consumer groups that read the topic."""
+    """Show the consumer groups and the queues that read the topic."""
     top = await heading(visit)
-    lags, more = await asyncio.gather(lags_of(visit), figures(visit))
-    found = [lag for lag in (lags.value or {}).values() if top["topic"].name in lag.topics]
+    lags, queues, more = await asyncio.gather(
+        lags_of(visit), visit.survey("queues", visit.admin.list_queues), figures(visit)
+    )
+    name = top["topic"].name
+    reading = [each for each in queues.value or () if name in [b.topic for b in each.bindings]]
+    found = [lag for lag in (lags.value or {}).values() if name in lag.topics]
     groups = visit.paged(sorted(found, key=by_lag))
-    return visit.page("topic_groups.html", **top | more, lags=lags, groups=groups)
+    return visit.page(
+        "topic_groups.html",
+        queues=reading[:PAGE_ROWS],
+        queue_count=len(reading),
+        **top | more,
+        lags=lags,
+        groups=groups,
+    )
 
 
 async def settings(visit: Visit) -> Response:

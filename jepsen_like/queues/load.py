@@ -31,7 +31,7 @@ CHANGES: Final[dict[str, tuple[str | int, ...]]] = {
     "backoff": ("fixed", "exponential"),
 }
 BRAKES: Final[dict[str, tuple[str | int, ...]]] = {
-    "max.open": (3, 50, 10_000, 10_000),
+    "max.open": (3, 10, 50, 10_000),
     "deliveries.per.second": (20, -1),
     "paused": ("true", *["false"] * 5),
     "breaker.percent": (20, -1),

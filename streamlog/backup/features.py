@@ -14,7 +14,7 @@ from streamlog.backup.messaging import checked_entry
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.cluster.metadata.access import features_of_access
 from streamlog.cluster.metadata.stored_access import entries_from_proto
-from streamlog.model.cluster_version import DEVICES, STREAMS
+from streamlog.model.cluster_version import DEVICES, POSTPONED_KEYS, STREAMS
 from streamlog.model.messaging.features import features_of_entry
 
 
@@ -46,3 +46,5 @@ def _features_of(state: State) -> Iterator[Feature]:
             yield Feature("the consumer groups of Redis's streams", STREAMS, "queues")
         if queue.session_states:
             yield Feature("message sessions", STREAMS, "queues")
+        if any(cursor.postponed for cursor in queue.cursors):
+            yield Feature("queues with postponed messages", POSTPONED_KEYS, "queues")

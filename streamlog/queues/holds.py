@@ -19,7 +19,7 @@ from streamlog.model.internal_topics import QUEUES
 from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.queues.core.definition import HOLD_RETENTION, bound_topics
-from streamlog.queues.core.state import State, oldest_by_partition
+from streamlog.queues.core.state import State
 from streamlog.queues.v1.leader_service_pb2 import Hold, HoldsRequest, HoldsResponse
 
 _LOG = logging.getLogger(__name__)
@@ -29,14 +29,12 @@ def holds_in(state: State, view: ClusterView) -> HoldsResponse:
     """Return the lowest offset of each partition that these queues still need."""
     lowest: dict[PartitionId, int] = {}
     for queue in (each for each in state.values() if HOLD_RETENTION in each.definition.settings):
-        oldest = oldest_by_partition(queue.messages.values())
+        firsts = queue.first_unfinished()
         for topic in filter(None, map(view.topic, bound_topics(queue.definition))):
             if lacking(view, queue.owner, Operation.ALTER_CONFIGS, ResourceType.TOPIC, topic.name):
                 continue
             for at in ((topic.topic_id, number) for number in range(len(topic.partitions))):
-                offset = min(queue.cursors.get(at, (0,)))
-                if at in oldest:
-                    offset = min(offset, oldest[at].offset)
+                offset = firsts.get(at, 0)
                 lowest[at] = min(offset, lowest.get(at, offset))
     return HoldsResponse(
         holds=[Hold(topic_id=at[0], partition=at[1], offset=n) for at, n in lowest.items()]

@@ -2,7 +2,7 @@
 
 Each priority level reads each partition by itself, so an urgent message is found behind any backlog.
 The partitions of a level take turns. Where the queue allows it, consecutive records of similar size
-and age are opened as one run.
+and age are opened as one run. One more reader returns to postponed messages (`core.postponed`).
 """
 
 from __future__ import annotations
@@ -18,15 +18,16 @@ from typing import Final
 
 from replication.tasks import TaskOwner
 from replication.wakeup import Wakeup
-from streamlog.model.cluster_version import QUEUE_RUNS
+from streamlog.model.cluster_version import POSTPONED_KEYS, QUEUE_RUNS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_filter import passes
 from streamlog.model.settings.queue import PRIORITIES
 from streamlog.partitions.leader_calls import unavailable
-from streamlog.queues.core.dispatcher import Dispatcher, Now, allows_runs
+from streamlog.queues.core.dispatcher import Dispatcher, Now
+from streamlog.queues.core.postponed import Key
 from streamlog.queues.core.state import Message, key_of
-from streamlog.queues.rows import add_row, message_of, priority_of, run_of
+from streamlog.queues.rows import add_row, message_of, messages_of_keys, priority_of, run_of
 from streamlog.queues.tails import Sleeper, Tails
 from streamlog.queues.topic_access import Batch, TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import ReadResponse
@@ -70,7 +71,7 @@ class Intake:
         self._turns: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._room: defaultdict[int, Wakeup] = defaultdict(Wakeup)
         """For each level, the signal for the reader that has the turn and waits for room."""
-        self._follows_ends = False
+        self._follows_ends = self._resumes = False
         self.ends: dict[PartitionId, int] = {}
         """The last known end offset of each partition."""
         self.problems: dict[PartitionId, str] = {}
@@ -117,8 +118,11 @@ class Intake:
     @property
     def stores_runs(self) -> bool:
         """Whether all nodes understand runs and reservations."""
+        return self._has_version(QUEUE_RUNS)
+
+    def _has_version(self, version: int) -> bool:
         state = self._topic_access.view.state
-        return state is not None and state.cluster_version >= QUEUE_RUNS
+        return state is not None and state.cluster_version >= version
 
     def wake(self) -> None:
         """Wake the readers that sleep, which first skip the records that the filters left out."""
@@ -147,12 +151,15 @@ class Intake:
     @property
     def waits_for_room(self) -> bool:
         """Whether a reader may be waiting for `look_for_room`."""
-        return any(map(asyncio.Lock.locked, self._turns.values()))
+        return any(map(asyncio.Lock.locked, self._turns.values())) or bool(self._queue.postponed)
 
     def look_for_room(self) -> None:
         """Wake the readers of each level that has room again."""
         if not self._follows_ends:
             self._start_following_ends()
+        if self._queue.postponed and not self._resumes and self._due_key():
+            self._resumes = True
+            self._tasks.start(self._resume_keys(), "postponed messages")
         for level in range(self._queue.config.priority_levels):
             if level in self._room and self._queue.open.room(level):
                 self._room[level].notify()
@@ -202,7 +209,7 @@ class Intake:
 
     def has_reached(self, ends: Mapping[PartitionId, int]) -> bool:
         """Return whether every reader has reached these ends or has no room to continue."""
-        return all(
+        return not self._due_key() and all(
             self._position(at, level) >= ends.get(at, 0) or not self._queue.open.room(level[0])
             for at, level in self._readers
         )
@@ -216,10 +223,15 @@ class Intake:
         return any(self._has_holes.get(at) for at in self._queue.cursors)
 
     def next_unread(self, partition: PartitionId) -> list[tuple[int, int]]:
-        """Return the offset and, roughly, the timestamp at which each level has records left."""
+        """Return the offset and, roughly, the timestamp of each level's and key's next unread record."""
         cursor, end = self._queue.cursors[partition], self.ends.get(partition, 0)
         stopped = self._read_until_ms.get(partition, {}).items()
-        return [(cursor[level], at_ms) for level, at_ms in stopped if cursor[level] < end]
+        postponed = [
+            (each.start, each.timestamp_ms) for each in self._queue.postponed.of(partition)
+        ]
+        return postponed + [
+            (cursor[level], at_ms) for level, at_ms in stopped if cursor[level] < end
+        ]
 
     def bytes_from(self, partition: PartitionId, offset: int) -> int:
         """Estimate how many bytes the partition stores from this offset on."""
@@ -324,6 +336,41 @@ class Intake:
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, RETRY_S[1])
 
+    def _due_key(self) -> Key | None:
+        """Return the next key whose postponed messages can be read now."""
+        due = () if self._queue.held else self._queue.postponed.due()
+        return next((key for key in due if key[0][0] in self._filters), None)
+
+    async def _resume_keys(self) -> None:
+        """Read postponed messages again, one key at a time, for as long as a key has room."""
+        postponed = self._queue.postponed
+        while key := self._due_key():
+            postponed.begin_turn(key)
+            try:
+                await self._load_from(key[0], postponed.start_of(key) or 0)
+            except StreamlogError as error:
+                self.problems[key[0]] = error.message
+                await asyncio.sleep(RETRY_S[1])
+                continue
+            if (start := postponed.start_of(key)) is not None and not self._queue.held:
+                self._resume(key[0], start)
+            self._on_read()
+            await asyncio.sleep(0)
+        self._resumes = False
+
+    def _resume(self, partition: PartitionId, start: int) -> None:
+        """Take one turn from this offset, for all keys whose postponed messages begin within it."""
+        queue, filters = self._queue, self._filters[partition[0]]
+        offsets = range(start, start + TURN_RECORDS)
+        keys = dict.fromkeys(queue.postponed.hashes_within(partition, offsets))
+        stop, found = messages_of_keys(self._topic_access, partition, offsets, keys, filters)
+        admit = partial(queue.admit, now=self._now())
+        missing = queue.postponed.resume(partition, range(start, stop), found, admit)
+        if filters and not self._has_holes.get(partition):  # The filters have changed.
+            queue.counted["filtered"] += missing
+        else:
+            self._count_deleted(missing)
+
     async def _sleep(self, partition: PartitionId, level: range) -> bool:
         """Wait for a record that concerns the queue. Return False if the wait ended without one."""
         offset, woken = self._position(partition, level), asyncio.get_running_loop().create_future()
@@ -369,7 +416,9 @@ class Intake:
             self._on_read()
 
     async def _load(self, partition: PartitionId, level: range) -> None:
-        offset = self._position(partition, level)
+        await self._load_from(partition, self._position(partition, level))
+
+    async def _load_from(self, partition: PartitionId, offset: int) -> None:
         self.problems.pop(partition, None)
         if self._topic_access.cached(partition, offset):
             return
@@ -430,8 +479,11 @@ class Intake:
                 offset = end
             if offset < end or offset >= stop:
                 break
-        for row in rows:
-            queue.admit(row, now)
+        if queue.postponed or (queue.config.order == "key" and self._has_version(POSTPONED_KEYS)):
+            queue.admit_or_postpone(rows, now)
+        else:
+            for row in rows:
+                queue.admit(row, now)
         if last is not None:
             record = last.records[min(offset - last.header.base_offset, len(last.records) - 1)]
             self._read_until_ms.setdefault(partition, {})[level[0]] = last.timestamp_ms(record)
@@ -456,7 +508,7 @@ class Intake:
         queue, filters, base = self._queue, self._filters[partition[0]], batch.header.base_offset
         cursor, seen = queue.cursors[partition], 0
         records = batch.records[offsets.start - base : offsets.stop - base]
-        is_plain = allows_runs(queue.config) and max(cursor) <= offsets.start
+        is_plain = queue.takes_runs and max(cursor) <= offsets.start
         makes_runs = is_plain and self.stores_runs and not self.runs_forbidden
         takes_all = makes_runs and room > 0 and not filters
         if takes_all and (run := run_of(partition, offsets.start, batch, records[:room])):

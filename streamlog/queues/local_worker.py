@@ -233,6 +233,7 @@ class LocalWorker(Receiver):
     def first_unfinished(self, partition: PartitionId) -> int:
         """Return the offset below which the queue has finished with every record."""
         offsets = [m.offset for m in self._queue.open.messages.values() if m[:2] == partition]
+        offsets += (each.start for each in self._queue.postponed.of(partition))
         return min([*offsets, *self._queue.cursors.get(partition, (0,))])
 
     def waiting_rows(self) -> list[tuple[Message, tuple[int, ...]]]:

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from itertools import repeat
 from typing import Final
 
 from streamlog.model.partitioning import PartitionId
+from streamlog.model.record_filter import passes
 from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
 from streamlog.queues.core.dispatcher import Dispatcher
 from streamlog.queues.core.state import Message
 from streamlog.queues.topic_access import Batch, Stored, TopicAccess
+from streamlog.v1.queue_service_pb2 import RecordFilter
 from streamlog.v1.record_pb2 import Record
 
 RUN_SPAN_MS: Final = 1_000
@@ -54,11 +56,16 @@ def message_of(
         *at,
         offset,
         record.ByteSize(),
-        zlib.crc32(record.key) + 1 if record.HasField("key") else 0,
+        key_hash_of(record),
         priority,
         timestamp_ms,
         max(1, record.expires_at_ms) if record.HasField("expires_at_ms") else 0,
     )
+
+
+def key_hash_of(record: Record) -> int:
+    """Return the hash of the record's key, or 0 if it has no key."""
+    return zlib.crc32(record.key) + 1 if record.HasField("key") else 0
 
 
 def priority_of(record: Record) -> int:
@@ -73,6 +80,27 @@ def numbered(parts: Sequence[Stored]) -> Iterator[tuple[int, tuple[Record, int]]
     """Yield each stored record of a row with its timestamp, after its index in the row."""
     for skipped, records, timestamps_ms in parts:
         yield from enumerate(zip(records, timestamps_ms, strict=True), skipped)
+
+
+def messages_of_keys(
+    topic_access: TopicAccess,
+    at: PartitionId,
+    offsets: range,
+    key_hashes: Container[int],
+    filters: Sequence[RecordFilter],
+) -> tuple[int, list[Message]]:
+    """Return the offset at which the cached records end, and those of them that have these keys."""
+    offset, found = offsets.start, list[Message]()
+    while offset < offsets.stop and (batch := topic_access.cached(at, offset)):
+        base = batch.header.base_offset
+        for each, record in enumerate(batch.records[offset - base : offsets.stop - base], offset):
+            if key_hash_of(record) in key_hashes and (
+                not filters or any(passes(one, record) for one in filters)
+            ):
+                at_ms = batch.timestamp_ms(record)
+                found.append(message_of(at, each, at_ms, record, priority_of(record)))
+        offset = min(offsets.stop, batch.header.end_offset)
+    return offset, found
 
 
 async def describe_some(queue: Dispatcher, topic_access: TopicAccess) -> None:

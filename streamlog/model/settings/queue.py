@@ -95,7 +95,7 @@ class QueueConfig:
         IntegerSetting(10_000, 1, 50_000),
         "The maximum number of messages that are leased, waiting for a retry, or read ahead."
         " Further messages wait in the topic. Each priority level gets an equal share, and at"
-        " least one message. Raise it if many messages wait for a retry or behind one key.",
+        " least one message. Raise it if many messages wait for a retry, or many keys are stuck.",
     )
     priority_levels: int = setting(
         IntegerSetting(1, 1, PRIORITIES),

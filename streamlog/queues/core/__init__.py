@@ -4,5 +4,6 @@
 - `state` is the replicated state and its state machine.
 - `dispatcher` decides what happens to each message.
 - `open_messages` indexes the unfinished messages for the dispatcher.
+- `postponed` keeps the positions of the messages that wait behind a crowded key.
 - `throttle` applies the pause, the rate limit and the circuit breaker.
 """

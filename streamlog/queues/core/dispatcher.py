@@ -32,6 +32,7 @@ from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import DURATION_MS_MAX, PRIORITIES, QueueConfig
 from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.core.open_messages import NEW, Lessee, OpenMessages
+from streamlog.queues.core.postponed import PostponedKeys
 from streamlog.queues.core.reservation import Reservation
 from streamlog.queues.core.state import (
     DEAD,
@@ -45,6 +46,7 @@ from streamlog.queues.core.state import (
     QueueState,
     Resolved,
     add_definition,
+    add_postponed,
     add_resolved,
     change_of,
     key_of,
@@ -95,6 +97,7 @@ class Dispatcher:
         self.config = QueueConfig.from_overrides(self.definition.settings)
         self.cursors, self.resolved = dict(stored.cursors), dict(stored.resolved)
         self.open, self.throttle = OpenMessages(stored, self.config), Throttle(self.config)
+        self.postponed = PostponedKeys(stored.postponed, self.open)
         self.counted: Counter[str] = Counter()
         """The increments since the last change, keyed by the field names of QueueTotals."""
         self._random = random
@@ -119,12 +122,17 @@ class Dispatcher:
 
         `consumers` has the stored lease length of each stream that can take early leases.
         """
-        consumers = consumers if allows_runs(self.config) else {}
+        consumers = consumers if self.takes_runs else {}
         self.reservation.propose(self.head, self.cursors, self.open.offered_rows(), consumers, *now)
         self.head.revision += 1
         self.head.totals.CopyFrom(self.totals())
         opened, deliveries, closed = self.open.take_changes()
+        while self.postponed.changed:  # A partition's ranges are stored with its cursor.
+            partition, _ = self.postponed.changed.popitem()
+            self._moved[partition] = self.cursors.get(partition, ())
         change = change_of(self.head, self._moved, opened, deliveries)
+        if self.postponed:
+            add_postponed(change, {at: self.postponed.of(at) for at in self._moved})
         change.closed.extend(closed)
         add_resolved(change, self._newly_resolved)
         self._newly_resolved.clear()
@@ -150,7 +158,12 @@ class Dispatcher:
     @property
     def has_read(self) -> bool:
         """Whether a cursor has moved since the last change."""
-        return bool(self._moved)
+        return bool(self._moved or self.postponed.changed)
+
+    @property
+    def takes_runs(self) -> bool:
+        """Whether new messages may be opened or reserved without a look at their keys."""
+        return allows_runs(self.config) and not self.postponed
 
     def redefine(self, definition: pb.QueueDefinition, owner: Owner) -> None:
         """Replace the definition and the owner. Running leases and delays keep their deadlines."""
@@ -165,6 +178,7 @@ class Dispatcher:
         self.cursors[partition] = self._moved[partition] = offsets
         if not offsets:
             del self.cursors[partition]
+            self.postponed.keep(partition, end=0)
             self.reservation.forget(partition)
         if len(set(offsets)) <= 1 and self.head.passed_over:
             self.head.passed_over.pop(key_of(partition), None)
@@ -187,13 +201,17 @@ class Dispatcher:
     def skip_to(self, partition: PartitionId, offset: int) -> int:
         """Read nothing below the offset, and return how many unread offsets that leaves out."""
         cursor = self.cursors[partition]
+        skipped = self.postponed.keep(partition, start=offset) if self.postponed else 0
         if min(cursor) >= offset:
-            return 0
-        return self.advance(partition, tuple(max(each, offset) for each in cursor), 0)
+            return skipped
+        return skipped + self.advance(partition, tuple(max(each, offset) for each in cursor), 0)
 
     def unread(self, partition: PartitionId, end: int) -> int:
         """Return how many offsets below the end of the log have not been dealt with."""
-        return max(0, end - max(self.cursors[partition])) + self._passed_over(partition)
+        unread = max(0, end - max(self.cursors[partition])) + self._passed_over(partition)
+        if self.postponed:
+            unread += sum(each.messages for each in self.postponed.of(partition))
+        return unread
 
     def _passed_over(self, partition: PartitionId) -> int:
         cursor = self.cursors[partition]
@@ -208,7 +226,7 @@ class Dispatcher:
         self.reservation.forget(partition)
         self._split_at(partition, end)
         lost = [i for i, m in self.open.messages.items() if m[:2] == partition and m.offset >= end]
-        return sum(map(self.open.close, lost))
+        return sum(map(self.open.close, lost)) + self.postponed.keep(partition, end=end)
 
     def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
         """Close the messages of these partitions, and read them again from these offsets.
@@ -224,8 +242,16 @@ class Dispatcher:
         for partition, offset in offsets.items():
             if partition in self.cursors:
                 self.counted["purged"] += self.skip_to(partition, offset)
+            self.postponed.keep(partition, end=0)
             self.move(partition, (offset,) * PRIORITIES)
             self.reservation.forget(partition)  # Old receipts must not fit the new messages.
+
+    def admit_or_postpone(self, rows: Iterable[Message], now: Now) -> None:
+        """Admit the rows that a cursor moves past, except for those of crowded keys."""
+        may_begin = not self.reservation.offsets  # A worker may hold a reserved message.
+        for row in rows:
+            if row.run or not self.postponed.add(row, may_begin=may_begin):
+                self.admit(row, now)
 
     def admit(self, message: Message, now: Now) -> None:
         """Give newly read messages their ids, and make them ready unless they may be leased."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 import heapq
 from bisect import bisect_left, insort
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from math import inf
 from typing import Final, NamedTuple
 
@@ -27,6 +27,8 @@ NEW: Final = Delivery()
 READ_AHEAD: Final = 2_000
 READ_AHEAD_BYTES: Final = 8 << 20
 """A priority level stops reading while it offers READ_AHEAD messages or this many bytes."""
+LONG_LINES: Final = 200
+"""A key has too many open messages if this many such keys would fill a priority level."""
 SESSION_GRACE_MS: Final = 30_000
 """How long a session lease outlasts its coordinator. Keepalives may take 15 s to notice a failure."""
 
@@ -82,6 +84,8 @@ class OpenMessages:
         """It is called for each closed message that had a holder."""
         self.on_moved: Callable[[range, int | None, int | None], None] | None = None
         """An index of all messages hears of each change of phase. It lifts the read-ahead limit."""
+        self.postponed_keys: Sized = ()
+        """The keys that have postponed messages."""
         self.limit = config.max_open
         """How many messages may be open: max.open, or fewer when the node is short of memory."""
         self.arrange(config)
@@ -108,6 +112,7 @@ class OpenMessages:
         """Open no more than this many messages, or than max.open if that is lower."""
         self.limit = min(count, self._max_open)
         self._share = max(1, self.limit // len(self._levels))
+        self._long_line = max(1, self._share // LONG_LINES)
 
     @property
     def count(self) -> int:
@@ -134,6 +139,8 @@ class OpenMessages:
         """
         at = self._levels[level]
         room = self._share - at.open
+        if self.postponed_keys and at.offered and not is_wanted:
+            return 0  # Postponed messages are read twice, so read on only when workers need more.
         if not (is_wanted or self.on_moved):
             room = min(room, READ_AHEAD - at.offered_count) * (at.offered_bytes < READ_AHEAD_BYTES)
         return max(0, room)
@@ -141,6 +148,18 @@ class OpenMessages:
     def is_full(self, message: Message) -> bool:
         """Return whether the message's priority level has used up its share of max.open."""
         return self._level_of(message).open >= self._share
+
+    def is_crowded(self, message: Message) -> bool:
+        """Return whether the message's key has too many open messages, and its level is half full."""
+        is_long = len(self._lines.get(message.key_hash, ())) >= self._long_line
+        return is_long and 2 * self._level_of(message).open >= self._share
+
+    def wants(self, key_hash: int, priorities: Iterable[int]) -> bool:
+        """Return whether a key is running out of open messages, and these priorities have room."""
+        top = len(self._levels) - 1
+        return len(self._lines.get(key_hash, ())) <= self._long_line // 2 and all(
+            self._levels[min(each, top)].open < self._share for each in priorities
+        )
 
     def is_blocked(self) -> bool:
         """Return whether a priority level is full although it has nothing to deliver."""

@@ -8,7 +8,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.queue import PRIORITIES
 from streamlog.queues.core.definition import check_queue_name, checked
 from streamlog.queues.core.state import DEAD, LEASED, READY, SENDING, Delivery, Message
-from streamlog.queues.v1.queues_pb2 import QueueChange
+from streamlog.queues.v1.queues_pb2 import Cursor, QueueChange
 
 
 def restored_queue(saved: QueueChange) -> QueueChange:
@@ -47,6 +47,7 @@ def _check_columns(saved: QueueChange) -> None:
         all(len(getattr(opened, name)) == len(opened.id) for name in names)
         and all(len(getattr(deliveries, name)) == len(deliveries.id) for name in states)
         and all(len(cursor.offsets) == PRIORITIES for cursor in saved.cursors)
+        and all(map(_has_valid_ranges, saved.cursors))
         and max(opened.priority, default=0) < PRIORITIES
         and max(deliveries.phase, default=0) <= SENDING
         and frozenset(opened.id).issuperset(deliveries.id)
@@ -55,6 +56,14 @@ def _check_columns(saved: QueueChange) -> None:
     ):
         why = f"the saved state of queue {saved.head.name} is not consistent"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
+
+
+def _has_valid_ranges(cursor: Cursor) -> bool:
+    """Return whether the postponed messages lie below the cursor of their priority."""
+    return all(
+        each.priority < PRIORITIES and each.start < each.end <= cursor.offsets[each.priority]
+        for each in cursor.postponed
+    )
 
 
 def _has_valid_holders(saved: QueueChange) -> bool:

@@ -3,13 +3,13 @@
 The state machine only admits new queues and checks that each change follows the previous revision.
 The dispatcher makes all other decisions.
 
-Invariant: each record below its cursor is either an open message or finished.
+Invariant: each record below its cursor is an open message, postponed, or finished.
 Invariant: a state, including the protobuf messages in it, is immutable.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -21,7 +21,7 @@ from streamlog.model import shares
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.queues.v1.owner_pb2 import Owner
-from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead, QueuesSnapshot
+from streamlog.queues.v1.queues_pb2 import Cursor, QueueChange, QueueHead, QueuesSnapshot
 from streamlog.v1.queue_service_pb2 import QueueDefinition
 
 QUEUES_MAX: Final = 1_024
@@ -116,6 +116,17 @@ class Resolved(NamedTuple):
     recovery_epoch: int = 0
 
 
+class Postponed(NamedTuple):
+    """The range of offsets with the postponed messages of one key and priority (`core.postponed`)."""
+
+    key_hash: int
+    priority: int
+    start: int
+    end: int
+    messages: int
+    timestamp_ms: int
+
+
 Row = TypeVar("Row", Message, Delivery)
 Value = TypeVar("Value", int, bytes)
 Cursors = Mapping[PartitionId, tuple[int, ...]]
@@ -141,6 +152,17 @@ class QueueState:
     holders: Mapping[bytes, Holder] = field(default_factory=dict)
     session_locks: Mapping[str, int] = field(default_factory=dict)
     session_states: Mapping[str, bytes] = field(default_factory=dict)
+    postponed: Mapping[PartitionId, Sequence[Postponed]] = field(default_factory=dict)
+
+    def first_unfinished(self) -> dict[PartitionId, int]:
+        """Return the offset in each partition below which the queue has finished with all records."""
+        firsts = {at: min(cursor) for at, cursor in self.cursors.items()}
+        for at, ranges in self.postponed.items():
+            firsts[at] = min(firsts[at], *(each.start for each in ranges))
+        for each in self.messages.values():
+            if (at := each[:2]) in firsts:
+                firsts[at] = min(firsts[at], each.offset)
+        return firsts
 
     @property
     def head(self) -> QueueHead:
@@ -157,6 +179,7 @@ class QueueState:
         """The serialized state. It is cached, so idle queues add no work to a snapshot."""
         deliveries = dict(sorted(self.deliveries.items()))
         change = change_of(self.head, self.cursors, dict(sorted(self.messages.items())), deliveries)
+        add_postponed(change, self.postponed)
         add_definition(change, self.definition, self.owner)
         add_resolved(change, self.resolved)
         add_holders(change, self.holders)
@@ -241,6 +264,13 @@ def add_definition(change: QueueChange, definition: QueueDefinition, owner: Owne
         change.owner.CopyFrom(owner)
 
 
+def add_postponed(change: QueueChange, ranges: Mapping[PartitionId, Sequence[Postponed]]) -> None:
+    """Store the postponed messages of the partitions whose cursors are in the change."""
+    for cursor in change.cursors if ranges else ():
+        for each in ranges.get((cursor.topic_id, cursor.partition), ()):
+            cursor.postponed.add(**each._asdict())
+
+
 def add_resolved(change: QueueChange, resolved: Mapping[PartitionId, Resolved]) -> None:
     """Store the resolved offsets of dead letters in the change."""
     for (topic_id, number), each in sorted(resolved.items()):
@@ -264,11 +294,13 @@ def _check_room(state: State, name: str, user: str) -> None:
 
 
 def _changed(before: QueueState, change: QueueChange) -> QueueState:
-    cursors = dict(before.cursors)
+    cursors, postponed = dict(before.cursors), before.postponed
     for each in change.cursors:
         cursors[each.topic_id, each.partition] = tuple(each.offsets)
         if not each.offsets:
             del cursors[each.topic_id, each.partition]
+        if postponed or each.postponed:
+            postponed = _changed_postponed(postponed, each)
     messages, deliveries = before.messages.copy(), before.deliveries.copy()
     messages.update(_rows(Message, change.opened))
     deliveries.update(_rows(Delivery, change.deliveries))
@@ -290,7 +322,22 @@ def _changed(before: QueueState, change: QueueChange) -> QueueState:
     locks = _merged(before.session_locks, change.session_locks)
     states = _merged(before.session_states, change.session_states)
     rows = messages or {}, deliveries or {}  # A dict that was emptied keeps its former size.
-    return QueueState(head, definition, cursors, *rows, resolved, owner, holders, locks, states)
+    return QueueState(
+        head, definition, cursors, *rows, resolved, owner, holders, locks, states, postponed
+    )
+
+
+def _changed_postponed(
+    before: Mapping[PartitionId, Sequence[Postponed]], cursor: Cursor
+) -> Mapping[PartitionId, Sequence[Postponed]]:
+    partition, after = (cursor.topic_id, cursor.partition), dict(before)
+    after[partition] = [
+        Postponed._make(getattr(each, name) for name in Postponed._fields)
+        for each in cursor.postponed
+    ]
+    if not (cursor.offsets and cursor.postponed):
+        del after[partition]
+    return after
 
 
 def _merged(before: Mapping[str, Value], changes: Mapping[str, Value]) -> Mapping[str, Value]:

@@ -94,14 +94,32 @@ class StreamGroup(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[bytes] = ..., created_by: _Optional[int] = ..., after: _Optional[_Union[StreamId, _Mapping]] = ..., last_delivered: _Optional[_Union[StreamId, _Mapping]] = ..., answered_calls: _Optional[_Iterable[int]] = ..., answers: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Cursor(_message.Message):
-    __slots__ = ("topic_id", "partition", "offsets")
+    __slots__ = ("topic_id", "partition", "offsets", "postponed")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    POSTPONED_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
+    postponed: _containers.RepeatedCompositeFieldContainer[Postponed]
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., postponed: _Optional[_Iterable[_Union[Postponed, _Mapping]]] = ...) -> None: ...
+
+class Postponed(_message.Message):
+    __slots__ = ("key_hash", "priority", "start", "end", "messages", "timestamp_ms")
+    KEY_HASH_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    TIMESTAMP_MS_FIELD_NUMBER: _ClassVar[int]
+    key_hash: int
+    priority: int
+    start: int
+    end: int
+    messages: int
+    timestamp_ms: int
+    def __init__(self, key_hash: _Optional[int] = ..., priority: _Optional[int] = ..., start: _Optional[int] = ..., end: _Optional[int] = ..., messages: _Optional[int] = ..., timestamp_ms: _Optional[int] = ...) -> None: ...
 
 class Resolved(_message.Message):
     __slots__ = ("topic_id", "partition", "bounds", "recovery_epoch")

@@ -121,14 +121,10 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
         stored = await self._coordinator(at).read(lambda state: state.get(name.value))
         if stored is None:
             raise unknown_queue(name.value)
-        starts = {partition: min(cursor) for partition, cursor in stored.cursors.items()}
-        for message in stored.messages.values():
-            if (partition := message[:2]) in starts:
-                starts[partition] = min(starts[partition], message.offset)
         return QueueChange(
             cursors=[
                 {"topic_id": topic_id, "partition": number, "offsets": [offset]}
-                for (topic_id, number), offset in sorted(starts.items())
+                for (topic_id, number), offset in sorted(stored.first_unfinished().items())
             ]
         )
 

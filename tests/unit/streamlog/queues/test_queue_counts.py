@@ -188,14 +188,15 @@ def test_the_messages_of_a_topic_that_goes_away_are_counted(world, count):
     assert getattr(world.status().totals, count) == counted(world) == 5
 
 
-def test_a_queue_that_is_full_behind_one_key_says_so(world):
+def test_a_queue_that_is_full_of_stuck_keys_says_so(world):
     world.create(order="key", max_open=3)
-    world.send(*[{"key": b"big"}] * 4, {"key": b"other"})
+    world.send(*[{"key": b"big"}] * 4, {"key": b"second"}, {"key": b"other"})
     assert not world.status().problems
-    world.settle("NACK", world.receive(), duration_ms=3_600_000)
+    while messages := world.receive():
+        world.settle("NACK", messages, duration_ms=3_600_000)
     (problem,) = world.status().problems
     assert "max.open (3)" in problem
-    assert "2 are behind an earlier message of their key" in problem
+    assert "1 are behind an earlier message of their key" in problem
     world.change(max_open=10)
     assert len(world.receive(wait_ms=1_000)) == 1
     assert not world.status().problems

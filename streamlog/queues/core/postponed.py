@@ -1,0 +1,137 @@
+"""Keeps the messages that wait behind one key from using up max.open.
+
+When a key has too many open messages, the queue *postpones* its further ones. It moves its cursor
+past them, and stores only the range of offsets in which they lie. It reads that range again when
+the key has room (docs/adr/0036-queues-as-subscriptions.md).
+
+Invariant: a range contains no open or finished message of its key and priority. To keep that true,
+all new messages of a key are postponed while it has a range, whatever the queue's settings are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from streamlog.model.partitioning import PartitionId
+from streamlog.queues.core.open_messages import OpenMessages
+from streamlog.queues.core.state import Message, Postponed
+
+KEYS_MAX: Final = 256
+"""The most keys with postponed messages. The messages of further keys count toward max.open."""
+OFFSETS_END: Final = 1 << 63
+
+Key = tuple[PartitionId, int]
+"""A partition and the hash of a key."""
+
+
+class PostponedKeys:
+    """The postponed messages of one queue. Like the dispatcher, it runs ahead of the log."""
+
+    def __init__(
+        self, stored: Mapping[PartitionId, Sequence[Postponed]], open_messages: OpenMessages
+    ) -> None:
+        self._open = open_messages
+        self._ranges: dict[Key, dict[int, Postponed]] = {}
+        """The ranges of each key by priority. The keys are in the order of their turns."""
+        for partition, ranges in stored.items():
+            for each in ranges:
+                self._ranges.setdefault((partition, each.key_hash), {})[each.priority] = each
+        open_messages.postponed_keys = self._ranges
+        self.changed: dict[PartitionId, None] = {}
+        """The partitions whose ranges the next change must store."""
+
+    def __bool__(self) -> bool:
+        return bool(self._ranges)
+
+    def of(self, partition: PartitionId) -> list[Postponed]:
+        """Return the ranges of a partition."""
+        return [each for key in self._keys(partition) for each in self._ranges[key].values()]
+
+    def add(self, message: Message, *, may_begin: bool) -> bool:
+        """Postpone a newly read message if its key requires that, and return whether it does."""
+        key = message[:2], message.key_hash
+        if key not in self._ranges:
+            if not (may_begin and len(self._ranges) < KEYS_MAX and self._open.is_crowded(message)):
+                return False
+            self._ranges[key] = {}
+        ranges, offset, priority = self._ranges[key], message.offset, message.priority
+        known = ranges.get(priority) or Postponed(
+            key[1], priority, offset, 0, 0, message.timestamp_ms
+        )
+        ranges[priority] = known._replace(end=offset + 1, messages=known.messages + 1)
+        self.changed[key[0]] = None
+        return True
+
+    def due(self) -> Iterator[Key]:
+        """Yield the keys that have room for more open messages, in the order of their turns."""
+        return (key for key, ranges in self._ranges.items() if self._open.wants(key[1], ranges))
+
+    def begin_turn(self, key: Key) -> None:
+        """Put a key last in the order of turns."""
+        self._ranges[key] = self._ranges.pop(key)
+
+    def start_of(self, key: Key) -> int | None:
+        """Return the offset from which a key must be read again, or None if it has no range."""
+        return min((each.start for each in self._ranges.get(key, {}).values()), default=None)
+
+    def hashes_within(self, partition: PartitionId, offsets: range) -> list[int]:
+        """Return the hashes of the keys that must be read again from one of these offsets."""
+        return [key[1] for key in self._keys(partition) if (self.start_of(key) or 0) in offsets]
+
+    def resume(
+        self,
+        partition: PartitionId,
+        offsets: range,
+        messages: Iterable[Message],
+        admit: Callable[[Message], None],
+    ) -> int:
+        """Open the postponed messages that have room, and return how many were found missing.
+
+        `messages` must have all messages at these offsets of the keys that `hashes_within` returns.
+        """
+        reached = dict.fromkeys(self.hashes_within(partition, offsets), offsets.stop)
+        for message in messages:
+            if message.offset >= reached.get(message.key_hash, 0):
+                continue
+            ranges = self._ranges[partition, message.key_hash]
+            known = ranges.get(message.priority)
+            if known is None or not known.start <= message.offset < known.end:
+                continue
+            has_room = not (self._open.is_full(message) or self._open.is_crowded(message))
+            left = max(0, known.messages - has_room)
+            ranges[known.priority] = known._replace(
+                messages=left, timestamp_ms=message.timestamp_ms
+            )
+            if has_room:
+                admit(message)
+            else:
+                reached[message.key_hash] = message.offset
+        return sum(
+            self._cut((partition, each), start, OFFSETS_END) for each, start in reached.items()
+        )
+
+    def keep(self, partition: PartitionId, start: int = 0, end: int = OFFSETS_END) -> int:
+        """Forget the postponed messages outside these offsets, and return their number.
+
+        That number is too low if a part of a range remains. The rest is counted when the range ends.
+        """
+        return sum(self._cut(key, start, end) for key in self._keys(partition))
+
+    def _cut(self, key: Key, start: int, end: int) -> int:
+        ranges, dropped = self._ranges[key], 0
+        for known in list(ranges.values()):
+            kept = range(max(start, known.start), min(end, known.end))
+            left = min(known.messages, len(kept))
+            if kept != range(known.start, known.end):
+                self.changed[key[0]] = None
+            ranges[known.priority] = known._replace(start=kept.start, end=kept.stop, messages=left)
+            dropped += known.messages - left
+            if not kept:
+                del ranges[known.priority]
+        if not ranges:
+            del self._ranges[key]
+        return dropped
+
+    def _keys(self, partition: PartitionId) -> list[Key]:
+        return [key for key in self._ranges if key[0] == partition]

@@ -8,7 +8,7 @@ from typing import Final
 from replication.types import Offset
 from streamlog.model.batch import iterate_frames
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.orders import has_holes
+from streamlog.partitions.orders import finished_erasure, has_holes
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.partitions import Partitions
 from streamlog.partitions.per_partition import answered_by_leader, each_in_order
@@ -63,7 +63,9 @@ async def _look_up(query: Query, partition: Partition, answer: Answer) -> tuple[
         case log_service_pb2.OFFSET_SPEC_EARLIEST:
             return partition.first_offset(), None
         case log_service_pb2.OFFSET_SPEC_LATEST:
-            return await partition.last_offset(), None
+            end = await partition.last_offset()
+            answer.finished_erasure = finished_erasure(partition.group)
+            return end, None
         case log_service_pb2.OFFSET_SPEC_TIMESTAMP:
             return await partition.offset_for_timestamp(query.timestamp_ms)
         case log_service_pb2.OFFSET_SPEC_RECORD:

@@ -21,7 +21,7 @@ from replication.types import Offset, Position
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.entry_codec import order_draft
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.orders import Erasure, Order, unerased_in_tier
+from streamlog.storage.segments.orders import Erasure, Order, committed_order, unerased_in_tier
 
 UNERASED_KEYS_MAX: Final = 10_000
 """The most keys of one partition that may wait to be erased in the object store. Their digests are
@@ -36,6 +36,13 @@ def has_holes(group: ReplicatedGroup) -> bool:
     tier = log.orders[-1].tier if log.orders else None
     holes_end = max(group.creation.offset_at(Position(end)), tier.holes_end if tier else 0)
     return holes_end > start_offset(group)
+
+
+def finished_erasure(group: ReplicatedGroup) -> Position:
+    """Return the position of the newest erasure if this replica has carried it out, or else 0."""
+    log = cast("GroupLog", group.log)
+    position = committed_order(log.orders, group.commit_end).last_erasure
+    return position if position and position <= log.records.cleaned_end else Position(0)
 
 
 def start_offset(group: ReplicatedGroup) -> Offset:
@@ -87,10 +94,11 @@ class Orders:
         async with self._lock:
             return await self._give(plan)
 
-    async def erase(self, keys: Sequence[bytes], salt: bytes) -> Position:
+    async def erase(self, keys: Sequence[bytes], salt: bytes, *, is_noted: bool = True) -> Position:
         """Order every replica to remove all present records of 1 to `erasure.KEYS_MAX` keys.
 
         `salt` is random. Return the order's position, which `StoredRecords.has_erased` takes.
+        `is_noted` lets tables learn of the erasure, and needs cluster version 17.
         """
         erasure = Erasure.of(keys, salt)
 
@@ -103,7 +111,8 @@ class Orders:
                     f" {UNERASED_KEYS_MAX}; `streamlog doctor` shows whether the store fails"
                 )
                 raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
-            return replace(last, rewrite_below=last.position, erasure=erasure)
+            noted = last.position if is_noted else last.last_erasure
+            return replace(last, rewrite_below=last.position, erasure=erasure, last_erasure=noted)
 
         order = await self.give(plan)
         assert order is not None

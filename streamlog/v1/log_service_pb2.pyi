@@ -316,7 +316,7 @@ class ListOffsetsRequest(_message.Message):
     def __init__(self, queries: _Optional[_Iterable[_Union[OffsetQuery, _Mapping]]] = ...) -> None: ...
 
 class OffsetAnswer(_message.Message):
-    __slots__ = ("topic_id", "partition", "offset", "timestamp_ms", "leader_term", "error", "log_start_offset", "high_watermark", "held_by_transaction", "has_holes", "held_at")
+    __slots__ = ("topic_id", "partition", "offset", "timestamp_ms", "leader_term", "error", "log_start_offset", "high_watermark", "held_by_transaction", "has_holes", "held_at", "finished_erasure")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -328,6 +328,7 @@ class OffsetAnswer(_message.Message):
     HELD_BY_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     HAS_HOLES_FIELD_NUMBER: _ClassVar[int]
     HELD_AT_FIELD_NUMBER: _ClassVar[int]
+    FINISHED_ERASURE_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     offset: int
@@ -339,7 +340,8 @@ class OffsetAnswer(_message.Message):
     held_by_transaction: bool
     has_holes: bool
     held_at: int
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., timestamp_ms: _Optional[int] = ..., leader_term: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., log_start_offset: _Optional[int] = ..., high_watermark: _Optional[int] = ..., held_by_transaction: bool = ..., has_holes: bool = ..., held_at: _Optional[int] = ...) -> None: ...
+    finished_erasure: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., timestamp_ms: _Optional[int] = ..., leader_term: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., log_start_offset: _Optional[int] = ..., high_watermark: _Optional[int] = ..., held_by_transaction: bool = ..., has_holes: bool = ..., held_at: _Optional[int] = ..., finished_erasure: _Optional[int] = ...) -> None: ...
 
 class ListOffsetsResponse(_message.Message):
     __slots__ = ("answers",)

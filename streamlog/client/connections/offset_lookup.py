@@ -75,6 +75,12 @@ class OffsetLookup:
         self, partitions: Sequence[PartitionId], position: Position
     ) -> list[OffsetAtTime]:
         """Return the offsets in the order of `partitions`. Raises as `LeaderCalls.each` does."""
+        return list(map(_at, await self.answers(partitions, position)))
+
+    async def answers(
+        self, partitions: Sequence[PartitionId], position: Position
+    ) -> list[OffsetAnswer]:
+        """Do what `find` does, but return the leaders' whole answers."""
         spec, timestamp_ms = _spec(position)
         queries = {
             (topic_id, partition): OffsetQuery(
@@ -83,7 +89,7 @@ class OffsetLookup:
             for topic_id, partition in partitions
         }
         found = await self._calls.each(queries, _ask)
-        return [_at(found[partition]) for partition in partitions]
+        return [found[partition] for partition in partitions]
 
     async def records_at(
         self, offsets: Mapping[PartitionId, int], timeout_ms: float

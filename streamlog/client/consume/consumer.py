@@ -234,7 +234,7 @@ class Consumer(GroupCalls):
         )
         self._tracing, self._group_name = tracing_of(environment), group or ""
         self._home = Home("consumer")
-        lookup = OffsetLookup(LeaderCalls(self._metadata))
+        lookup = self._lookup = OffsetLookup(LeaderCalls(self._metadata))
         self._placement = Placement(self._metadata, lookup, environment.clock, policies, on_reset)
         self._fetcher = Fetcher(
             self._metadata,

@@ -68,8 +68,9 @@ class PartitionFetch:
     paused: bool = False
     blocked: asyncio.TimerHandle | None = None
     corrupt_count: int = 0
-    warn_at_ms: float | None = None
-    """When to log that the leader keeps refusing. It is None after a successful fetch."""
+    refusal: tuple[float, ClientError] | None = None
+    """Since when the leader keeps refusing, and why. It is None after a successful fetch."""
+    has_warned: bool = False
     damaged_since_ms: float | None = None
     """When the leader first reported damaged bytes at this position, or when that was last raised
     to the application.

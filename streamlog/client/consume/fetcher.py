@@ -17,7 +17,6 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from math import inf
 from typing import Final
 
 from streamlog.client.connections.backoff import Backoff
@@ -328,7 +327,7 @@ class Fetcher:
             self._route(state)
             return
         state.backoff.reset()
-        state.damaged_since_ms = state.warn_at_ms = None
+        state.damaged_since_ms, state.refusal, state.has_warned = None, None, False
         state.fetch_offset = response.next_offset
         state.high_watermark = response.high_watermark
         self._fetched.append(_Fetched(state, state.generation, call, response, size_bytes))
@@ -362,10 +361,10 @@ class Fetcher:
     def _warn_if_lasting(self, state: PartitionFetch, error: ClientError) -> None:
         """Log a refusal that is retried, once, if it lasts. It would look like an idle topic."""
         now_ms = self._metadata.environment.clock.monotonic_ms()
-        if state.warn_at_ms is None:
-            state.warn_at_ms = now_ms + WARN_AFTER_MS
-        elif now_ms >= state.warn_at_ms:
-            state.warn_at_ms = inf
+        since_ms = state.refusal[0] if state.refusal else now_ms
+        state.refusal = since_ms, error
+        if now_ms >= since_ms + WARN_AFTER_MS and not state.has_warned:
+            state.has_warned = True
             where = {"topic": state.topic, "partition": state.partition}
             LOG.warning("fetch_keeps_failing", extra={**where, "error": str(error)})
 

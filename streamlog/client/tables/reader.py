@@ -20,6 +20,7 @@ from streamlog.client.errors import (
     OffsetOutOfRange,
     TopicUnknown,
     WrongUse,
+    copy_of,
     defect,
     is_denial,
     rejected,
@@ -48,6 +49,8 @@ class Bounds:
     """A time before the lookup. Every record that was acknowledged by then is below its end."""
     starts: dict[int, int]
     ends: dict[int, int]
+    erasures: dict[int, int]
+    """The `finished_erasure` of each partition, as log_service.proto describes it."""
 
 
 def is_temporary(error: ClientError) -> bool:
@@ -85,6 +88,8 @@ class TopicReader(Consumer):
         self.topic_id = topic_id
         self.gaps = 0
         """The number of times that the reader has stepped over offsets without a record."""
+        self.erasures: dict[int, int] = {}
+        """For each partition, the newest erasure whose records the receiver is known not to have."""
         self.tombstone_ms = math.inf
         """The topic's `delete.retention.ms` at the last lookup."""
 
@@ -106,7 +111,7 @@ class TopicReader(Consumer):
     async def reach_end(self) -> Bounds:
         """Look up the ends, and wait until all records below them have been passed on.
 
-        Raises ClientError, also if the leaders do not answer within the policy's total timeout.
+        Raises ClientError, also if a leader is silent or refuses for the policy's total timeout.
         """
         bounds = await self._look_up()
         while True:
@@ -118,6 +123,17 @@ class TopicReader(Consumer):
                             await self._progress.wait()
                 return bounds
             await self._look_up()
+            self._raise_lasting_refusal(bounds)
+
+    def _raise_lasting_refusal(self, bounds: Bounds) -> None:
+        now_ms = self._metadata.environment.clock.monotonic_ms()
+        for number, end in bounds.ends.items():
+            state = self._fetcher.state_of(TopicPartition(self._topic, number))
+            if state is None or state.refusal is None or state.fetch_offset >= end:
+                continue
+            since_ms, error = state.refusal
+            if error.retriable and now_ms - since_ms >= self._metadata.policy.total_timeout_ms:
+                raise copy_of(error)
 
     def _has_reached(self, number: int, end: int) -> bool:
         self._raise_error()
@@ -181,7 +197,10 @@ class TopicReader(Consumer):
         count = max(await self._describe(), len(read_up_to))
         pairs = [TopicPartition(self._topic, number) for number in range(count)]
         starts = {at.partition: n for at, n in (await self.beginning_offsets(pairs)).items()}
-        ends = {at.partition: n for at, n in (await self.end_offsets(pairs)).items()}
+        ids = await self._metadata.partition_ids(pairs)
+        latest = await self._lookup.answers(list(ids.values()), "latest")
+        ends = {each.partition: each.offset for each in latest}
+        erasures = {each.partition: each.finished_erasure for each in latest}
         if (await self._metadata.topic(self._topic)).topic_id != self.topic_id:
             raise self._deleted()
         for number, offset in read_up_to.items():
@@ -189,9 +208,10 @@ class TopicReader(Consumer):
                 raise self._lost(number, offset, ends[number])
         if count > len(read_up_to):
             self._next_offsets = starts | self._next_offsets
+            self.erasures = erasures | self.erasures
             self.assign(pairs, start="earliest")
         self._fetcher.wake()
-        return Bounds(asked_ms, starts, ends)
+        return Bounds(asked_ms, starts, ends, erasures)
 
     async def _describe(self) -> int:
         """Check the topic's identity and settings, and return its number of partitions."""

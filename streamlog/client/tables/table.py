@@ -2,12 +2,13 @@
 
 One reader applies the records as they arrive. A second task *checks* the table, periodically and for
 `catch_up`: it waits until the reader has reached the topic's end, and removes the keys whose records
-have left the topic without a tombstone that the reader saw. There are two ways for that to happen:
+have left the topic without a tombstone that the reader saw. There are three ways for that to happen:
 
 - Retention or a trim moved a partition's start. Each entry knows its offset, so nothing is read.
 - The cleaner removed a tombstone before the reader came to it. A tombstone that was unread at one
   check stays for `delete.retention.ms`, so this needs a late check and a gap in the offsets. A second
   reader then reads the topic again, and the keys whose records it does not find are removed.
+- An operator erased the key. The leaders report that with their ends, which also causes a rebuild.
 
 The first reader keeps following during such a rebuild. Loading a second copy in its place would
 double the memory, and would never finish for a topic that takes longer to read than its tombstones
@@ -273,6 +274,8 @@ class Table(Mapping[Any, Any]):
             TimeoutError: The table has not caught up within `timeout_ms`. It keeps trying.
             ConnectionLost: A partition had no reachable leader for the policy's total timeout. The
                 table keeps trying.
+            ClientError: A leader has refused readers for that long, for example because it is
+                behind with its compaction. The table keeps trying.
             PermissionDenied: The user may not read the topic. The table keeps trying.
             TopicUnknown: The topic does not exist, or was deleted.
             TableFull: The table needs more than `max_bytes`.
@@ -374,13 +377,16 @@ class Table(Mapping[Any, Any]):
         """Make the contents complete. The tombstones that they need were all there at `since_ms`."""
         reader, contents = self._reader, self._contents
         bounds, gaps = await self._reach_end(), reader.gaps
-        while gaps > self._gaps and reader.now_ms() - since_ms >= self._trusted_ms():
+        erasures = {n: at for n, at in bounds.erasures.items() if at > reader.erasures[n]}
+        while erasures or (gaps > self._gaps and reader.now_ms() - since_ms >= self._trusted_ms()):
             since_ms, earlier_gaps = bounds.asked_ms, gaps
             await self._mark_stored_records()
             # A record may also be missing because a newer one, still unread, has replaced it.
             bounds, gaps = await self._reach_end(), reader.gaps
             removed = await contents.remove(lambda entry: entry.generation < contents.generation)
-            self._gaps = earlier_gaps
+            # A new leader may still have the erased records. A later check then rebuilds again.
+            reader.erasures |= {n: at for n, at in erasures.items() if at <= bounds.erasures[n]}
+            self._gaps, erasures = earlier_gaps, {}
             LOG.info("table_rebuilt", extra={"topic": self._topic, "removed_keys": removed})
         if not self._last_good_check:
             contents.check_key_deserializer(self._topic)

@@ -119,6 +119,7 @@ class Order:
     marks: tuple[Mark, ...] = ()
     erasure: Erasure | None = None
     tier: Tier | None = None
+    last_erasure: Position = Position(0)
 
     @property
     def owns_start(self) -> bool:
@@ -149,6 +150,7 @@ class Order:
             erasure_salt=self.erasure.salt if self.erasure else b"",
             erased_digests=sorted(self.erasure.digests) if self.erasure else (),
             tier=self.tier.to_proto() if self.tier else None,
+            last_erasure=self.last_erasure,
         ).SerializeToString()
 
     @classmethod
@@ -167,6 +169,7 @@ class Order:
             tuple(Mark(Offset(mark.offset), mark.since_ms) for mark in message.marks),
             Erasure(message.erasure_salt, digests) if digests else None,
             Tier.from_proto(message.tier) if message.HasField("tier") else None,
+            Position(message.last_erasure),
         )
 
 

@@ -181,7 +181,7 @@ class Checkpoint(_message.Message):
     def __init__(self, generation: _Optional[int] = ..., begin_lsn: _Optional[int] = ..., first_file_sequence: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupCheckpoint, _Mapping]]] = ..., deleted_groups: _Optional[_Iterable[int]] = ..., clean_stop: bool = ..., first_file_lsn: _Optional[int] = ..., directory_id_high: _Optional[int] = ..., directory_id_low: _Optional[int] = ..., released_below_sequence: _Optional[int] = ..., heard: _Optional[_Iterable[_Union[HeardJournal, _Mapping]]] = ..., outdated_lsn: _Optional[int] = ..., journal_has_gaps: bool = ...) -> None: ...
 
 class CleaningOrder(_message.Message):
-    __slots__ = ("position", "start_offset", "data_start_offset", "rewrite_below", "compact_below", "required_below", "tombstones_below", "marks", "erasure_salt", "erased_digests", "tier")
+    __slots__ = ("position", "start_offset", "data_start_offset", "rewrite_below", "compact_below", "required_below", "tombstones_below", "marks", "erasure_salt", "erased_digests", "tier", "last_erasure")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     DATA_START_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -193,6 +193,7 @@ class CleaningOrder(_message.Message):
     ERASURE_SALT_FIELD_NUMBER: _ClassVar[int]
     ERASED_DIGESTS_FIELD_NUMBER: _ClassVar[int]
     TIER_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERASURE_FIELD_NUMBER: _ClassVar[int]
     position: int
     start_offset: int
     data_start_offset: int
@@ -204,7 +205,8 @@ class CleaningOrder(_message.Message):
     erasure_salt: bytes
     erased_digests: _containers.RepeatedScalarFieldContainer[bytes]
     tier: Tier
-    def __init__(self, position: _Optional[int] = ..., start_offset: _Optional[int] = ..., data_start_offset: _Optional[int] = ..., rewrite_below: _Optional[int] = ..., compact_below: _Optional[int] = ..., required_below: _Optional[int] = ..., tombstones_below: _Optional[int] = ..., marks: _Optional[_Iterable[_Union[CleaningMark, _Mapping]]] = ..., erasure_salt: _Optional[bytes] = ..., erased_digests: _Optional[_Iterable[bytes]] = ..., tier: _Optional[_Union[Tier, _Mapping]] = ...) -> None: ...
+    last_erasure: int
+    def __init__(self, position: _Optional[int] = ..., start_offset: _Optional[int] = ..., data_start_offset: _Optional[int] = ..., rewrite_below: _Optional[int] = ..., compact_below: _Optional[int] = ..., required_below: _Optional[int] = ..., tombstones_below: _Optional[int] = ..., marks: _Optional[_Iterable[_Union[CleaningMark, _Mapping]]] = ..., erasure_salt: _Optional[bytes] = ..., erased_digests: _Optional[_Iterable[bytes]] = ..., tier: _Optional[_Union[Tier, _Mapping]] = ..., last_erasure: _Optional[int] = ...) -> None: ...
 
 class Tier(_message.Message):
     __slots__ = ("term", "serial", "attempt", "end_offset", "size_bytes", "object_count", "max_timestamp_ms", "holes_end_offset", "created_at", "erased_through", "erasing_through", "erasing_from_offset")

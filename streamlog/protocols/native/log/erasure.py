@@ -21,7 +21,7 @@ from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import Position
 from streamlog.backup.erasures import ErasureRecorder
 from streamlog.cluster.view import ClusterView
-from streamlog.model.cluster_version import COMPACTION, version_needed
+from streamlog.model.cluster_version import COMPACTION, LAST_ERASURE, version_needed
 from streamlog.model.erasure import keys_problem
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
@@ -87,7 +87,9 @@ class ErasureService:
                 # A leader that is cut off must not keep an order that could commit much later.
                 await partition.last_offset()
                 result.recovery_epoch = recovery_epoch_of(partition.group.term)
-                position = await partition.orders.erase(keys, self._salt())
+                position = await partition.orders.erase(
+                    keys, self._salt(), is_noted=version >= LAST_ERASURE
+                )
             result.position = position
             before_offsets[partition.number] = partition.creation.offset_at(position)
             _LOG.info(

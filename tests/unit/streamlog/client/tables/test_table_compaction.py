@@ -7,8 +7,9 @@ from contextlib import suppress
 
 import pytest
 
-from streamlog.client import ConnectionLost
+from streamlog.client import ClientError, ConnectionLost
 from streamlog.client.tables.reader import TopicReader
+from streamlog.storage.group.records import StoredRecords
 from tests.support.simulated.client_world import simulated
 from tests.support.simulated.table_world import TOPIC, waiting_changes
 from tests.support.tiers import tiered
@@ -182,3 +183,36 @@ def test_it_equals_a_dict_under_outages_restarts_and_cleaning(world, seed):
             world.cluster.start(node)
             world.wait(lambda node=node: node.is_serving)
     assert not following.done()
+
+
+@simulated
+async def test_an_erased_key_leaves_the_table(world, rebuilds):
+    await world.create()
+    await world.write((b"erased", b"1"), (b"kept", b"1"))
+    table = await world.table()
+    watch = table.watch()
+    await world.root.admin().erase_keys(TOPIC, [b"erased"])
+    await compacted_to(world, b"kept")
+    await table.catch_up()
+    assert table == {b"kept": b"1"}
+    assert await waiting_changes(watch) == [(b"erased", b"1", None)]
+    later = await world.table()
+    await asyncio.sleep(20)
+    assert (later, rebuilds()) == ({b"kept": b"1"}, [1])
+
+
+@simulated
+async def test_catching_up_fails_while_the_leader_refuses_readers(world, monkeypatch):
+    await world.create()
+    await world.write((b"a", b"1"), (b"b", b"1"))
+    await world.root.admin().erase_keys(TOPIC, [b"b"])
+    await compacted_to(world, b"a")
+    table = world.reader.table(TOPIC)
+    with monkeypatch.context() as patch:
+        patch.setattr(StoredRecords, "serves", lambda *_: False)
+        with pytest.raises(ClientError, match="must catch up with its compaction"):
+            await table.catch_up(timeout_ms=60_000)
+        assert table.last_error is not None
+    await asyncio.sleep(5)
+    await table.catch_up()
+    assert table == {b"a": b"1"}

@@ -26,7 +26,7 @@ from sortedcontainers import SortedList
 
 from replication.errors import OffsetOutOfRange
 from replication.raft.recovery_epochs import recovery_epoch_of
-from replication.types import Offset
+from replication.types import Offset, Term
 from replication.wakeup import Wakeup
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
@@ -403,17 +403,24 @@ async def _serve_trim(partition: Partition, request: TrimRequest) -> ReadRespons
     return ReadResponse(start=await partition.trim(Offset(request.before), is_exact=True))
 
 
+def recovery_cuts(terms: Sequence[tuple[Term, int]], epochs: int, start: int) -> list[int]:
+    """Return the offset at which each forced recovery cut a partition, or else an earlier one.
+
+    `terms` has the first offset of each term that the Raft log remembers. The history of a cleaned
+    partition begins before them, at `start`, and a cut may lie anywhere in it.
+    """
+    cuts = []
+    for epoch in range(epochs):
+        later = [first for term, first in terms if recovery_epoch_of(term) > epoch]
+        cuts.append(later[0] if 0 < len(later) < len(terms) else min([start, *later[:1]]))
+    return cuts
+
+
 def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadResponse:
-    log = partition.log
-    recoveries = [
-        partition.creation.offset_at(
-            next(
-                (first for term, first in log.terms if recovery_epoch_of(term) > epoch),
-                log.start.end,
-            )
-        )
-        for epoch in range(recovery_epoch_of(log.end.term))
-    ]
+    log, recoveries = partition.log, list[int]()
+    if epochs := recovery_epoch_of(log.end.term):
+        terms = [(term, partition.creation.offset_at(first)) for term, first in log.terms]
+        recoveries = recovery_cuts(terms, epochs, partition.start)
     size_bytes = 0 if frames else log.size_bytes + log.remote_bytes
     return ReadResponse(
         start=partition.start,

@@ -18,7 +18,7 @@ from streamlog.client.connections.offset_lookup import OffsetLookup
 from streamlog.client.errors import from_transport, from_wire
 from streamlog.client.produce.record_encoder import OFFSET_FIELDS, encode_record, headers_fields
 from streamlog.client.records import Headers
-from streamlog.client.transport import TransportError
+from streamlog.client.transport import ClientStream, TransportError
 from streamlog.model import batch as format_
 from streamlog.model.record_set import encode_payload, new_compressor
 from streamlog.tools.outbox.table import Row
@@ -70,6 +70,15 @@ def encoded(row: Row, index: int, token: str = "00" * TOKEN_BYTES) -> bytes:
     headers = [*row.headers, [HEADER, f"{token}:{row.id}"]]
     fields = headers_fields([(name, as_bytes(value)) for name, value in headers])
     return encode_record(as_bytes(row.key), as_bytes(row.value), b"", fields + OFFSET_FIELDS[index])
+
+
+async def _produce(stream: ClientStream, entry: pb.ProduceEntry) -> pb.ProduceResponse:
+    await stream.send(pb.ProduceRequest(entries=[entry]).SerializeToString())
+    await stream.done_sending()
+    answer = pb.ProduceResponse()
+    while (part := await stream.receive()) is not None:
+        answer.MergeFromString(part)
+    return answer
 
 
 class Batches:
@@ -135,13 +144,10 @@ class Batches:
         if (address := self._metadata.leader_address(batch.topic_id, batch.partition)) is None:
             raise ConnectionLost(f"partition {batch.partition} has no leader", retriable=True)
         async with asyncio.timeout(TIMEOUT_S):
-            stream = await self._metadata.connections.to(address).stream(LOG_SERVICE + "Produce")
+            leader = self._metadata.connections.to(address)
+            stream = await leader.stream(LOG_SERVICE + "Produce")
             try:
-                await stream.send(pb.ProduceRequest(entries=[entry]).SerializeToString())
-                await stream.done_sending()
-                answer = pb.ProduceResponse()
-                while (part := await stream.receive()) is not None:
-                    answer.MergeFromString(part)
+                answer = await leader.watch.wait(_produce(stream, entry))
             except TransportError as failure:
                 raise from_transport(failure, address) from None
             finally:

@@ -23,8 +23,8 @@ def missing_key(topic: str, which: str = "the record", index: int | None = None)
     """Return the error for a record without a key. `index` is its place in its batch, from 0."""
     return StreamlogError(
         Reason.INVALID_BATCH,
-        f"{which} has no key, and topic {topic!r} is compacted: give every record a key, or set"
-        " the topic's cleanup.policy to delete",
+        f"{which} has no key, and topic {topic!r} is compacted: give every record a key, or send"
+        " it to a topic that is not compacted",
         {"topic": topic} | ({} if index is None else {"record_index": str(index)}),
     )
 

@@ -407,6 +407,7 @@ class ClusterMetadata:
         timeout_ms: float | None = None,
         wait_ms: float = 0,
         on_repeat: Callable[[], None] | None = None,
+        on_failure: Callable[[ClientError], None] | None = None,
     ) -> ResponseT:
         """Call a method that any node answers, trying nodes in turn until the total timeout.
 
@@ -414,6 +415,7 @@ class ClusterMetadata:
         idempotent call also leaves a silent node quickly, and allows more time in each round.
         `wait_ms` is how long the node may hold the call on purpose, and is added to each attempt.
         `on_repeat` is called before an attempt that may have taken effect is repeated.
+        `on_failure` is called with the error of each round in which no node has answered.
 
         Raises the last ClientError. Raises TlsFailed at once if no node has ever answered and all
         fail in that way.
@@ -447,6 +449,8 @@ class ClusterMetadata:
             if only_tls and isinstance(error, TlsFailed):
                 error.retriable = False
                 raise error
+            if error is not None and on_failure is not None:
+                on_failure(error)
             node_timeout_ms *= 2
             if not await retries.pause(error.retry_after_ms if error else 0):
                 raise error or self._no_answer()

@@ -9,6 +9,7 @@ from google.protobuf.message import Message
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import ResponseT
+from streamlog.client.errors import ClientError
 from streamlog.v1.queue_service_pb2 import DeleteQueueRequest, PurgeQueueRequest, SeekQueueRequest
 
 COORDINATOR_MS: Final = 5_000
@@ -20,11 +21,12 @@ async def call_queues(
     request: Message,
     response: type[ResponseT],
     on_repeat: Callable[[], None] | None = None,
+    on_failure: Callable[[ClientError], None] | None = None,
 ) -> ResponseT:
     """Call the method that takes this request. Raises ClientError.
 
     A Receive whose response is lost is repeated. Its messages return when their leases end.
-    `on_repeat` is called before an attempt that may have taken effect is repeated.
+    `ClusterMetadata.call_any` describes the two functions.
     """
     return await metadata.call_any(
         request,
@@ -34,4 +36,5 @@ async def call_queues(
         ),
         wait_ms=COORDINATOR_MS + getattr(request, "wait_ms", 0),
         on_repeat=on_repeat,
+        on_failure=on_failure,
     )

@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import ClientError, closed, copy_of
+from streamlog.client.log import LOG
 from streamlog.client.queues.calls import call_queues
 from streamlog.client.queues.consume_stream import ConsumeStream, Outcome, PollAnswer
 from streamlog.client.queues.message import Message, MessageSource
@@ -33,6 +34,7 @@ TURNS: Final = 4
 """The iterations of the event loop that a settlement needs until it has left."""
 UNWANTED_S: Final = 0.5
 """How long messages are kept that arrive after their caller has stopped waiting."""
+WARN_AFTER_S: Final = 3.0
 ANSWER_S: Final = 0.5
 """A poll younger than this may have its answer on the way, so a shutdown waits for it."""
 
@@ -56,6 +58,8 @@ class Prefetcher:
         self._release_at_s, self._loop_ran_at_s = inf, -inf
         self._polling: asyncio.Future[ClientError | None] | None = None
         self._polled_at_s: float | None = None
+        self._warn_at_s: float | None = None
+        """When to log that polls keep failing. It is None after a successful one."""
         self._loop: asyncio.AbstractEventLoop
         """It is known from the first `take` on. In Python 3.11, looking it up is a system call."""
         self.wanted = 0
@@ -139,9 +143,12 @@ class Prefetcher:
             queue=self._queue.name, max_messages=count, wait_ms=wait_ms, lease_ms=self._lease_ms
         )
         try:
-            answer = await call_queues(self._metadata, request, pb.ReceiveResponse)
+            answer = await call_queues(
+                self._metadata, request, pb.ReceiveResponse, on_failure=self._warn_if_lasting
+            )
         except ClientError as error:
             return error
+        self._warn_at_s = None
         lease = answer.lease_ms, sent_s + answer.waited_ms / 1_000, self._queue
         self._hold(
             [
@@ -158,6 +165,14 @@ class Prefetcher:
         )
         return None
 
+    def _warn_if_lasting(self, error: ClientError) -> None:
+        """Log an outage once, if it lasts. It would look like an empty queue."""
+        if self._warn_at_s is None:
+            self._warn_at_s = self._loop.time() + WARN_AFTER_S
+        elif self._loop.time() >= self._warn_at_s:
+            self._warn_at_s = inf
+            LOG.warning("queue_unreachable", extra={"queue": self._queue.name, "error": str(error)})
+
     def _pushed(
         self,
         polling: asyncio.Future[ClientError | None],
@@ -168,6 +183,7 @@ class Prefetcher:
             polling.set_result(response)
             return
         if response is not None:
+            self._warn_at_s = None
             at_s = sent_s + response.waited_ms / 1_000
             self._hold(
                 [

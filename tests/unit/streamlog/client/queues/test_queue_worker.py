@@ -99,3 +99,14 @@ async def test_careless_use_is_told(world):
             await client.queue("qq").ack(one)
         with pytest.raises(TypeError, match="async def"):
             await client.queue("q").run(repr)
+
+
+def test_a_waiting_worker_soon_says_that_the_cluster_is_away(world, caplog):
+    world.complete(world.admin.create_queue("q", topic="others"))
+    queue = world.client(None, as_node=True).queue("q")
+    world.complete(queue.receive(timeout_ms=0))
+    world.cluster.kill(world.node(1), power_cut=False)
+    waiting = world.loop.create_task(queue.receive())
+    world.run(12)
+    assert [each.queue for each in caplog.records if each.msg == "queue_unreachable"] == ["q"]
+    waiting.cancel()

@@ -60,7 +60,10 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
     Dead letters are counted up to 1,000: 'waiting' have been neither redriven nor purged, and
     'not stored yet' are on their way to the dead-letter topic. Totals count from the queue's creation.
     """
+    from streamlog.client.queues.scheduled_count import scheduled_count
+
     details = await admin.describe_queue(queue)
+    scheduled = await scheduled_count(admin, details)
     waiting, in_sqs = await _dead_letters_waiting(admin, details)
     topics = {each.topic for each in details.bindings}
     holds = await find_holds(admin, lambda topic, _: topic in topics) if details.backlog else []
@@ -69,6 +72,7 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
         **_row(details, output),
         **definition_of(details),
         "dead_letters_waiting": waiting,
+        "scheduled": scheduled,
         **holds_field(holds),
     }
     del content["name"]
@@ -87,6 +91,8 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
     counts = table([content], [*_COUNTS, "waiting_receivers"])
     if details.backlog_is_upper_bound:
         counts += "\nThe counts with <= are upper bounds, because of a filter, compaction or aborted records."
+    if scheduled:
+        counts += f"\nscheduled: {scheduled:,} for its topics, which are not in the backlog yet"
     at_least = "at least " if waiting == DEAD_LETTERS_COUNTED_MAX and not in_sqs else ""
     stored = "an unknown number" if waiting is None else f"{at_least}{waiting:,}"
     dead = f"dead letters: {stored} waiting, {details.dead:,} not stored yet"

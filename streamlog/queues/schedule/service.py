@@ -91,6 +91,9 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
         request: Any = parse(_METHODS[name].request, data)
         request.DiscardUnknownFields()
         check_not_internal(request.topic)
+        if name == "ListScheduled" and not await self._coordinators.topic.existing():
+            await require_topics(self._view, [request.topic])  # Looking must not create anything.
+            return b""
         to = await self._partition_of(request.topic)
         # The owner travels beside the request, which a coordinator of an older release must parse.
         response = await self._ask(to, name, request, _METHODS[name].response, owner_of(call))

@@ -17,6 +17,7 @@ from streamlog.client import (
     Series,
 )
 from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
+from streamlog.client.queues.scheduled_count import scheduled_count
 from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import readable
@@ -88,9 +89,10 @@ async def one_queue(visit: Visit) -> Response:
         previews = await visit.decoder().previews(letters)
         return list(zip(map(_shortened, letters), previews, strict=True)), count
 
-    dead, history = await asyncio.gather(
+    dead, history, scheduled = await asyncio.gather(
         visit.reading_survey(("letters", name, error), find),
         visit.survey(("queue", name), lambda: visit.admin.queue_history(name)),
+        visit.reading_survey(("scheduled", name), lambda: scheduled_count(visit.admin, queue)),
     )
     return visit.page(
         "queue_overview.html",
@@ -101,6 +103,7 @@ async def one_queue(visit: Visit) -> Response:
         most=COUNTED_MAX,
         settings=_settings(queue.settings),
         history=history,
+        scheduled=scheduled.value,
         charts=_charts(history.value or [], queue.created_at_ms),
     )
 

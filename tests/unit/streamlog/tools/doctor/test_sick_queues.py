@@ -81,3 +81,12 @@ def test_describe_counts_the_dead_letters_that_wait(cluster_of):
     )
     told = json.loads(world.type("streamlog queue describe work -o json"))
     assert (told["dead_letters_waiting"], told["backlog"], told["totals"]["redriven"]) == (2, 1, 1)
+
+
+def test_describe_counts_the_messages_that_are_not_due_yet(cluster_of):
+    world = cluster_of(1)
+    world.complete(world.admin.create_queue("work", topic="orders"))
+    assert "scheduled" not in world.type("streamlog queue describe work")
+    assert world.parts(1).cluster.view.topic("__schedules") is None
+    world.complete(world.client.schedule("orders", b"later", delay=3_600))
+    assert "scheduled: 1 for its topics" in world.type("streamlog queue describe work")

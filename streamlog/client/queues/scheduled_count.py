@@ -1,0 +1,31 @@
+"""Counts the scheduled messages of a queue's topics, for the command line and the console."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from streamlog.client.errors import ClientError
+from streamlog.client.queues.calls import call_queues
+from streamlog.v1 import schedule_service_pb2 as pb
+
+if TYPE_CHECKING:
+    from streamlog.client import Admin, QueueDescription
+
+TIMEOUT_S: Final = 3
+
+
+async def scheduled_count(admin: Admin, queue: QueueDescription) -> int | None:
+    """Return the number of messages that are not due yet, or None if it is not known soon.
+
+    The number includes the messages that the queue's filters will leave out.
+    """
+    metadata, total = admin._metadata, 0  # noqa: SLF001 - this is a part of the client
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            for topic in dict.fromkeys(each.topic for each in queue.bindings):
+                request = pb.ListScheduledRequest(topic=topic, limit=0)
+                total += (await call_queues(metadata, request, pb.ListScheduledResponse)).total
+    except (ClientError, TimeoutError):
+        return None
+    return total

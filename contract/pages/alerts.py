@@ -114,11 +114,11 @@ _CRITICAL: Final = (
     ),
     Alert(
         "QueueLosesMessages",
-        "max by (job, queue) (increase(streamlog_queue_deleted_total[15m])) > 0",
+        "max by (job, queue) (increase(streamlog_queue_lost_total[15m])) > 0",
         0,
         "Messages of the queue {queue} were deleted before they were processed.",
         "Raise the retention of its topics, and add workers.",
-        "developers/queues#limits",
+        "developers/queues#retention",
     ),
     Alert(
         "MessagingCatalogStale",

@@ -59,7 +59,7 @@ groups:
           summary: 'The disk of {{ $labels.instance }} is almost full, so the node refuses records or soon will.'
           description: 'Add space, or shorten the retention of the largest topics.'
       - alert: StreamlogQueueLosesMessages
-        expr: 'max by (job, queue) (increase(streamlog_queue_deleted_total[15m])) > 0'
+        expr: 'max by (job, queue) (increase(streamlog_queue_lost_total[15m])) > 0'
         for: 0m
         labels: {severity: critical}
         annotations:

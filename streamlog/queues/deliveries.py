@@ -19,6 +19,7 @@ from streamlog.queues.core.open_messages import Only
 from streamlog.queues.core.state import READY
 from streamlog.queues.receipts import receipts_of
 from streamlog.queues.redrive import as_delivered
+from streamlog.queues.rows import drop_missing
 from streamlog.queues.topic_access import Stored, TopicAccess
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
@@ -73,7 +74,7 @@ class Deliveries:
                 continue
             for stored in parts:
                 if next_id < (first_id := lease.id + stored.skipped):
-                    self._drop(range(next_id, first_id), "deleted")
+                    self._drop_missing(range(next_id, first_id))
                 next_id = first_id + len(stored.records)
                 if message.run or message[:2] not in self._queue.resolved:
                     place = topic.name, message.partition, message.offset + stored.skipped
@@ -82,7 +83,7 @@ class Deliveries:
                 elif redriven := self._redriven(lease, topic.name, stored, only):
                     delivered.append(redriven)
             if next_id < end_id:
-                self._drop(range(next_id, end_id), "deleted")
+                self._drop_missing(range(next_id, end_id))
         if not delivered and self.dropped > dropped:
             with suppress(StreamlogError):  # A later delivery checks the rest.
                 await self.drop_removed({each.message[:2]: None for each in leases})
@@ -101,7 +102,7 @@ class Deliveries:
             next_id = id_
             for stored in (*parts, Stored(message.length, [], [])):
                 if next_id < (first_id := id_ + stored.skipped):
-                    self._drop(range(next_id, first_id), "deleted")
+                    self._drop_missing(range(next_id, first_id))
                 next_id = first_id + len(stored.records)
 
     def release(self, leases: Iterable[Lease], delay_ms: int = 0) -> None:
@@ -170,6 +171,10 @@ class Deliveries:
             self._queue.is_last(delivery),
             lease.is_redelivery,
         )
+
+    def _drop_missing(self, ids: range) -> None:
+        self.dropped += drop_missing(self._queue, self._topic_access, ids)
+        self._on_change()
 
     def _drop(self, ids: range, counter: str) -> None:
         count = self._queue.drop_messages(ids)

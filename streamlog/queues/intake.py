@@ -366,7 +366,9 @@ class Intake:
         stop, found = messages_of_keys(self._topic_access, partition, offsets, keys, filters)
         admit = partial(queue.admit, now=self._now())
         missing = queue.postponed.resume(partition, range(start, stop), found, admit)
-        if filters and not self._has_holes.get(partition):  # The filters have changed.
+        if self._has_holes.get(partition):
+            queue.counted.update(deleted=missing, cleaned=missing)
+        elif filters:  # They have changed.
             queue.counted["filtered"] += missing
         else:
             self._count_deleted(missing)

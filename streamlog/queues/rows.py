@@ -82,6 +82,18 @@ def numbered(parts: Sequence[Stored]) -> Iterator[tuple[int, tuple[Record, int]]
         yield from enumerate(zip(records, timestamps_ms, strict=True), skipped)
 
 
+def drop_missing(queue: Dispatcher, topic_access: TopicAccess, ids: range) -> int:
+    """Close messages of one row whose records were just found missing, and return their number."""
+    is_cleaned = False
+    if (row := queue.open.row_of(ids.start)) is not None:
+        message = queue.open.messages[row]
+        batch = topic_access.cached(message[:2], message.offset + ids.start - row)
+        is_cleaned = batch is not None and not batch.records  # Retention leaves no holes.
+    count = queue.drop_messages(ids)
+    queue.counted.update(deleted=count, cleaned=count * is_cleaned)
+    return count
+
+
 def messages_of_keys(
     topic_access: TopicAccess,
     at: PartitionId,

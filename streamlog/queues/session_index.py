@@ -19,7 +19,7 @@ from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher
 from streamlog.queues.core.sessions import StoredSessions
 from streamlog.queues.core.state import LEASED, READY
 from streamlog.queues.receipts import receipts_of
-from streamlog.queues.rows import numbered
+from streamlog.queues.rows import drop_missing, numbered
 from streamlog.queues.topic_access import TopicAccess
 
 NO_SESSION: Final = "$none"
@@ -105,7 +105,7 @@ class SessionIndex:
         groups = {ids[index]: group_id(record) for index, (record, _) in numbered(parts)}
         for id_ in ids[:count]:
             if id_ not in groups:  # The record was erased.
-                self._queue.counted["deleted"] += self._queue.drop_messages(range(id_, id_ + 1))
+                drop_missing(self._queue, self._topic_access, range(id_, id_ + 1))
             elif id_ not in self._line_of and (row := held.row_of(id_)) is not None:
                 session = session_named(groups[id_])
                 line = self._lines.get(session) or _Line(session)

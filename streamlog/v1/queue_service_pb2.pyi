@@ -98,7 +98,7 @@ class QueueDefinition(_message.Message):
     def __init__(self, bindings: _Optional[_Iterable[_Union[Binding, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., labels: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class QueueTotals(_message.Message):
-    __slots__ = ("deliveries", "redeliveries", "acknowledged", "dead_letters", "expired", "deleted", "purged", "filtered", "redriven")
+    __slots__ = ("deliveries", "redeliveries", "acknowledged", "dead_letters", "expired", "deleted", "purged", "filtered", "redriven", "cleaned")
     DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     REDELIVERIES_FIELD_NUMBER: _ClassVar[int]
     ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
@@ -108,6 +108,7 @@ class QueueTotals(_message.Message):
     PURGED_FIELD_NUMBER: _ClassVar[int]
     FILTERED_FIELD_NUMBER: _ClassVar[int]
     REDRIVEN_FIELD_NUMBER: _ClassVar[int]
+    CLEANED_FIELD_NUMBER: _ClassVar[int]
     deliveries: int
     redeliveries: int
     acknowledged: int
@@ -117,7 +118,8 @@ class QueueTotals(_message.Message):
     purged: int
     filtered: int
     redriven: int
-    def __init__(self, deliveries: _Optional[int] = ..., redeliveries: _Optional[int] = ..., acknowledged: _Optional[int] = ..., dead_letters: _Optional[int] = ..., expired: _Optional[int] = ..., deleted: _Optional[int] = ..., purged: _Optional[int] = ..., filtered: _Optional[int] = ..., redriven: _Optional[int] = ...) -> None: ...
+    cleaned: int
+    def __init__(self, deliveries: _Optional[int] = ..., redeliveries: _Optional[int] = ..., acknowledged: _Optional[int] = ..., dead_letters: _Optional[int] = ..., expired: _Optional[int] = ..., deleted: _Optional[int] = ..., purged: _Optional[int] = ..., filtered: _Optional[int] = ..., redriven: _Optional[int] = ..., cleaned: _Optional[int] = ...) -> None: ...
 
 class QueueStatus(_message.Message):
     __slots__ = ("ready", "leased", "delayed", "dead", "unread", "oldest_age_ms", "waiting_receivers", "paused", "problems", "totals", "coordinator", "backlog", "retention_used_percent", "holds_retention", "unread_is_upper_bound", "ready_is_upper_bound")

@@ -55,6 +55,7 @@ class QueueTotals:
         purged: Messages that were dropped by a purge, or because their topic was unbound.
         filtered: Records that passed none of the queue's filters.
         redriven: Dead letters that entered the queue again.
+        cleaned: The part of `deleted` that compaction or an erasure removed.
     """
 
     deliveries: int
@@ -66,6 +67,7 @@ class QueueTotals:
     purged: int = 0
     filtered: int = 0
     redriven: int = 0
+    cleaned: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -1011,6 +1011,13 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_queue_deleted_total",
                 _C,
                 "Offsets that were deleted from a topic before the queue had finished with them.",
+                "It includes the messages that compaction or an erasure removed on purpose.",
+                QUEUE,
+            ),
+            MetricInfo(
+                "streamlog_queue_lost_total",
+                _C,
+                "The deleted offsets of a queue, without those that compaction or an erasure removed.",
                 "If it grows, messages are being lost. Raise the topic's retention.ms, or add"
                 " workers.",
                 QUEUE,

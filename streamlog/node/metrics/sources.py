@@ -358,6 +358,7 @@ def _sample_queues(samples: Samples, parts: NodeParts) -> None:
             ("streamlog_queue_dead_letters_total", status.totals.dead_letters),
             ("streamlog_queue_expired_total", status.totals.expired),
             ("streamlog_queue_deleted_total", status.totals.deleted),
+            ("streamlog_queue_lost_total", status.totals.deleted - status.totals.cleaned),
         ):
             samples.number(name, value, queue.name)
 

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
+from streamlog.queues import topic_access
 from tests.support.simulated.client_world import simulated
 from tests.support.simulated.table_world import TOPIC, TableWorld
 
@@ -40,3 +41,17 @@ async def test_it_delivers_every_record_that_is_left_and_no_wrong_one(world, ord
         await queue.ack(messages)
     assert received == {offset: b"%d" % offset for offset in left}
     assert (state.totals.acknowledged, state.unread_is_upper_bound) == (31, False)
+
+
+@simulated
+async def test_an_erased_message_is_deleted_but_not_lost(world):
+    """The alert about lost messages leaves out those that `cleaned` counts."""
+    await world.create()
+    await world.write((b"erased", b"1"), (b"kept", b"2"))
+    await world.admin.create_queue("q", topic=TOPIC)
+    assert (await world.admin.describe_queue("q")).ready == 2
+    await world.admin.erase_keys(TOPIC, [b"erased"])
+    await asyncio.sleep(topic_access.CACHE_S + 5)
+    assert [each.key for each in await world.root.queue("q").receive(2)] == [b"kept"]
+    totals = (await world.admin.describe_queue("q")).totals
+    assert (totals.deleted, totals.cleaned) == (1, 1)

@@ -82,8 +82,8 @@ CASES = {
     ),
     "DiskAlmostFull": ([f"disk_free_bytes 199; {RESERVE}"], [f"disk_free_bytes 200; {RESERVE}"]),
     "QueueLosesMessages": (
-        ['queue_deleted_total{queue="q"} 0x55 1'],
-        ['queue_deleted_total{queue="q"} 0x5 1', 'queue_deleted_total{queue="q"} _x55 7'],
+        ['queue_lost_total{queue="q"} 0x55 1'],
+        ['queue_lost_total{queue="q"} 0x5 1', 'queue_lost_total{queue="q"} _x55 7'],
     ),
     "NodeNotReady": (["node_ready 0"], ["node_ready 1", "node_ready 1x62 0"]),
     "NodeProblem": (

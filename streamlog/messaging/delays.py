@@ -7,7 +7,7 @@ that its user may not send now, is delayed again for that destination alone.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -56,9 +56,18 @@ async def send_due(
     destinations: Destinations,
     queue: Queue,
     records: Sequence[Record],
+    on_retry: Callable[[StreamlogError, int], None],
 ) -> list[bytes]:
-    """Try once to store the messages, and return the records that must be delayed again."""
+    """Try once to store the messages, and return the records that must be delayed again.
+
+    `on_retry` gets the reason and the pause in milliseconds for each of those.
+    """
     parcels, again = dict[Binding, list[_Due]](), list[bytes]()
+
+    def retry(due: _Due, to: Binding, error: StreamlogError) -> None:
+        again.append(due.delayed_for(to))
+        on_retry(error, due.pause_ms)
+
     for due, only in map(_Due.of, records):
         for to in route(topology, queue.vhost, due.message, due.message.exchange):
             if only in (None, ":".join(to[2:4])):
@@ -67,12 +76,14 @@ async def send_due(
                     parcels.setdefault(Binding(to.vhost, "", *to[2:4]), []).append(due)
                 except StreamlogError as error:
                     destinations.refused(to, 1, error)
-                    again.append(due.delayed_for(to))
+                    retry(due, to, error)
 
     async def store(to: Binding, parcel: list[_Due]) -> None:
         encoded = [each.message.record(each.body) for each in parcel]
         refusals = await destinations.store(to, encoded, queue.owner)
-        again.extend(parcel[i].delayed_for(to) for i in sorted(refusals) if may_pass(refusals[i]))
+        for index in sorted(refusals):
+            if may_pass(refusals[index]):
+                retry(parcel[index], to, refusals[index])
 
     await asyncio.gather(*(store(*each) for each in parcels.items()))
     return again

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from replication.ports import Clock
@@ -52,6 +53,22 @@ class Forwarder:
         self._destinations, self.counters = destinations, destinations.counters
         self.mistaken_keys: set[str] = set()
         """The stored names of the topic sources that have lately had such a record."""
+        self._retries: dict[str, tuple[float, str]] = {}
+        """Until when and why each queue of delayed messages has some that wait for a retry."""
+
+    def why_retrying(self, stored_name: str) -> str:
+        """Return why some due messages of this queue were delayed again, or "" if none were."""
+        until_ms, why = self._retries.get(stored_name, (0, ""))
+        return why if self._clock.monotonic_ms() < until_ms else ""
+
+    def _note_retry(self, stored_name: str, error: StreamlogError, pause_ms: int) -> None:
+        if stored_name not in self._retries:
+            self._retries = {
+                name: e for name, e in self._retries.items() if self.why_retrying(name)
+            }
+        until_ms = self._clock.monotonic_ms() + pause_ms + RETRY_S * 1_000
+        known_ms, _ = self._retries.get(stored_name, (0, ""))
+        self._retries[stored_name] = max(until_ms, known_ms), error.message
 
     async def forward(
         self,
@@ -84,7 +101,14 @@ class Forwarder:
 
         if has_delays:
             current, due = topology.queues.get(queue[:2], queue), [each for each, _ in letters]
-            again = await send_due(self._view, topology, self._destinations, current, due)
+            again = await send_due(
+                self._view,
+                topology,
+                self._destinations,
+                current,
+                due,
+                partial(self._note_retry, queue.stored_name),
+            )
             await insist(Binding(queue.vhost, "", DELAY, queue.name), again)
             return
         if not queue.forward_to and has_own_dead_letters(

@@ -20,3 +20,5 @@ class NodeSecurity:
     """When the first certificate expires, in Unix milliseconds, or 0 if the node has none."""
     renewal_due: bool = False
     """Whether a certificate expires soon or has expired."""
+    refused_certificate: str = ""
+    """Why the node refuses its changed certificate files, or "" if it does not."""

@@ -324,7 +324,7 @@ class DescribeReplicasResponse(_message.Message):
     def __init__(self, node_id: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., replicas: _Optional[_Iterable[_Union[ReplicaDescription, _Mapping]]] = ..., damaged_ranges: _Optional[_Iterable[_Union[DamagedRange, _Mapping]]] = ..., damaged_range_count: _Optional[int] = ..., problems: _Optional[_Iterable[_Union[NodeProblem, _Mapping]]] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ...) -> None: ...
 
 class NodeSecurity(_message.Message):
-    __slots__ = ("peer_tls", "authentication", "listeners", "certificate_expires_at_ms", "renewal_due")
+    __slots__ = ("peer_tls", "authentication", "listeners", "certificate_expires_at_ms", "renewal_due", "refused_certificate")
     class ListenersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -337,12 +337,14 @@ class NodeSecurity(_message.Message):
     LISTENERS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
     RENEWAL_DUE_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
     peer_tls: str
     authentication: str
     listeners: _containers.ScalarMap[str, str]
     certificate_expires_at_ms: int
     renewal_due: bool
-    def __init__(self, peer_tls: _Optional[str] = ..., authentication: _Optional[str] = ..., listeners: _Optional[_Mapping[str, str]] = ..., certificate_expires_at_ms: _Optional[int] = ..., renewal_due: bool = ...) -> None: ...
+    refused_certificate: str
+    def __init__(self, peer_tls: _Optional[str] = ..., authentication: _Optional[str] = ..., listeners: _Optional[_Mapping[str, str]] = ..., certificate_expires_at_ms: _Optional[int] = ..., renewal_due: bool = ..., refused_certificate: _Optional[str] = ...) -> None: ...
 
 class NodeProblem(_message.Message):
     __slots__ = ("name", "detail")

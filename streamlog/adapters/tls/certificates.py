@@ -106,6 +106,8 @@ class Certificates:
         self.peer = _load_own_peer_tls(config) if config.peer_tls != "off" else None
         self.listener = load_listener_tls(config) if config.tls_cert_file else None
         self._asked = asyncio.Event()
+        self._refusals: dict[str, str] = {}
+        """Why the files of each set cannot be used now, by the setting of its certificate."""
         self._last_logged: dict[tuple[str, str], tuple[str, float]] = {}
         """The last logged text and its time, by event and setting."""
 
@@ -123,6 +125,7 @@ class Certificates:
             {each.name: each.protocol for each in self._config.client_listeners},
             min((each.expires_at_ms for each in held), default=0),
             any(each.is_due for each in held),
+            "; ".join(self._refusals.values()),
         )
 
     def reload_soon(self) -> None:
@@ -161,8 +164,9 @@ class Certificates:
     async def _renewed(self, key: str, held: Tls, load: Callable[[NodeConfig], Tls]) -> Tls:
         try:
             found = await asyncio.to_thread(load, self._config)
+            self._refusals.pop(key, None)
         except StreamlogError as error:
-            found = held
+            found, self._refusals[key] = held, error.message
             if self._should_log("refused", key, error.message):
                 _LOG.error("certificate_reload_failed", extra={"reason": error.message})
         expires = _moment(found.expires_at_ms)

@@ -49,6 +49,11 @@ class MemoryStore(Store):
         self._last_id = self.size_bytes = 0
 
     @property
+    def used_percent(self) -> int:
+        """How much of the limit for one queue the messages take."""
+        return 100 * self.size_bytes // QUEUE_BYTES_MAX
+
+    @property
     def ready(self) -> int:
         return len(self._ready)
 

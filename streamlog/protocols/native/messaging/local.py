@@ -13,6 +13,7 @@ from typing import Final
 from streamlog.access.owners import lacking
 from streamlog.cluster.view import ClusterView
 from streamlog.messaging.guard import NATIVE_QUEUE, needed
+from streamlog.messaging.hosts.memory_store import MemoryStore
 from streamlog.messaging.messaging import Messaging
 from streamlog.messaging.session import CLOSED_BY_OPERATOR, Session, Subscription
 from streamlog.messaging.v1.inspection_pb2 import InspectRequest, InspectResponse
@@ -27,6 +28,7 @@ from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.v1 import messaging_service_pb2 as pb
 
 TEXT_CHARACTERS_MAX: Final = 500
+BEHIND_PERCENT: Final = 50
 
 
 def connection_id(node_id: int, session_id: int) -> str:
@@ -87,6 +89,17 @@ class LocalInspector:
         waiting = len(backlog.leaving) + (backlog.store.ready if host.queue.forward_to else 0)
         problem = f"{counted(waiting, 'message')} cannot be forwarded yet: {backlog.problem}"
         problems = {"not_forwarded": _text(problem)} if backlog.problem else {}
+        if not problems and (why := hosts.forwarder.why_retrying(stored_name)):
+            problems["not_forwarded"] = _text(f"some delayed messages wait for a retry: {why}")
+        store = backlog.store
+        if (
+            host.is_subscription
+            and isinstance(store, MemoryStore)
+            and store.used_percent >= BEHIND_PERCENT
+        ):
+            problems["subscriber_behind"] = (
+                f"its subscriber is behind, and has used up {store.used_percent}% of its memory"
+            )
         if (
             stored_name in hosts.forwarder.mistaken_keys
         ):  # The caller may not be allowed to see keys.

@@ -152,6 +152,18 @@ def messages_not_forwarded(facts: Facts) -> Iterator[Symptom]:
         )
 
 
+def subscriber_behind(facts: Facts) -> Iterator[Symptom]:
+    """Find the subscriptions of STOMP and JMS clients that have used up half of their memory."""
+    for queue in facts.messaging.queues:
+        if why := queue.problems.get("subscriber_behind"):
+            yield Symptom(
+                f"{_label('queue', queue)}: {why}",
+                "Find its connection with the command, and make that client acknowledge faster. A"
+                " durable subscription keeps its backlog on disk instead.",
+                command("messaging queue describe", queue.name, vhost=queue.vhost),
+            )
+
+
 def connections_blocked(facts: Facts) -> Iterator[Symptom]:
     """Find the connections whose current publish has waited for several seconds."""
     by_cause: dict[str, list[str]] = {}

@@ -24,6 +24,16 @@ def certificate_expiring(facts: Facts) -> Iterator[Symptom]:
             yield _renew(f"a certificate of node {node_id} expires in {duration_text(left_ms)}")
 
 
+def certificate_refused(facts: Facts) -> Iterator[Symptom]:
+    """Find the nodes that keep an old certificate, because they cannot use the changed files."""
+    for node in facts.answers:
+        if node.security and (why := node.security.refused_certificate):
+            yield Symptom(
+                f"node {node.node_id} refuses its changed certificate files: {why}",
+                "Correct the files, or put the previous ones back. The node reads them again by itself.",
+            )
+
+
 def _due(facts: Facts) -> list[tuple[int, int]]:
     return sorted(
         (node.security.certificate_expires_at_ms - facts.now_ms, node.node_id)

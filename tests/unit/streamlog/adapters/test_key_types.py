@@ -12,13 +12,15 @@ from typer.testing import CliRunner
 
 from streamlog.adapters.tls.certificates import Certificates
 from streamlog.cli.main import build
-from streamlog.client import Admin, Security, TlsFailed
+from streamlog.client import Admin, NodeDamage, Security, TlsFailed
 from streamlog.client.connections import tls as client_tls
 from streamlog.client.connections.grpc_transport import GrpcConnector
 from streamlog.client.transport import TransportError
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.tools.certs.inspection import inspect
+from streamlog.tools.doctor.checks import security
+from streamlog.tools.doctor.facts import Facts
 from tests.support.patience import PATIENCE_S
 from tests.support.processes.openssl_certificates import KEYS, certify
 
@@ -131,6 +133,12 @@ async def test_the_last_good_certificate_stays_when_a_renewed_one_is_refused(cap
     assert certificates.listener is good
     (failed,) = [each for each in caplog.records if each.msg == "certificate_reload_failed"]
     assert "ECDSA P-256 and ECDSA P-384" in failed.reason
+    health = NodeDamage(1, 0, (), (), certificates.describe())
+    (found,) = security.certificate_refused(Facts(0, health={1: health}))
+    assert failed.reason in found.problem
+    certify(NODE, "ECDSA P-256", CA)
+    await certificates.reload()
+    assert not certificates.describe().refused_certificate
 
 
 def test_config_check_and_certs_show_find_it_before_a_node_does():

@@ -2,13 +2,16 @@
 
 import pytest
 
+from streamlog.messaging.hosts import memory_store
 from streamlog.model.access.entries import Quota
+from streamlog.model.messaging.addresses import parse_address
 from streamlog.protocols.native.messaging import listings
 from streamlog.tools.doctor.checks import messaging, nodes, queues
 from tests.support.doctor_commands import proves
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.messaging_operator import operated
 from tests.support.simulated.messaging_world import numbered
+from tests.unit.streamlog.messaging.test_endpoints import announce, call, listen
 
 pytestmark = pytest.mark.long
 
@@ -192,3 +195,30 @@ def test_the_advice_for_a_disk_excepts_the_topics_of_queues(world, monkeypatch):
     assert "mq." not in world.finds("disk_low")[0].remedy
     world.connect().queue()
     assert "Do not trim or alter the topics named mq.*" in world.finds("disk_low")[0].remedy
+
+
+def test_a_delayed_message_that_is_being_retried_is_reported(world):
+    client = world.connect()
+    client.queue(max_length=1, overflow="reject-publish")
+    client.publish(b"first")
+    call(client, "prepare", parse_address("q"), is_delayed=True)
+    client.publish(b"second", delay_ms=100)
+    world.run(2)
+    (found,) = world.finds("messages_not_forwarded")
+    assert "delayed messages" in found.problem
+    assert client.drain() == [b"first"]
+    world.run(20)
+    assert client.drain() == [b"second"]
+    world.finds()
+
+
+@proves("subscriber_behind", "messaging queue describe")
+def test_a_subscriber_is_reported_before_it_is_cancelled(world, monkeypatch):
+    monkeypatch.setattr(memory_store, "QUEUE_BYTES_MAX", 2_000)
+    listen(slow := world.connect())
+    assert world.findings() == []
+    announce(world.connect(), *numbered(0, 4))
+    (found,) = world.finds("subscriber_behind")
+    world.type(found.command)
+    slow.settle(slow.take())
+    world.finds()

@@ -53,10 +53,24 @@ class Code(IntEnum):
         return int(str(self.value)[:3])
 
 
+_HEADLINES: Final = {
+    Code.SUBJECT_NOT_FOUND: "Subject not found.",
+    Code.VERSION_NOT_FOUND: "Version not found.",
+    Code.SCHEMA_NOT_FOUND: "Schema not found.",
+    Code.INCOMPATIBLE_SCHEMA: "Schema being registered is incompatible with an earlier schema.",
+    Code.INVALID_SCHEMA: "Invalid schema.",
+    Code.INVALID_VERSION: "The specified version is not a valid version id.",
+    Code.INVALID_COMPATIBILITY: "Invalid compatibility level.",
+}
+"""These messages begin with Confluent's words, because programs look for them."""
+
+
 class RestError(Exception):
     """A refusal as the API reports it."""
 
     def __init__(self, code: Code, message: str) -> None:
+        if code in _HEADLINES:
+            message = f"{_HEADLINES[code]} {message}"
         super().__init__(message)
         self.code, self.message = code, message
 

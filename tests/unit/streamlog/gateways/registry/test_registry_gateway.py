@@ -141,3 +141,8 @@ def test_a_cluster_that_is_down_is_reported_in_plain_words():
     )
     expected = "The gateway cannot reach the cluster: 127.0.0.1:1: Connection refused"
     assert as_rest_error(lost).message == expected
+
+
+def test_a_common_error_begins_with_confluents_words():
+    error = ClientError("subject 'a' does not exist", reason=Reason.UNKNOWN_SUBJECT.name)
+    assert as_rest_error(error).message == "Subject not found. Subject 'a' does not exist"

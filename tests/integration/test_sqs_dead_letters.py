@@ -1,9 +1,11 @@
-"""The native tools report what an SQS dead-letter queue holds, and warn of duplicates."""
+"""The native tools report what an SQS dead-letter queue holds, and guard against duplicates."""
 
 import json
 
 import pytest
 
+from streamlog.client import ClientError
+from streamlog.model.command_failure import CommandFailed
 from tests.integration import test_sqs
 from tests.integration.test_doctor import typed
 from tests.integration.test_sqs import fail, finished
@@ -56,12 +58,16 @@ def test_the_doctor_and_describe_follow_a_move_task(queues, sqs, run):
     assert (findings(), waiting()) == ([], 0)
 
 
-def test_the_command_line_warns_that_a_redrive_makes_duplicates(queues, run, native):
+def test_a_native_redrive_must_be_allowed_to_make_duplicates(queues, run, native):
     dead, one, two = queues
-    warning = run(f"streamlog queue dlq redrive {one.stored} --yes").stderr
-    assert "twice" in warning
-    assert "StartMessageMoveTask" in warning
-    assert native.admin().redrive_dead_letters(two.stored) == 1
+    command, admin = f"streamlog queue dlq redrive {one.stored} --yes", native.admin()
+    with pytest.raises(ClientError, match=r"twice.*StartMessageMoveTask.*allow_duplicates"):
+        admin.redrive_dead_letters(two.stored)
+    with pytest.raises(CommandFailed, match=r"twice.*--allow-duplicates"):
+        run(command)
+    assert admin.redrive_dead_letters(two.stored, validate_only=True) == 1
+    assert "twice" in run(f"{command} --allow-duplicates").stderr
+    assert admin.redrive_dead_letters(two.stored, allow_duplicates=True) == 1
     assert (len(one.take()), len(two.take()), dead.counts()[0]) == (1, 1, 2)
 
 

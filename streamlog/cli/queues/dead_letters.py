@@ -171,6 +171,13 @@ async def redrive(
     yes: Yes = False,
     dry_run: Preview = False,
     output: OutputOption = Output.TABLE,
+    allow_duplicates: Annotated[
+        bool,
+        typer.Option(
+            "--allow-duplicates",
+            help="Redrive a queue that has an SQS dead-letter queue, although that repeats messages.",
+        ),
+    ] = False,
 ) -> None:
     """Return dead letters to the queue's workers.
 
@@ -180,8 +187,18 @@ async def redrive(
     For a queue with an SQS dead-letter queue, use a message move task instead.
     """
     if in_sqs := await _in_sqs(admin, queue):
+        if not (allow_duplicates or dry_run):
+            raise CommandFailed(
+                f"{in_sqs.redrive_warning} To redrive anyway, add --allow-duplicates."
+            )
         typer.echo(f"warning: {in_sqs.redrive_warning}", err=True)
-    act = partial(admin.redrive_dead_letters, queue, where=where, per_second=rate)
+    act = partial(
+        admin.redrive_dead_letters,
+        queue,
+        where=where,
+        per_second=rate,
+        allow_duplicates=allow_duplicates,
+    )
     first = partial(_preview, admin, queue, where)
     await _resolve("redrive", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)
 

@@ -12,11 +12,14 @@ from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from streamlog.client.arguments import OFFSET_MAX, check_range, check_text, whole_number
-from streamlog.client.connections.cluster_metadata import ClusterMetadata
+from streamlog.client.errors import rejected
+from streamlog.client.queues.admin import QueueOperations
 from streamlog.client.queues.calls import call_queues
 from streamlog.client.queues.dead_letter import DeadLetter, DeadLetterFilter, letter_of
+from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
 from streamlog.client.records import TopicPartition
 from streamlog.model import offset_ranges
+from streamlog.model.errors import Reason
 from streamlog.model.settings.queue import RESOLVE_LETTERS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
 
@@ -34,10 +37,9 @@ class _Found(NamedTuple):
     place: pb.DeadLetterPlace
 
 
-class DeadLetterOperations:
+class DeadLetterOperations(QueueOperations):
     """The base class of `Admin` for the dead letters of queues."""
 
-    _metadata: ClusterMetadata
     _make_consumer: Callable[[], Consumer]
 
     async def list_dead_letters(
@@ -67,13 +69,14 @@ class DeadLetterOperations:
         limit: int | None = None,
         per_second: float | None = None,
         validate_only: bool = False,
+        allow_duplicates: bool = False,
     ) -> int:
         """Return dead letters to their queue, with a fresh set of delivery attempts.
 
         Each dead letter is redriven once, even if calls are repeated or run at the same time.
 
-        For an SQS queue with a RedrivePolicy, use a message move task instead. This call neither
-        sees nor changes what its dead-letter queue holds, so messages could be processed twice.
+        For an SQS queue with a RedrivePolicy, use a message move task instead. This call refuses
+        such a queue, because it neither sees nor changes what the dead-letter queue holds.
 
         Args:
             name: The name of the queue.
@@ -83,6 +86,8 @@ class DeadLetterOperations:
             per_second: The most dead letters to redrive per second, at least 0.001. By default
                 there is no limit.
             validate_only: If True, only count the dead letters.
+            allow_duplicates: If True, also redrive an SQS queue with a RedrivePolicy. Messages that
+                its dead-letter queue holds, or that were moved from there, are then processed twice.
 
         Returns:
             The number that this call redrove. It is too low if a response was lost.
@@ -90,7 +95,7 @@ class DeadLetterOperations:
         Raises:
             QueueUnknown: The queue does not exist.
             ClientError: The reason is OVERLOADED if the queue stays at its `max.open` limit for the
-                policy's `total_timeout_ms`.
+                policy's `total_timeout_ms`. It is INVALID_REQUEST if `allow_duplicates` is needed.
 
         Example:
             ```python
@@ -98,6 +103,11 @@ class DeadLetterOperations:
             ```
         """
         check_range("per_second", per_second, 0.001, inf, none=True)
+        check_text(name=name)
+        is_guarded = not (validate_only or allow_duplicates)
+        if is_guarded and (in_sqs := await sqs_dead_letter_queue(self, name)):
+            why = f"{in_sqs.redrive_warning} To redrive anyway, pass allow_duplicates=True."
+            raise rejected(Reason.INVALID_REQUEST, why)
         return await self._resolve(
             name, where, limit, per_second or inf, redrive=True, only_count=validate_only
         )

@@ -195,8 +195,14 @@ def test_a_subscription_of_an_earlier_release_works_until_somebody_adopts_it(sce
     site.sns.publish(TopicArn=scene.topic, Message="as before")
     assert scene.received() == ["as before"]
     assert "has no owner" in scene.attributes(arn)["DeliveryProblem"]
+    # The gateway remembers a permission for a moment. A message that it accepts must still arrive.
+    both, _ = site.user("both", *on_all(*sender("sns."), *sender("sqs.")), service="sns")
+    both.publish(TopicArn=scene.topic, Message="allowed")
+    with scene.denied("both", WRITE, TOPIC, "queue"):
+        refused = code(both.publish, TopicArn=scene.topic, Message="late")
     assert scene.subscribe(users["reader"][0]) == arn
-    assert scene.received(1) == ["held"]
+    expected = ["allowed", "held", *([] if refused else ["late"])]
+    assert sorted(scene.received(len(expected))) == expected
 
 
 def test_one_user_cannot_fill_a_topic_with_subscriptions(scene, users):

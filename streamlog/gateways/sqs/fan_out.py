@@ -88,10 +88,8 @@ class FanOut:
         """Return whether a subscription is delivered with each publisher's permissions.
 
         Earlier releases created such subscriptions, which have no owner. A user could forge their
-        labels
-        with a native client, and so use the permissions of publishers. The labels are therefore
-        honored
-        only where an earlier release can have written them.
+        labels with a native client, and so use the permissions of publishers. The labels are
+        therefore honored only where an earlier release can have written them.
         """
         if subscription.owner or await self._keys.logins_of(""):
             return False

@@ -82,12 +82,14 @@ async def _add_permission(call: Call) -> Result:
     if call.service == SQS and not re.fullmatch("[A-Za-z0-9_-]{1,80}", given.text("Label")):
         why = "It may have 1 to 80 letters, digits, hyphens and underscores"
         raise invalid("Label", given.text("Label"), why)
+    if was_there and call.service == SNS:
+        raise AwsError("InvalidParameter", "Statement already exists")
     if was_there:
         raise invalid("Label", given.text("Label"), "Already exists")
     if call.service == SQS:
         _check_queue_actions(actions)
-    elif unknown := set(actions) - {"Receive", *_TOPIC_ACTIONS}:
-        raise invalid("ActionName", min(unknown), f"It must be one of {', '.join(_TOPIC_ACTIONS)}")
+    elif set(actions) - {"Receive", *_TOPIC_ACTIONS}:
+        raise AwsError("InvalidParameter", "Policy statement action out of service scope!")
     statement = {
         "Sid": given.text("Label"),
         "Effect": "Allow",

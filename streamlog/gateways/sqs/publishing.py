@@ -16,7 +16,7 @@ from functools import cached_property, partial
 from hashlib import sha256
 from typing import Any, Final
 
-from streamlog.client import ClientError, DeliveryTimedOut, NotReady
+from streamlog.client import ClientError
 from streamlog.gateways.sqs import filter_policy
 from streamlog.gateways.sqs.call import Action, Call, Failure, check_batch_size, only
 from streamlog.gateways.sqs.errors import AwsError, invalid
@@ -107,8 +107,12 @@ def _message(call: Call, topic: Resource, given: Parameters) -> Message:
     if not (structure := given.text("MessageStructure")):
         return message
     if structure != "json":
-        raise invalid("MessageStructure", structure, "It must be json, or absent")
-    if not isinstance(texts := parse_json(body), dict) or not isinstance(texts.get("default"), str):
+        raise AwsError("InvalidParameter", "MessageStructure must be 'json' if provided")
+    if (texts := parse_json(body)) is None:
+        raise AwsError("InvalidParameter", "Message is not valid JSON.")
+    if isinstance(texts, dict) and not texts.keys() & {SQS, "default"}:
+        raise AwsError("InvalidParameter", "Message does not contain sqs or default keys.")
+    if not isinstance(texts, dict) or not isinstance(texts.get("default"), str):
         raise invalid("Message", body.decode(), 'It must be a JSON object with a string "default"')
     chosen = SQS if isinstance(texts.get(SQS), str) else "default"
     if len(json.loads(body, object_pairs_hook=list)) > len(texts):
@@ -166,21 +170,13 @@ async def _deliver_directly(
 ) -> None:
     """Store copies with the publisher's permissions.
 
-    Nobody else would store them later, so a temporary failure is raised for the publisher to repeat.
+    Nobody else would store them later, so every failure is raised for the publisher to repeat.
     """
 
     async def deliver_all(subscription: Subscription) -> None:
         wanted = [each for each, to in notifications if subscription in to]
-        try:
-            for step in in_steps(wanted):
-                await deliver(call.store, subscription, step)
-        except ClientError as error:
-            if (
-                error.retriable
-                or error.indefinite
-                or isinstance(error, DeliveryTimedOut | NotReady)
-            ):
-                raise
+        for step in in_steps(wanted):
+            await deliver(call.store, subscription, step)
 
     notifications = [
         (Notification(message, sent.id, sent.offset, now_ms(), topic.is_fifo), to)

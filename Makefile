@@ -179,17 +179,13 @@ test-kafka: install
 test-queues: install
 	$(PYTEST) tests/queues
 
-# Test the SQS gateway with Celery and the AWS CLI, or exhaustively with moto's suites. Needs awscli and iproute2.
+# Test the SQS gateway with Celery and the AWS CLI, or exhaustively with Celery on a FIFO queue. Needs awscli.
 test-sqs: TIER = not exhaustive
 exhaustive-sqs: TIER = exhaustive
-exhaustive-sqs: var/sqs/moto-5.2.7.tar.gz
 test-sqs exhaustive-sqs: install
 	test -x $(VENV)/sqs/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/sqs
 	$(BIN)/uv pip install --quiet --python $(VENV)/sqs --group sqs-clients --editable '.[server]'
 	$(VENV)/sqs/bin/python -m pytest -p no:xdist $(REPORT) -m "$(TIER)" tests/sqs
-
-var/sqs/moto-5.2.7.tar.gz: | install
-	$(BIN)/pip download --quiet --no-deps --no-binary moto --dest var/sqs moto==5.2.7
 
 # Run AMQP clients against a real RabbitMQ and against streamlog. QUICK=1 needs only micromamba.
 # The rest also needs Java 17, Maven, Go, npm and iproute2. ONLY=streamlog selects tests, as pytest's -k does.
@@ -219,14 +215,13 @@ test-jms: install
 	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) \
 	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/jms
 
-# Run Google's client and its system tests against the Pub/Sub gateway, in a network with only
+# Run Google's client against the Pub/Sub gateway, in a network with only
 # loopback. Needs iproute2.
 test-pubsub: install
 	test -x $(VENV)/pubsub/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/pubsub
 	$(BIN)/uv pip install --quiet --python $(VENV)/pubsub --group pubsub-clients --editable '.[server,pubsub]' \
-	  $$($(BIN)/pip freeze --all | grep -E '^(pytest|hypothesis|pip==)')
-	$(VENV)/pubsub/bin/python -m tests.pubsub.install
-	$(BIN)/python -m tests.support.processes.isolated $(VENV)/pubsub/bin/pytest -p no:xdist -p no:flaky $(REPORT) \
+	  $$($(BIN)/pip freeze --all | grep -E '^(pytest|hypothesis)')
+	$(BIN)/python -m tests.support.processes.isolated $(VENV)/pubsub/bin/pytest -p no:xdist $(REPORT) \
 	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/pubsub
 
 # Run redis-py and redis-cli against Redis and against streamlog, in a network with

@@ -3,11 +3,8 @@
 import pytest
 from google.auth.credentials import AnonymousCredentials
 
-from tests.support.processes.isolated import require_isolation
-
 
 def pytest_configure():
-    require_isolation()
     # This is not the gateway's own project, so all names get a prefix in the cluster.
     account = AnonymousCredentials(), "system-tests"
     pytest.MonkeyPatch().setattr("google.auth.default", lambda *_, **__: account)

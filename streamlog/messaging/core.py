@@ -55,7 +55,7 @@ class Core:
         self.view, self.clock, self.random, self.access = cluster.view, clock, random, access
         self.tasks = tasks = TaskOwner(log_failure)
         self.replicas = CatalogReplicas(settings, cluster, raft, codec, clock, ports.worker, calls)
-        self.mirror = mirror = Mirror(node_id, self.replicas.topic, calls, ports.worker)
+        self.mirror = mirror = Mirror(node_id, self.replicas.topic, calls, ports.worker, space)
         self.storage = storage = Storage(cluster, queues, mirror)
         wires = Wires(node_id, calls, lambda send: Switchboard(self.hosts, self.relay, send), tasks)
         self.service = wires.service

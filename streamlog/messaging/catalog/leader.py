@@ -68,6 +68,7 @@ class _Follower:
     heard_s: float
     version: int = 0
     epoch: int = 0
+    node: int = 0
     silent_rounds: int = 0
     """Silence is counted in rounds, so that a pause of the leader does not count against others."""
 
@@ -87,6 +88,8 @@ class Leader:
         self._now_s = asyncio.get_running_loop().time
         self._began_s, self._confirmed_s = self._now_s(), -CONFIRMED_S
         self._followers: dict[int, _Follower] = {}
+        self.full_nodes: set[int] = set()
+        """The nodes that have last reported a full disk."""
         self._commands: deque[_Submitted] = deque()
         self._recent: dict[int, bytes] = {}
         """The latest changes, by the version to which each applies."""
@@ -113,7 +116,8 @@ class Leader:
         """Return the changes after the caller's version, and so renew its lease."""
         replica, version, caller = self._replica, request.version, request.caller
         follower = self._follower(caller)
-        follower.heard_s, follower.silent_rounds = self._now_s(), 0
+        follower.heard_s, follower.silent_rounds, follower.node = self._now_s(), 0, caller.node
+        (self.full_nodes.add if request.is_disk_full else self.full_nodes.discard)(caller.node)
         if is_known := version == replica.state.version or version in self._recent:
             follower.version = max(follower.version, version)
             self._changes.notify()
@@ -135,6 +139,13 @@ class Leader:
         entries = Stored(replica.state.version, replica.state.buckets)
         snapshot = await self._worker.run(partial(CatalogMachine().snapshot, entries))
         return pb.FollowResponse(snapshot=snapshot)
+
+    def has_room(self, node: int) -> bool:
+        """Return whether a node has lately reported that its disk is not full."""
+        since_s = self._now_s() - LAPSED_S
+        return node not in self.full_nodes and any(
+            each.node == node and each.heard_s > since_s for each in self._followers.values()
+        )
 
     async def execute(self, command: pb.Command) -> pb.Outcome:
         """Commit a command, and wait until every node that routes messages has applied it."""

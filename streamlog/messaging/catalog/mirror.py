@@ -19,6 +19,7 @@ from streamlog.messaging.waiting import Changes, retrying
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import Entry, Member
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+from streamlog.storage.disk_space import DiskSpace
 
 RETRY_S: Final = 0.1
 LEAVE_S: Final = 1.0
@@ -28,9 +29,14 @@ class Mirror:
     """A node's copy of the catalog. While `is_current`, it has every change that was answered."""
 
     def __init__(
-        self, node_id: int, topic: InternalTopic, calls: LeaderCalls, worker: Worker
+        self,
+        node_id: int,
+        topic: InternalTopic,
+        calls: LeaderCalls,
+        worker: Worker,
+        space: DiskSpace,
     ) -> None:
-        self._topic, self._calls, self._worker = topic, calls, worker
+        self._topic, self._calls, self._worker, self._space = topic, calls, worker, space
         self.caller = pb.Caller(node=node_id)
         self.topology, self.version = Topology(), 0
         self.changes = Changes()
@@ -86,6 +92,7 @@ class Mirror:
             asked_s = self._now_s()
             waits = asked_s + 2 * POLL_S < self._lease_end_s
             request = pb.FollowRequest(caller=self.caller, version=self.version, waits=waits)
+            request.is_disk_full = self._space.is_full
             try:
                 news = await self._calls.call(
                     (topic_id, 0), "FollowCatalog", request, pb.FollowResponse

@@ -57,7 +57,7 @@ class Hub:
         epochs: Epochs,
         clock: Clock,
     ) -> None:
-        self.state, self._replica, self._catalog = state, replica, replica.leading()
+        self.state, self._replica, self.catalog = state, replica, replica.leading()
         self._mirror, self._destinations = mirror, destinations
         self._epochs, self._clock = epochs, clock
         self._routes, self._tasks = state.subscriptions.routes, TaskOwner(log_failure)
@@ -211,7 +211,7 @@ class Hub:
         while True:
             await self._changes.until(lambda: self._routes.has_commands)
             try:
-                outcomes = await self._catalog.apply(commands := self._routes.commands())
+                outcomes = await self.catalog.apply(commands := self._routes.commands())
             except StreamlogError:
                 await asyncio.sleep(RETRY_S)
                 continue

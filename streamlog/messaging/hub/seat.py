@@ -51,7 +51,7 @@ class Seat:
     ) -> None:
         self._cluster, self._view, self._mirror = cluster, cluster.view, mirror
         self._destinations, self._clock, self._worker = destinations, clock, worker
-        self._space = space
+        self._space, self._topic = space, replicas.topic
         self.hub: Hub | None = None
         self._decisions: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
@@ -161,10 +161,21 @@ class Seat:
         return self._decisions.setdefault(key, True)
 
     def check_disk(self) -> None:
-        """Keep messages out of the disk's reserve, which the hub's log may otherwise use."""
-        if self._space.is_full:
-            why = f"the disk of node {self._mirror.caller.node}, which keeps the sessions, is full"
+        """Refuse a message whose commit would need a disk's reserve, which the hub's log may use."""
+        if node := self._mirror.caller.node if self._space.is_full else self._full_follower():
+            why = f"the disk of node {node}, which keeps the sessions, is full"
             raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
+
+    def _full_follower(self) -> int:
+        """Return a node with a full disk if the others are not a majority, or else 0."""
+        if not (
+            self.hub and (catalog := self.hub.catalog).full_nodes and (topic := self._topic.known)
+        ):
+            return 0
+        nodes = topic.partitions[0].node_ids
+        if 2 * sum(map(catalog.has_room, nodes)) > len(nodes):
+            return 0
+        return next((each for each in nodes if each in catalog.full_nodes), 0)
 
     def check_sender(self, session: Session, key: str) -> None:
         check_owner_key(self._view, session.vhost, session.user, session.roles, key)

@@ -206,14 +206,16 @@ class Caller(_message.Message):
     def __init__(self, member: _Optional[int] = ..., node: _Optional[int] = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class FollowRequest(_message.Message):
-    __slots__ = ("caller", "version", "waits")
+    __slots__ = ("caller", "version", "waits", "is_disk_full")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     WAITS_FIELD_NUMBER: _ClassVar[int]
+    IS_DISK_FULL_FIELD_NUMBER: _ClassVar[int]
     caller: Caller
     version: int
     waits: bool
-    def __init__(self, caller: _Optional[_Union[Caller, _Mapping]] = ..., version: _Optional[int] = ..., waits: bool = ...) -> None: ...
+    is_disk_full: bool
+    def __init__(self, caller: _Optional[_Union[Caller, _Mapping]] = ..., version: _Optional[int] = ..., waits: bool = ..., is_disk_full: bool = ...) -> None: ...
 
 class FollowResponse(_message.Message):
     __slots__ = ("changes", "snapshot")

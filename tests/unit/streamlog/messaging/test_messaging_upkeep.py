@@ -11,7 +11,7 @@ from streamlog.client import Admin, Security
 from streamlog.model.cluster_version import MESSAGING
 from streamlog.model.errors import StreamlogError
 from tests.support.cluster_versions import release_with
-from tests.support.simulated.devices import Device
+from tests.support.simulated.devices import Device, hub_node
 from tests.support.simulated.messaging_world import MessagingWorld, bodies, numbered
 
 
@@ -61,6 +61,31 @@ def test_the_messages_of_sessions_leave_the_reserve_of_a_full_disk_alone(world):
     disk.faults.capacity_bytes = capacity_bytes
     world.run(3)
     assert (sender.publish(b"again"), device.drain()) == (["OK"], [b"again"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("second", ["full", "dead"])
+def test_messages_are_refused_when_they_would_need_the_reserve_of_a_follower(three, second):
+    three.connect()
+    first, other = sorted({1, 2, 3} - {hub := hub_node(three)})
+    device, sender = Device(three, node=hub), Device(three, "s", hub)
+    device.subscribe()
+    capacity_bytes = three.node(first).disk.faults.capacity_bytes
+
+    def fill(node):
+        disk = three.node(node).disk
+        disk.faults.capacity_bytes = disk.volume.used_bytes()
+
+    fill(first)
+    three.run(3)
+    assert sender.publish(b"1") == ["OK"]
+    (fill if second == "full" else three.kill)(other)
+    three.run(5)
+    assert sender.publish(b"refused") == sender.publish(b"refused", qos=2) == ["HUB_FULL"]
+    assert device.drain() == [b"1"]
+    three.node(first).disk.faults.capacity_bytes = capacity_bytes
+    three.run(3)
+    assert (sender.publish(b"2"), device.drain()) == (["OK"], [b"2"])
 
 
 @pytest.mark.long

@@ -187,10 +187,12 @@ class Mailboxes:
             if 0 < copy.message.expires_at_ms < self._rows.now_ms:
                 self.delete(copy)
                 return
-            copy.packet_id = copy.number % PACKET_IDS + 1
+            # Starting at 1 again would often reuse an id that the client has just seen.
+            last = copy.number if session.last_packet_id is None else session.last_packet_id
+            copy.packet_id = last % PACKET_IDS + 1
             while copy.packet_id in session.by_packet_id:
                 copy.packet_id = copy.packet_id % PACKET_IDS + 1
-            session.by_packet_id[copy.packet_id] = copy
+            session.by_packet_id[copy.packet_id], session.last_packet_id = copy, copy.packet_id
             self._rows.remind(copy, 0)  # A delivery that has begun does not expire.
             self._rows.save(copy)
         session.sent[copy] = session.waiting.pop(copy)

@@ -83,6 +83,8 @@ class Session(Mailbox):
     sent: dict[Copy, None] = field(default_factory=dict)
     """The copies that are in flight on this connection. All others are in `waiting`."""
     sent_bytes: int = 0
+    last_packet_id: int | None = None
+    """It is not stored, so it is None after a failover or a restore."""
 
 
 @dataclass(slots=True, eq=False)

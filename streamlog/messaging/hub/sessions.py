@@ -217,6 +217,7 @@ class Sessions:
         is_resumed = session is not None and session.number in rows.all
         if session is None or not is_resumed:
             rows.save(session := Session(terms.vhost, terms.user, client_id=terms.client_id))
+            session.last_packet_id = 0
             self.index(session)
         session.member, session.connection = audience.sender.member, connection
         session.connected_at_ms, session.roles = asked_ms, tuple(terms.roles)

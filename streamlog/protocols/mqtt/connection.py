@@ -11,6 +11,7 @@ import logging
 from contextlib import suppress
 from functools import partial
 from typing import Final
+from uuid import UUID
 
 from replication.ports import ByteStream, Service
 from streamlog.messaging.session import Client, Filter, Session, Terms, Will
@@ -156,7 +157,7 @@ class MqttConnection(Connection[MqttError]):
         )
         name = self._client_id = connect.client_id
         if not name:
-            name = f"auto-{self._resources.random.getrandbits(128):032x}"
+            name = f"auto-{UUID(int=self._resources.random.getrandbits(128))}"
             told["assigned_client_identifier"] = self._client_id = name
         if not answers.accepted(told, is_resumed=False):
             why = f"CONNACK does not fit in the Maximum Packet Size of {answers.packet_bytes_max}"

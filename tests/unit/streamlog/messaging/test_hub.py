@@ -265,3 +265,10 @@ def test_a_commit_that_keeps_failing_is_logged(world, monkeypatch, caplog):
         world.run(5)
     assert [r.reason for r in caplog.records if r.message == "hub_commit_failed"] == ["no room"]
     world.wait(lambda: device.outcomes == ["OK"])
+
+
+def test_packet_ids_count_from_one_in_each_session(world):
+    for name in "ab":
+        (device := Device(world, name)).subscribe()
+        device.publish(b"1", b"2")
+        assert [each.packet_id for each in device.take()] == [1, 2]

@@ -7,10 +7,12 @@ import pytest
 
 from jepsen_like.fuzz.mutations import mutate_bytes
 from jepsen_like.fuzz.stomp import sample_frame
+from jepsen_like.sim.ports.scheduler import silence
+from streamlog.access.ports import Claims, KeysUnavailable
 from streamlog.model.access.entries import Quota, User
 from streamlog.protocols.stomp.connection import StompConnection
-from tests.support.simulated.closed_world import PASSWORD
-from tests.support.simulated.stomp_world import frame
+from tests.support.simulated.closed_world import PASSWORD, acl
+from tests.support.simulated.stomp_world import StompWorld, frame
 from tests.support.tiers import tiered
 
 TOPIC = "/topic/a"
@@ -31,6 +33,32 @@ def test_logins_and_permissions_are_checked_and_audited(world):
     world.alter(remove=[User("ann", ())])
     assert (ann.next()["command"], ann.next()) == ("ERROR", None)
     assert all(map(world.events, ("login_refused", "access_denied")))
+
+
+async def verify_jwt(token, now_ms):
+    if (user := token.rpartition("-")[2]) == "down":
+        raise KeysUnavailable("the provider is down")
+    return Claims(user, ("readers",), now_ms + 5_000, lambda: True)
+
+
+@pytest.fixture
+def with_provider():
+    with silence():
+        world = StompWorld(verify_jwt=verify_jwt)
+        yield world
+        world.dispose()
+
+
+def test_a_jwt_gives_its_roles_until_it_expires(with_provider):
+    world, jwt = with_provider, ".".join(["eyJ" + "a" * 20] * 3)
+    world.alter(acl("Role:readers", "READ mqtt_topic a"))
+    ann = world.stomp(f"{jwt}-ann", login="ignored").ok("SUBSCRIBE", TOPIC)
+    assert world.stomp(f"{jwt}-ann").ask("SEND", TOPIC)["reason"] == "PERMISSION_DENIED"
+    world.stomp().ok("SEND", TOPIC, b"m")
+    assert ann.texts() == "m"
+    assert (ann.next()["reason"], ann.next()) == ("SESSION_EXPIRED", None)
+    refusal = world.socket().ask("CONNECT", passcode=f"{jwt}-down")
+    assert refusal["reason"] == "AUTHENTICATION_UNAVAILABLE"
 
 
 def test_a_quota_delays_a_sender_without_costing_it_heart_beats(world):

@@ -260,6 +260,12 @@ class Client:
             return delivery
         return None
 
+    def expects(self, packet_id: int, qos: int, *, completes: bool) -> bool:
+        """Return whether an answer suits its delivery. Any answer suits an unknown packet id."""
+        if (stage := self.in_flight.get(packet_id)) is None:
+            return True
+        return (stage == 1) == (qos == 1) and not (completes and stage == 2)
+
     def acknowledge(self, packet_id: int, qos: int) -> None:
         """Complete a delivery. One with QoS 2 must have passed `received`."""
         if self.in_flight.get(packet_id) == (1 if qos == 1 else _RELEASED):

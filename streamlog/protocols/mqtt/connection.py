@@ -47,6 +47,7 @@ _LIMITS: Final = {
     "maximum_packet_size": PACKET_BYTES_MAX,
     "topic_alias_maximum": ALIASES_MAX,
 }
+_ACKNOWLEDGEMENTS: Final = {PUBACK: "PUBACK", PUBREC: "PUBREC", PUBCOMP: "PUBCOMP"}
 _OTHER_PROTOCOLS: Final = {b"\x16\x03": "TLS", b"GE": "WebSocket or HTTP", b"AM": "AMQP"}
 
 _LOG = logging.getLogger(__name__)
@@ -206,12 +207,15 @@ class MqttConnection(Connection[MqttError]):
         if not kind or (flags != expected and (version > 3 or flags != expected | packets.DUP)):
             raise malformed(f"no packet begins with the byte {kind << 4 | flags:#04x}")
         if PUBACK <= kind <= PUBCOMP:
-            packet_id = requests.decode_packet_id(data)
+            packet_id, qos = requests.decode_packet_id(data), 1 if kind == PUBACK else 2
             code = requests.decode_reason(kind, data[2:], version)[0] if len(data) > 2 else 0
             if kind == PUBREL:
                 self._publishing.release(packet_id)
+            elif not self._client.expects(packet_id, qos, completes=kind != PUBREC):
+                name = _ACKNOWLEDGEMENTS[kind]
+                raise violation(f"the delivery {packet_id} needs another answer than {name}")
             elif kind != PUBREC:
-                self._client.acknowledge(packet_id, 1 if kind == PUBACK else 2)
+                self._client.acknowledge(packet_id, qos)
             elif code >= Code.UNSPECIFIED_ERROR:
                 self._client.discard(packet_id)
             else:

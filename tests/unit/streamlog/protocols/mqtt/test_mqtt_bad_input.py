@@ -106,3 +106,13 @@ def test_random_packets_cause_no_defect_and_leave_no_session(world, seed, caplog
     world.wait(lambda: not world.parts(1).messaging.sessions)
     assert not [each for each in caplog.records if each.levelname == "ERROR"]
     assert world.mqtt("end").ask(publish("end", qos=0)).body == b"m"
+
+
+def test_an_answer_that_cannot_end_its_delivery_closes_the_connection(world):
+    """Ignoring it would leave the message in flight, until the client silently gets no more."""
+    sender = world.mqtt()
+    for qos, first in (1, 0x50), (1, 0x70), (2, 0x40), (2, 0x70):
+        client = world.mqtt("t", options=qos)
+        sender.ask(publish(qos=2, packet_id=first + qos))
+        answer = bytes([first, 2]) + client.next().id.to_bytes(2)
+        assert (client.ask(answer).code, client.next()) == (0x82, None)

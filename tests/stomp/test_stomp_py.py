@@ -89,7 +89,7 @@ def test_a_transaction_covers_messages_and_acknowledgements(connect, queue, end,
     client = connect().send(queue, *"ab").subscribe(queue, ack="client").do("begin", "t")
     client.receive()
     client.connection.ack(client.receive().headers["ack"], "t")
-    # With a delivery under way, a receipt from RabbitMQ sometimes never arrives over WebSocket.
+    # With a delivery under way, RabbitMQ sometimes closes a WebSocket without the last receipt.
     client.connection.send(results := f"{queue}-results", "c", transaction="t")
     client.do(end, "t").do("disconnect")
     for name, expected in zip((queue, results), left, strict=True):

@@ -56,7 +56,13 @@ class AmqpConnection(Connection[AmqpError]):
         client.send(0, "connection.open-ok")
         self._dispatcher, wanted = Dispatcher(stream, client, login), FRAME_START.size
         while await self._fill(wanted):
-            wanted = await self._dispatcher.take_all(bytes(stream.buffer))
+            try:
+                wanted = await self._dispatcher.take_all(bytes(stream.buffer))
+            except (
+                HangUp
+            ):  # Some clients report an error if the socket ends right after `close-ok`.
+                self._lingers = True
+                raise
 
     def _refusal_of(self, error: StreamlogError) -> AmqpError:
         return AmqpError.of(error)

@@ -62,6 +62,13 @@ def test_publishes_are_stored_before_close_ok(world, client):
     assert len(drained(client)) == 3
 
 
+def test_the_client_may_be_the_first_to_close_its_socket(world, client):
+    client.ok("connection.close", 0)
+    world.run(1)
+    assert not client.reader.done()
+    assert client.next() is None
+
+
 def test_a_transaction_holds_publishes_and_acknowledgements(world, client):
     client.send(message(body=b"old"))
     client.ok("tx.select")

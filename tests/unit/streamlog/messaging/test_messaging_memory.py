@@ -57,7 +57,7 @@ def test_a_queue_whose_node_stops_leading_is_freed(three):
 
 
 def test_an_idle_publisher_does_not_keep_a_large_envelope(client):
-    class Headers(dict):
+    class Headers(dict[str, str]):
         """Unlike a plain dictionary, this can have a weak reference."""
 
     client.queue()

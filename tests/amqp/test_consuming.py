@@ -194,3 +194,23 @@ def test_priority_needs_both_the_argument_and_the_property(client, declare):
         client.publish(queue, "a")
         client.publish(queue, "b", priority=priority, headers={"priority": "9"})
         assert text(client.drain(queue)) == "ab"
+
+
+def test_a_higher_priority_becomes_the_single_active_consumer_of_a_quorum_queue(client, other):
+    queue = client.queue(queue_type="quorum", single_active_consumer=True)
+    low = client.consume(queue)
+    client.publish(queue, "a")
+    client.receive(low, 1)
+    high = other.consume(queue, arguments={"x-priority": 1})
+    other.publish(queue, "b")
+    other.receive(high, 0)
+    client.channel.basic_ack(low[0].tag)
+    client.round_trip()
+    assert (text(other.receive(high, 1)), text(client.receive(low, 1))) == ("b", "a")
+
+
+def test_a_queue_refuses_the_arguments_of_streams(client):
+    with client.closes_channel(406, "x-max-age"):
+        client.queue(max_age="1D")
+    with client.closes_channel(406, "x-stream-offset"):
+        client.consume(client.queue(), arguments={"x-stream-offset": "first"})

@@ -188,11 +188,10 @@ test-sqs exhaustive-sqs: install
 	$(VENV)/sqs/bin/python -m pytest -p no:xdist $(REPORT) -m "$(TIER)" tests/sqs
 
 # Run AMQP clients against a real RabbitMQ and against streamlog. QUICK=1 needs only micromamba.
-# The rest also needs Java 17, Maven, Go, npm and iproute2. ONLY=streamlog selects tests, as pytest's -k does.
+# The rest also needs Java 17, Maven and npm. ONLY=streamlog selects tests, as pytest's -k does.
 test-amqp: install
 	test -x $(VENV)/amqp/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/amqp
 	$(BIN)/uv pip install --quiet --python $(VENV)/amqp --group amqp-clients $(if $(QUICK),,--group proton) --editable '.[server]'
-	$(if $(QUICK),,test -f var/amqp/kombu-5.7.0.tar.gz || $(BIN)/pip download --quiet --no-deps --no-binary kombu --dest var/amqp kombu==5.7.0)
 	$(VENV)/amqp/bin/python -m pytest -p no:xdist $(REPORT) $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/amqp
 
 # Run MQTT clients against a real Mosquitto and against streamlog, in a network with only loopback.

@@ -21,15 +21,15 @@ ROOT = Path(__file__).parents[2]
 STREAMLOG = "streamlog"
 WAIT_S = float(os.environ.get("BROKER_WAIT_S", PATIENCE_S))
 """How long a scenario waits for an event that it expects."""
+PATIENT = {"STREAMLOG_ELECTION_TIMEOUT_MS": "2000", "STREAMLOG_LEADER_RETURN_MS": "0"}
+"""A queue pauses for seconds when its leader changes, which short TTLs would notice."""
 local_cluster.START_TIMEOUT_S = peer.READY_WITHIN_S = 300
 
 
 @contextmanager
 def running_streamlog(directory, nodes=3, **options):
     """Yield a started LocalCluster whose leaders stay where they are on a busy machine."""
-    # A queue pauses for seconds when its leader changes, which short TTLs would notice.
-    patient = {"STREAMLOG_ELECTION_TIMEOUT_MS": "2000", "STREAMLOG_LEADER_RETURN_MS": "0"}
-    cluster = LocalCluster(directory, nodes, defaults=patient, **options)
+    cluster = LocalCluster(directory, nodes, defaults=PATIENT, **options)
     try:
         asyncio.run(cluster.start())
         yield cluster

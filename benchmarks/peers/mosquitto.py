@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from benchmarks.peers.peer import CACHE, Peer, install_conda
+from streamlog.tools.local_cluster import HOST
 
 VERSION = "2.0.20"
 PREFIX = CACHE / f"mosquitto-{VERSION}"
@@ -25,8 +26,10 @@ class Mosquitto(Peer):
     settings: Sequence[str] = ("allow_anonymous true", "max_inflight_messages 1000")
     """These lines of the configuration follow the listener's line."""
 
-    def __init__(self, directory: Path, nodes: int = 1) -> None:
+    def __init__(self, directory: Path, nodes: int = 1, port: int = 0) -> None:
         super().__init__(directory, min(nodes, 1))
+        if port:
+            self._addresses[1] = f"{HOST}:{port}"
         self.mqtt_addresses = list(self._addresses.values())
 
     def description(self) -> str:

@@ -17,6 +17,7 @@ from tests.support.processes.isolated import require_isolation
 
 MOSQUITTO = "mosquitto"
 BROKERS = MOSQUITTO, STREAMLOG
+PORT = 1883
 LOGIN = USER, PASSWORD = "device", "a-password-for-tests"
 """On a secured broker, this user may read and write `allowed/#`, and read `read-only/#`."""
 BRIDGE_STATES = "$SYS/broker/connection/+/state"
@@ -52,6 +53,21 @@ def running(name, directory, secure=False):
 
 
 @contextmanager
+def running_on_default_port(directory, *, original):
+    """Serve plain MQTT on PORT, with Debian's Mosquitto or with one of three nodes. Yield that server."""
+    if original:
+        server = Mosquitto(directory, port=PORT)
+        server.command, server.settings = _debians_command(), ["allow_anonymous true"]
+        with running_peer(server):
+            yield server
+    else:
+        with running_streamlog(
+            directory, protocols=["mqtt"], first_ports={"mqtt": PORT}
+        ) as cluster:
+            yield cluster
+
+
+@contextmanager
 def _streamlog(directory, secure):
     options = {"secure": secure, "protocols": ["mqtt"]}
     with running_streamlog(directory, 1 if secure else 3, **options) as cluster:
@@ -81,11 +97,15 @@ def _mosquitto(directory, secure):
     web.settings = ["protocol websockets", "socket_domain ipv4", *tcp.settings]
     # This version does not start with only a WebSocket listener.
     web.settings += [f"listener {free_ports(1)[0]} {HOST}"]
-    libraries = ":".join(map(str, DEBIAN.glob("usr/lib/*-linux-*")))
-    web.command = ["env", f"LD_LIBRARY_PATH={libraries}", f"{DEBIAN}/usr/sbin/mosquitto"]
+    web.command = _debians_command()
     with running_peer(tcp), running_peer(web):
         addresses = {"mqtt": tcp.mqtt_addresses, "ws": web.mqtt_addresses}
         yield Broker(MOSQUITTO, addresses, directory / "certs" / "ca.crt" if secure else None)
+
+
+def _debians_command():
+    libraries = ":".join(map(str, DEBIAN.glob("usr/lib/*-linux-*")))
+    return ["env", f"LD_LIBRARY_PATH={libraries}", f"{DEBIAN}/usr/sbin/mosquitto"]
 
 
 def _security(directory):

@@ -11,7 +11,12 @@ DEBIAN = ROOT / "var" / "mqtt" / "debian"
 """Holds Debian's Mosquitto. It is older than conda-forge's, but only it supports WebSocket."""
 
 
-if __name__ == "__main__":
-    asyncio.run(mosquitto.install())
-    install_node_program(Path(__file__).with_name("clients") / "mqttjs", MQTT_JS)
+async def install_mosquitto():
+    """Download both builds of Mosquitto."""
+    await mosquitto.install()
     unpack_debian_packages(DEBIAN, "mosquitto", "libdlt2", "libwrap0")
+
+
+if __name__ == "__main__":
+    asyncio.run(install_mosquitto())
+    install_node_program(Path(__file__).with_name("clients") / "mqttjs", MQTT_JS)

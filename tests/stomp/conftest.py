@@ -8,29 +8,16 @@ from uuid import uuid4
 import pytest
 
 from streamlog.tools.local_cluster import HOST
-from tests.amqp.brokers import QuietRabbitMq
+from tests.stomp.brokers import TCP_PORT, WEB_PORT, RabbitMqWithStomp
 from tests.stomp.client import StompClient
 from tests.support.brokers import STREAMLOG, running_peer, running_streamlog
 from tests.support.processes.isolated import require_isolation
-
-TCP_PORT, WEB_PORT = 61613, 61614
-"""RabbitMQ's ports. They are free, because the suite has its own network."""
 
 
 class Broker(NamedTuple):
     name: str
     tcp: list[str]
     web: list[str]
-
-
-class RabbitMqWithStomp(QuietRabbitMq):
-    async def _configure(self, number):
-        command = await super()._configure(number)
-        (self.directory / f"plugins{number}").write_text("[rabbitmq_stomp,rabbitmq_web_stomp].\n")
-        with (self.directory / f"{number}.conf").open("a") as file:
-            file.write(f"stomp.listeners.tcp.1 = {HOST}:{TCP_PORT}\nweb_stomp.ws_frame = binary\n")
-            file.write(f"web_stomp.tcp.ip = {HOST}\nweb_stomp.tcp.port = {WEB_PORT}\n")
-        return command
 
 
 @pytest.fixture(scope="session", params=["rabbitmq", STREAMLOG])

@@ -58,7 +58,7 @@ class Sent(NamedTuple):
 class Consumer(Link):
     """A link on which the node sends. It is the listener of its channel."""
 
-    tag = b""
+    tag: bytes | None = None
 
     def __init__(self, window: Window, handle: int, unsettled: dict[int, Sent]) -> None:
         super().__init__(window, handle)

@@ -45,7 +45,7 @@ TOPIC_TYPES: Final = (1, 3)
 _CORRELATION: Final = "x-correlation-id"
 _RESERVED: Final = ("CC", "BCC", "x-delay")
 _SCHEDULES: Final = ("AMQ_SCHEDULED_CRON", "AMQ_SCHEDULED_REPEAT")
-_DEFAULT_PRIORITY: Final = 4
+DEFAULT_PRIORITY: Final = 4
 _TEXTS: Final = {
     "subject": "type",
     **{name: name for name in ("message_id", "correlation_id", "user_id", "group_id")},
@@ -67,7 +67,7 @@ def stored_form(data: bytes, message: Sections, to: Address, now_ms: int) -> tup
         is_topic = message.maps.get(ANNOTATIONS, {}).get(_REPLY_TYPE) in TOPIC_TYPES
         properties["reply_to"] = reply_address(given.reply_to, is_topic=is_topic)
     priority = message.header.priority
-    properties["priority"] = _DEFAULT_PRIORITY if priority is None else int(priority)
+    properties["priority"] = DEFAULT_PRIORITY if priority is None else int(priority)
     properties["delivery_mode"] = 2 if message.header.durable else 1
     original, body = _cut(data, message)
     return Envelope(to.exchange, to.key, properties, headers or None, original=original), body

@@ -37,17 +37,24 @@ class Sections:
         data: bytes,
         sections_max: int = SECTIONS_MAX,
         counted_as: str = "sections in the body of a message",
+        *,
+        may_end_with_hop: bool = False,
     ) -> None:
         self.header, self.properties = _NO_HEADER, _NO_PROPERTIES
         self.maps: dict[int, dict[Any, Any]] = {}
         self.body: list[BodySection] = []
         self.kept_at = self.body_at = 0
         """Where the sections begin that are passed on to consumers, and where the body begins."""
+        self.late_hop_at = 0
+        """Where the delivery annotations begin if they come last. Nothing of them is read then."""
         reader, last, metadata_bytes = Reader(data), 0, 0
         while (start := reader.at) < len(data):
             reader.at += 1
             name = None if data[start] else reader.value()
             code = _CODES.get(name, 0) if isinstance(name, (int, str)) else 0
+            if may_end_with_hop and code == HOP < last:
+                self.late_hop_at = start
+                break
             is_repeated = code == last and code in (DATA, SEQUENCE)
             if not is_repeated and (code <= last or (self.body and code != FOOTER)):
                 raise malformed(f"the message's section at byte {start} is unknown or out of order")

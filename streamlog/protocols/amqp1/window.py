@@ -62,8 +62,8 @@ class Sender(Protocol):
 
     handle: int
     is_presettled: bool
-    tag: bytes
-    """The tag of the message that was taken last, or nothing to use its delivery id."""
+    tag: bytes | None
+    """The tag of the message that was taken last, or None to use its delivery id."""
 
     def take(self, delivery_id: int) -> bytes | None:
         """Return the next message, or None to give up the link's turns until it offers again."""
@@ -146,11 +146,12 @@ class Window:
         self._count_held()
 
     def _write_transfer(self, sender: Sender) -> int:
-        room = self.client.frame_bytes_max - (_TAGGED_BYTES_MAX if sender.tag else _TRANSFER.size)
+        has_tag = sender.tag is not None
+        room = self.client.frame_bytes_max - (_TAGGED_BYTES_MAX if has_tag else _TRANSFER.size)
         piece = self._message[self._at : self._at + room]
         self._at += len(piece)
         number, has_more = self._delivery_id, self._at < len(self._message)
-        if sender.tag:
+        if has_tag:
             frame = self.client.encode_frame(
                 self._channel, "transfer", piece, handle=sender.handle, delivery_id=number,
                 delivery_tag=sender.tag, message_format=0, settled=sender.is_presettled,

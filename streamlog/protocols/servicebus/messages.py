@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
+from uuid import UUID
 
 from streamlog.messaging.session import Lock
 from streamlog.model.messaging.addresses import Address
@@ -12,13 +13,14 @@ from streamlog.model.messaging.envelope import TEXT_BYTES_MAX, Envelope
 from streamlog.protocols.amqp1.errors import unsupported
 from streamlog.protocols.amqp1.frames import SERIAL_MASK, compose
 from streamlog.protocols.amqp1.messages import (
+    DEFAULT_PRIORITY,
     converted_parts,
     head_of,
     original_of,
     property_value,
     stored_form,
 )
-from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION, DATA, Sections
+from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION, DATA, HOP, Sections
 from streamlog.protocols.amqp1.values import NUMBERS, Described, Symbol, encode
 from streamlog.protocols.servicebus.errors import invalid
 from streamlog.v1.record_pb2 import Record
@@ -30,6 +32,7 @@ BATCH_FORMAT: Final = 0x8001_3700
 REASON, DESCRIPTION = "DeadLetterReason", "DeadLetterErrorDescription"
 TIMESTAMP: Final = NUMBERS["timestamp"]
 _SCHEDULED: Final = "x-opt-scheduled-enqueue-time"
+_LOCK_TOKEN: Final = Symbol("x-opt-lock-token")
 _NEVER_MS: Final = 253_402_300_799_000
 """The end of the year 9999, which is the latest time that all SDKs can represent."""
 _CAUSES: Final = {
@@ -52,7 +55,12 @@ def unbatched(data: bytes, message_format: int | None) -> list[bytes]:
 
 def incoming(data: bytes, to: Address, now_ms: int, user: str) -> tuple[Envelope, bytes]:
     """Return the envelope and the value of a message. Raises Amqp1Error and StreamlogError."""
-    envelope, body = stored_form(data, message := Sections(data), to, now_ms)
+    message = Sections(data, may_end_with_hop=True)
+    if late_at := message.late_hop_at:  # Python's SDK puts the delivery annotations last.
+        data = data[: message.kept_at] + data[late_at:] + data[message.kept_at : late_at]
+        message = Sections(data)
+    message.kept_at = 0  # Azure also passes the header and the delivery annotations on.
+    envelope, body = stored_form(data, message, to, now_ms)
     properties, given, ttl_ms = envelope.properties, message.properties, message.header.ttl
     if user and given.user_id and given.user_id != user.encode():  # Other protocols trust it.
         raise invalid(f"user-id is {given.user_id!a:.60}, but the connection's user is {user!a}")
@@ -85,10 +93,13 @@ class Stored(NamedTuple):
 def outgoing(stored: Stored, queue_ttl_ms: int | None, lock: Lock | None = None) -> bytes:
     """Encode a message of any protocol, with the annotations that the broker sets."""
     envelope, body = Envelope.of(stored.record), stored.record.value
+    hop, is_durable, priority = dict[Any, Any](), True, envelope.properties.get("priority")
     if original := original_of(envelope, body):
         data, message = original
         notes, own = message.maps.get(ANNOTATIONS, {}), message.maps.get(APPLICATION, {})
         fields, rest = dict(vars(message.properties)), data[message.body_at :]
+        hop, is_durable = message.maps.get(HOP, {}), message.header.durable
+        priority = message.header.priority if priority == DEFAULT_PRIORITY else priority
         fields.setdefault("message_id", envelope.properties.get("message_id"))
     else:
         (notes, fields, own), rest = converted_parts(envelope), encode(Described(DATA, body))
@@ -102,18 +113,21 @@ def outgoing(stored: Stored, queue_ttl_ms: int | None, lock: Lock | None = None)
     notes |= {
         Symbol("x-opt-sequence-number"): stored.sequence_number,
         Symbol("x-opt-enqueued-time"): TIMESTAMP(stored.enqueued_at_ms),
-        Symbol("x-opt-message-state"): NUMBERS["int32"](0),
         Symbol("x-opt-locked-until"): TIMESTAMP(lock.until_ms) if lock else None,
     }
     header = compose(
         "header",
-        durable=True,
-        priority=envelope.properties.get("priority"),
-        ttl=min(ttl_ms or SERIAL_MASK, SERIAL_MASK),  # Go's SDK takes a missing one for 0.
+        durable=is_durable,
+        priority=priority,
+        ttl=ttl_ms and min(ttl_ms, SERIAL_MASK),
         delivery_count=stored.failures,
     )
     notes = {name: each for name, each in notes.items() if each is not None}
-    return encode(header) + head_of(notes, {"reply_to_group_id": None} | fields, own) + rest
+    hop.pop(_LOCK_TOKEN, None)  # A message that was received and sent again has its old one.
+    if lock:
+        hop[_LOCK_TOKEN] = UUID(bytes_le=lock.token)
+    head = head_of(notes, {"reply_to_group_id": None} | fields, own)
+    return encode(header) + encode(Described(HOP, hop)) + head + rest
 
 
 def _ttl_ms(envelope: Envelope, queue_ttl_ms: int | None) -> int | None:

@@ -85,7 +85,7 @@ class Receiver(Consumer):
 
     def _encode(self, number: int, record: Record, failures: int) -> tuple[bytes, None]:
         position, lock = self._unsent.pop(number)
-        self.tag = lock.token if lock else number.to_bytes(16)
+        self.tag = lock.token if lock else b""  # The SDKs take any other tag for a lock token.
         if lock:
             self.tokens[number] = lock.token
         return outgoing(Stored(record, *position, failures), self._ttl_ms, lock), None

@@ -81,7 +81,8 @@ class Responses(Link):
 
     def __init__(self, window: Window, handle: int, address: str) -> None:
         super().__init__(window, handle)
-        self.address, self.reply_to, self.tag, self.is_presettled = address, None, b"", True
+        self.address, self.reply_to, self.is_presettled = address, None, True
+        self.tag: bytes | None = None
         self._waiting: deque[bytes] = deque()
 
     async def _open(self, attach: Composite) -> dict[str, Any]:

@@ -2,14 +2,15 @@
 
 import gc
 from random import Random
+from uuid import UUID
 
 import pytest
 
 from jepsen_like.fuzz.amqp1 import sample_frames, sample_message, sample_value
 from jepsen_like.fuzz.mutations import mutate_bytes
 from streamlog.protocols.amqp1.frames import compose
-from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION
-from streamlog.protocols.amqp1.values import NUMBERS, Described
+from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION, DATA, HOP, Sections
+from streamlog.protocols.amqp1.values import NUMBERS, Described, Symbol, encode
 from streamlog.protocols.messaging.resources import Holding
 from streamlog.protocols.servicebus.connection import OPERATIONS, ServiceBusConnection
 from streamlog.protocols.servicebus.receiving import Receiver
@@ -80,9 +81,9 @@ def test_the_time_to_live_begins_when_a_message_is_due_and_the_queue_caps_it(wor
     assert due_ms <= enqueued_ms == a.properties.absolute_expiry_time - 1_000
 
 
-def test_a_message_without_an_expiry_shows_the_longest_one_and_keeps_none_if_resent(world):
+def test_a_message_without_an_expiry_shows_none_and_the_longest_one_means_none(world):
     (peer := world.entity().bus()).fill("a").receiver(credit=1)
-    assert peer.take()[0].parts.header.ttl == (1 << 32) - 1
+    assert peer.take()[0].parts.header.ttl is None
     peer.fill("b", header={"ttl": (1 << 32) - 1})
     assert "expiration" not in world.connect().get().envelope.properties
 
@@ -198,3 +199,17 @@ def test_random_input_causes_no_defect_and_leaves_nothing_behind(world, seed, ca
         gc.enable()
     assert not any(each._size for each in holdings)
     assert not [each for each in caplog.records if each.levelname == "ERROR"]
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["in order", "last, as Python's SDK sends them"])
+def test_a_delivery_has_its_lock_token_and_the_delivery_annotations_of_its_sender(world, order):
+    peer = world.entity().bus()
+    given = {Symbol("route"): 3, Symbol("x-opt-lock-token"): UUID(int=7)}
+    sections = encode(Described(HOP, given)), encode(Described(DATA, b"a"))
+    assert peer.send_batch(peer.sender(), b"".join(sections[::order])) == "accepted"
+    peer.manage("peek-message", from_sequence_number=0, message_count=1)
+    assert Sections(peer.result["messages"][0]["message"]).maps[HOP] == {"route": 3}
+    peer.receiver()
+    (got,) = peer.take()
+    assert got.parts.maps[HOP] == given | {"x-opt-lock-token": UUID(bytes_le=got.delivery_tag)}
+    assert (got.parts.header.durable, got.parts.header.priority) == (None, None)

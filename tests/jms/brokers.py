@@ -46,10 +46,10 @@ def artemis(directory):
 
 
 @contextmanager
-def streamlog(directory, secure=False):
+def streamlog(directory, secure=False, nodes=3):
     require_isolation()
     options = {"secure": secure, "protocols": ["amqp", "stomp"]}
-    with running_streamlog(directory, 1 if secure else 3, **options) as cluster:
+    with running_streamlog(directory, 1 if secure else nodes, **options) as cluster:
         addresses = cluster.listeners["amqp"]
         urls = [f"amqp://{each}" for each in addresses.values()]
         if secure:
@@ -61,13 +61,13 @@ def streamlog(directory, secure=False):
 
 
 @contextmanager
-def either(directory, is_artemis):
-    """Yield Artemis or three nodes, without TLS and logins."""
+def either(directory, is_artemis, nodes=3):
+    """Yield Artemis or streamlog, without TLS and logins."""
     if is_artemis:
         with artemis(directory) as (plain, _):
             yield plain
     else:
-        with streamlog(directory) as broker:
+        with streamlog(directory, nodes=nodes) as broker:
             yield broker
 
 

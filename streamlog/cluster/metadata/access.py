@@ -67,11 +67,6 @@ def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION, version_needed(what, needed, state.cluster_version)
             )
-    if state.cluster_version < MQTT_PREFIXES and any(map(_is_mqtt_prefix, command.put)):
-        why = version_needed(
-            "ACLs on prefixes of MQTT topics", MQTT_PREFIXES, state.cluster_version
-        )
-        raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
     if was_done(state, command.request_id):
         return Decision((), AccessChanged(command.put, command.remove))
     if command.only_first and state.decoy_key:
@@ -98,6 +93,8 @@ def features_of_access(entries: tuple[AccessEntry, ...]) -> Iterator[tuple[str, 
     yield from ((what, needed) for each, what, needed in _LATER_RESOURCE_TYPES if each in used)
     if any(isinstance(entry, ApiKey) and entry.shared_access for entry in entries):
         yield "API keys with shared access", SHARED_ACCESS
+    if any(map(_is_mqtt_prefix, entries)):
+        yield "ACLs on prefixes of MQTT topics", MQTT_PREFIXES
 
 
 def _is_mqtt_prefix(entry: AccessEntry) -> bool:

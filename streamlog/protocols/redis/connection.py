@@ -223,10 +223,10 @@ class RedisConnection(Connection[RedisError]):
             if error.reason.info.code != UNAUTHENTICATED:
                 raise
             raise RedisError(f"{_WRONG_PASSWORD} ({error.message})", error.reason) from None
-        await self._enter(vhost, self._login.session.user)
+        await self._enter(vhost, self._login.session.user, is_implicit=secret is None)
         self._has_used_secret = bool(secret and self._user)
 
-    async def _enter(self, vhost: str, user: str) -> None:
+    async def _enter(self, vhost: str, user: str, *, is_implicit: bool) -> None:
         """Open a session, unless the login has only renewed the credentials of the present one."""
         if self._session is not None and (vhost, user) == (self._session.vhost, self._user):
             return
@@ -241,8 +241,12 @@ class RedisConnection(Connection[RedisError]):
             self.must_log_in = False
             session = await self._open_session(vhost, self.details)
             session.core.require_version("Redis clients", STREAMS)
-        except StreamlogError as error:  # Later commands must not run in another virtual host.
-            self.close(error)
+        except StreamlogError as error:
+            if is_implicit and error.reason is Reason.UNSUPPORTED_VERSION:
+                # Clients ignore the errors of their first commands, so each command gets this one.
+                self._close_session()
+                raise
+            self.close(error)  # Later commands must not run in another virtual host.
             raise HangUp from None
 
     def reset(self) -> None:

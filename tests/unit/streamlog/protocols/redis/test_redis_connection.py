@@ -5,12 +5,15 @@ import gc
 import weakref
 from random import Random
 
+from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.access.entries import User
+from streamlog.model.cluster_version import STREAMS
 from streamlog.protocols.messaging import resources
 from streamlog.protocols.redis import resp, table
 from streamlog.protocols.redis.commands import Command
+from tests.support.cluster_versions import release_with
 from tests.support.simulated.closed_world import PASSWORD
-from tests.support.simulated.redis_world import CLOSED, command
+from tests.support.simulated.redis_world import CLOSED, RedisWorld, command
 
 NO_LOGIN = "-NOAUTH Authentication required."
 
@@ -147,3 +150,13 @@ def test_a_connection_is_freed_without_the_garbage_collector(world):
         assert freed() is None
     finally:
         gc.enable()
+
+
+def test_an_older_cluster_gives_its_reason_to_every_command(monkeypatch):
+    """Clients begin with CLIENT SETINFO, and ignore its errors."""
+    release_with(monkeypatch, STREAMS - 1)
+    with silence():
+        world = RedisWorld(authentication="optional")
+        for reply in world.socket().pipeline("CLIENT SETINFO LIB-NAME a", "PING"):
+            assert "need cluster version 16" in reply
+        world.dispose()

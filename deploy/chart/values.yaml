@@ -42,6 +42,11 @@ resources:
 antiAffinity: required
 priorityClassName: ""
 podAnnotations: {}
+# More variables, volumes and mounts, written as in a pod. The console, each gateway and the backup
+# accept the same three lists for their own pods.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
 
 # These apply to all pods.
 nodeSelector: {}
@@ -49,6 +54,13 @@ tolerations: []
 podLabels: {}
 # An existing service account, such as one that has a role for the object store.
 serviceAccountName: ""
+# These fields are added to the pods' security context. On OpenShift, set the three ids to null.
+podSecurityContext:
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+# Whether pods listen on IPv6 as well as IPv4. Turn it on if their first address is an IPv6 one.
+ipv6: false
 
 # The DNS suffix of the Kubernetes cluster.
 clusterDomain: cluster.local

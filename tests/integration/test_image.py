@@ -57,7 +57,8 @@ def test_nothing_of_the_build_is_left_in_the_image(build: tuple[ImageBuild, Laye
     assert (layer.upper / "etc/streamlog/node.toml").exists()
     data = layer.upper / "var/lib/streamlog"
     assert data.stat().st_uid == user
-    assert data.stat().st_mode & 0o777 == 0o750
+    assert data.stat().st_gid == 0, "an arbitrary user has this group"
+    assert data.stat().st_mode & 0o777 == 0o770
     assert list(data.iterdir()) == []
     (packages,) = layer.upper.glob("opt/streamlog/lib/python*/site-packages")
     assert (packages / "streamlog/py.typed").exists()

@@ -14,6 +14,11 @@
 {{ $name }}-{{ last . }}.{{ $name }}-nodes.{{ include "streamlog.domain" (first .) }}
 {{- end }}
 
+{{/* The address on which all pods listen. */}}
+{{- define "streamlog.bind" -}}
+{{ .Values.ipv6 | default false | ternary "[::]" "0.0.0.0" }}
+{{- end }}
+
 {{/* The node id of a pod. The argument is (list $ POD_NUMBER). */}}
 {{- define "streamlog.nodeId" -}}
 {{ get (first .).Values.nodeIds (toString (last .)) | default (last .) | int }}

@@ -8,13 +8,13 @@ nodeSelector: {{ toJson .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
 # Service links would add variables such as STREAMLOG_PORT, which look like settings.
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+{{- /* `helm upgrade --reuse-values` keeps the defaults of an older chart, which lack this value. */}}
+{{- $context := dict "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001 }}
+{{- if hasKey .Values "podSecurityContext" }}
+  {{- $context = .Values.podSecurityContext }}
+{{- end }}
+{{- $always := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+securityContext: {{ mergeOverwrite $always $context | toJson }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -45,6 +45,13 @@ securityContext:
 {{- define "streamlog.login" -}}
 - {name: STREAMLOG_USER, value: admin}
 - {name: STREAMLOG_PASSWORD_FILE, value: /etc/streamlog/admin/password}
+{{- end }}
+
+{{/* The entries of a list such as extraEnv, to follow the chart's own. */}}
+{{- define "streamlog.extra" -}}
+{{- range . }}
+- {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{/* A volume with some keys of a Secret. The argument is (list VOLUME SECRET KEY...). */}}

@@ -30,6 +30,7 @@ spec:
               env:
                 {{- include "streamlog.connection" . | nindent 16 }}
                 {{- include "streamlog.login" . | nindent 16 }}
+                {{- include "streamlog.extra" $backup.extraEnv | indent 16 }}
               {{- with $backup.storeSecret }}
               envFrom:
                 - secretRef: {name: {{ quote . }}}
@@ -41,10 +42,12 @@ spec:
                 {{- if $backup.existingClaim }}
                 - {name: backups, mountPath: {{ quote $backup.location }}}
                 {{- end }}
+                {{- include "streamlog.extra" $backup.extraVolumeMounts | indent 16 }}
           volumes:
             {{- include "streamlog.secretVolume" (list "tls" (print (include "streamlog.name" .) "-node-tls") "ca.crt") | nindent 12 }}
             {{- include "streamlog.secretVolume" (list "admin" (include "streamlog.adminSecret" .) "password") | nindent 12 }}
             {{- with $backup.existingClaim }}
             - {name: backups, persistentVolumeClaim: {claimName: {{ quote . }}}}
             {{- end }}
+            {{- include "streamlog.extra" $backup.extraVolumes | indent 12 }}
 {{- end }}

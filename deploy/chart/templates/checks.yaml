@@ -24,10 +24,30 @@
   {{- fail (printf "storage.size is %s. Give at least 3Gi, because the journal and the reserve take 1.5 GiB by default." .Values.storage.size) }}
 {{- end }}
 {{- with get .Values.settings "remote.storage.location" }}
-  {{- if not (hasPrefix "s3://" (toString .)) }}
-    {{- fail (printf "remote.storage.location is %q. Use s3://bucket/prefix, because the pods share no folder." (toString .)) }}
-  {{- else if not (or $.Values.storeSecret $.Values.serviceAccountName) }}
+  {{- $location := toString . }}
+  {{- if not (hasPrefix "s3://" $location) }}
+    {{- $isMounted := false }}
+    {{- range $.Values.extraVolumeMounts }}
+      {{- $isMounted = or $isMounted (hasPrefix (print (trimSuffix "/" .mountPath) "/") (print (trimPrefix "file://" $location) "/")) }}
+    {{- end }}
+    {{- if not $isMounted }}
+      {{- fail (printf "remote.storage.location is %q, but the pods share no folder there. Use s3://bucket/prefix, or mount a network file system with extraVolumes and extraVolumeMounts." $location) }}
+    {{- end }}
+  {{- else if not (or $.Values.storeSecret $.Values.serviceAccountName $.Values.extraEnv) }}
     {{- fail (printf "remote.storage.location %q needs storeSecret, a Secret with the store's AWS_ variables." .) }}
+  {{- end }}
+{{- end }}
+{{- /* Kubernetes would accept such a StatefulSet, stop a node, and then fail to create its pod. */}}
+{{- $volumes := list "data" "tmp" "peer" "settings" "peer-ca" "tls" "admin" }}
+{{- range .Values.extraVolumes }}
+  {{- if has .name $volumes }}
+    {{- fail (printf "extraVolumes has the name %q, which is taken. The nodes' pods already have the volumes %s." .name (join ", " $volumes)) }}
+  {{- end }}
+  {{- $volumes = append $volumes .name }}
+{{- end }}
+{{- range .Values.extraVolumeMounts }}
+  {{- if not (has .name $volumes) }}
+    {{- fail (printf "extraVolumeMounts names the volume %q, but extraVolumes does not have it." .name) }}
   {{- end }}
 {{- end }}
 
@@ -64,7 +84,7 @@
     {{- fail "backup.location is required. Use s3://bucket/prefix, or a folder such as /backups." }}
   {{- else if ne (hasPrefix "/" $backup.location) (not (empty $backup.existingClaim)) }}
     {{- fail (printf "backup.location is %q. A folder needs backup.existingClaim, and a bucket cannot use it." $backup.location) }}
-  {{- else if and (hasPrefix "s3:" $backup.location) (not (or $backup.storeSecret .Values.serviceAccountName)) }}
+  {{- else if and (hasPrefix "s3:" $backup.location) (not (or $backup.storeSecret $backup.extraEnv .Values.serviceAccountName)) }}
     {{- fail (printf "backup.location %q needs backup.storeSecret, a Secret with the store's AWS_ variables." $backup.location) }}
   {{- end }}
 {{- end }}

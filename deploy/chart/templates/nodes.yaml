@@ -23,6 +23,9 @@ spec:
         kubectl.kubernetes.io/default-container: node
         # A change of this checksum restarts the nodes.
         streamlog/settings: {{ list .Values.settings (omit .Values.external "annotations" "sourceRanges" "protocols" "firstMessagingNodePort") | toJson | sha256sum | quote }}
+        {{- if .Values.ipv6 }}
+        streamlog/ipv6: "true"
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -74,6 +77,7 @@ spec:
             # The rest is for commands that are run with `kubectl exec`.
             {{- include "streamlog.connection" . | nindent 12 }}
             {{- include "streamlog.login" . | nindent 12 }}
+            {{- include "streamlog.extra" .Values.extraEnv | indent 12 }}
           {{- with .Values.storeSecret }}
           envFrom:
             - secretRef: {name: {{ quote . }}}
@@ -112,6 +116,7 @@ spec:
             - {name: peer, mountPath: /etc/streamlog/peer, readOnly: true}
             - {name: tls, mountPath: /etc/streamlog/tls, readOnly: true}
             - {name: admin, mountPath: /etc/streamlog/admin, readOnly: true}
+            {{- include "streamlog.extra" .Values.extraVolumeMounts | indent 12 }}
       volumes:
         - {name: tmp, emptyDir: {}}
         - {name: peer, emptyDir: {medium: Memory, sizeLimit: 1Mi}}
@@ -119,6 +124,7 @@ spec:
         {{- include "streamlog.secretVolume" (list "peer-ca" (print $name "-peer-ca") "tls.crt" "tls.key") | nindent 8 }}
         {{- include "streamlog.secretVolume" (list "tls" (print $name "-node-tls") "tls.crt" "tls.key" "ca.crt") | nindent 8 }}
         {{- include "streamlog.secretVolume" (list "admin" (include "streamlog.adminSecret" .) "password") | nindent 8 }}
+        {{- include "streamlog.extra" .Values.extraVolumes | indent 8 }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -1,4 +1,5 @@
 {{- /* Each pod has its own file, so that adding or replacing a node does not change the other pods. */}}
+{{- $bind := include "streamlog.bind" . }}
 {{- $controllers := list }}
 {{- range until (int .Values.controllers) }}
   {{- $pod := list $ (add1 .) }}
@@ -12,26 +13,26 @@ data:
 {{- range until (int .Values.replicas) }}
   {{- $pod := list $ (add1 .) }}
   {{- $host := include "streamlog.podHost" $pod }}
-  {{- $listeners := printf "kafka=kafka-tls@0.0.0.0:9094/%s:9094" $host }}
+  {{- $listeners := printf "kafka=kafka-tls@%s:9094/%s:9094" $bind $host }}
   {{- range include "streamlog.messaging" $ | fromYamlArray }}
-    {{- $listeners = printf "%s,%s=%s@0.0.0.0:%v/%s:%v" $listeners .name .protocol .port $host .port }}
+    {{- $listeners = printf "%s,%s=%s@%s:%v/%s:%v" $listeners .name .protocol $bind .port $host .port }}
   {{- end }}
   {{- if and $.Values.external.enabled (lt . (len $.Values.external.hosts)) }}
     {{- $outside := index $.Values.external.hosts . }}
     {{- $port := include "streamlog.externalPort" $pod }}
-    {{- $listeners = printf "%s,external=grpc-tls@0.0.0.0:9192/%s:%s" $listeners $outside $port }}
-    {{- $listeners = printf "%s,external-kafka=kafka-tls@0.0.0.0:9193/%s:%d" $listeners $outside (add1 $port) }}
+    {{- $listeners = printf "%s,external=grpc-tls@%s:9192/%s:%s" $listeners $bind $outside $port }}
+    {{- $listeners = printf "%s,external-kafka=kafka-tls@%s:9193/%s:%d" $listeners $bind $outside (add1 $port) }}
   {{- end }}
   {{- /* new.cluster can stay on, because a cluster forms only if all of its three or more controllers are empty. */}}
   {{- $own := dict
     "node.id" (include "streamlog.nodeId" $pod | int)
     "controllers" (join "," $controllers)
     "new.cluster" (lt . (int $.Values.controllers))
-    "bind" "0.0.0.0:9092"
+    "bind" (print $bind ":9092")
     "advertised" (print $host ":9092")
     "listeners" $listeners
     "peer.port" 9093
-    "operations.bind" "0.0.0.0:9464"
+    "operations.bind" (print $bind ":9464")
     "operations.tls" true
     "peer.cert.file" "/etc/streamlog/peer/peer.crt"
     "peer.key.file" "/etc/streamlog/peer/peer.key"

@@ -25,7 +25,7 @@ spec:
           {{- include "streamlog.container" $ | nindent 10 }}
           command: [/opt/streamlog/bin/streamlog, {{ get $commands $component }}]
           args:
-            - --bind=0.0.0.0:{{ $port }}
+            - "--bind={{ include "streamlog.bind" $ }}:{{ $port }}"
             - --https-cert-file=/etc/streamlog/tls/tls.crt
             - --https-key-file=/etc/streamlog/tls/tls.key
             {{- if eq $component "console" }}
@@ -42,6 +42,7 @@ spec:
             {{- end }}
           env:
             {{- include "streamlog.connection" $ | nindent 12 }}
+            {{- include "streamlog.extra" $values.extraEnv | indent 12 }}
           ports:
             - {name: https, containerPort: {{ $port }}}
           readinessProbe:
@@ -53,12 +54,14 @@ spec:
             {{- if $values.keysSecret }}
             - {name: keys, mountPath: /etc/streamlog/sqs, readOnly: true}
             {{- end }}
+            {{- include "streamlog.extra" $values.extraVolumeMounts | indent 12 }}
       volumes:
         - {name: tmp, emptyDir: {}}
         {{- include "streamlog.secretVolume" (list "tls" (print $name "-web-tls") "tls.crt" "tls.key" "ca.crt") | nindent 8 }}
         {{- with $values.keysSecret }}
         {{- include "streamlog.secretVolume" (list "keys" . "keys") | nindent 8 }}
         {{- end }}
+        {{- include "streamlog.extra" $values.extraVolumes | indent 8 }}
 ---
 apiVersion: v1
 kind: Service

@@ -12,7 +12,7 @@ from tests.support.deployment.clients import (
 )
 from tests.support.deployment.containers import Container, Network, attempt
 from tests.support.deployment.kubernetes import Namespace, control_plane
-from tests.support.deployment.pods import Pods, content_of
+from tests.support.deployment.pods import ASSIGNED, Pods, content_of
 from tests.support.processes.node_processes import until
 from tests.support.s3_server import PACKAGE, PASSWORD, USER
 
@@ -273,6 +273,34 @@ def test_the_scheduled_backup_succeeds(namespace, network, pods, prepare):
     (job,) = (pod.container for name, pod in pods.items() if name.startswith("now-"))
     assert job.process.wait(120) == 0, job.log.read_text()
     job.run("streamlog", "backup", "verify", backup["location"])
+
+
+@pytest.mark.exhaustive
+def test_pods_work_with_ipv6_an_arbitrary_user_and_a_shared_folder(namespace, tmp_path):
+    with Network(tmp_path, ipv6=True) as network:
+        claim, one = (
+            create_claim(namespace, network)["existingClaim"],
+            {"enabled": True, "replicas": 1},
+        )
+        values = {
+            "ipv6": True,
+            "podSecurityContext": dict.fromkeys(ASSIGNED),
+            "settings": SMALL | {"remote.storage.location": "/shared/tiers"},
+            "extraVolumes": [{"name": "shared", "persistentVolumeClaim": {"claimName": claim}}],
+            "extraVolumeMounts": [{"name": "shared", "mountPath": "/shared"}],
+            "registry": one,
+            "pubsub": one,
+        }
+        install_with_a_record(namespace, pods := Pods(namespace, network), values)
+        node, password = pods["streamlog-2"], secret(namespace, "admin")["password"]
+        assert node.container.run("id", "-u").strip() == str(ASSIGNED["runAsUser"])
+        produce_with_kafka(node.container, "streamlog:9094", CA, password)
+        declare_with_amqp(node.container, "streamlog", 5671, CA, password)
+        assert len(node.streamlog(READ).split()) == 4
+        console = f"https://streamlog-console.{namespace.name}.svc.cluster.local:8080"
+        assert 'type="password"' in node.container.run("curl", "-L", "--cacert", CA, console)
+        node.streamlog("topic create old --set remote.storage.enable=true")
+        until(lambda: any(tmp_path.glob("*-shared/tiers/**/catalog*")), "a catalog is stored")
 
 
 @pytest.mark.exhaustive

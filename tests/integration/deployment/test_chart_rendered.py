@@ -39,6 +39,9 @@ def specs(objects, kind):
         ({"backup": BACKUP | {"schedule": "daily"}}, "five cron fields"),
         ({"settings": {"remote.storage.location": "/tmp"}}, "the pods share no folder"),
         ({"settings": {"remote.storage.location": "s3://bucket"}}, "needs storeSecret"),
+        ({"extraVolumes": [{"name": "tls"}]}, "which is taken"),
+        ({"extraVolumeMounts": [{"name": "a", "mountPath": "/a"}]}, "does not have it"),
+        ({"backup": {"extraVolumeMounts": [{"name": "a"}]}}, "mountPath"),
         ({"external": {"enabled": True, "hosts": ["a"]}}, "each of the 3 nodes, but it has 1"),
         ({"external": {"enabled": True, "hosts": ["a"] * 3}}, "repeats a host"),
         ({"external": {"hosts": ["a:9192"]}}, "a:9192"),
@@ -110,6 +113,45 @@ def test_all_pods_get_the_service_account_the_labels_and_the_placement():
         assert pod["spec"] | common == pod["spec"]
         assert pod["metadata"]["labels"]["team"] == "t"
     assert "team" not in nodes["selector"]["matchLabels"]  # A selector can never be changed.
+
+
+def pods_of(objects):
+    (job,) = specs(objects, "CronJob")
+    workloads = [*specs(objects, "StatefulSet"), *specs(objects, "Deployment")]
+    return [each["template"]["spec"] for each in (*workloads, job["jobTemplate"]["spec"])]
+
+
+@pytest.mark.parametrize("user", [10_001, 1_000_680_000, None])
+def test_the_ids_of_all_pods_can_be_changed_or_left_to_the_cluster(user):
+    ids = dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"), user)
+    values = {} if user == 10_001 else {"podSecurityContext": ids}
+    for pod in pods_of(render({"backup": BACKUP, **values})):
+        context = pod["securityContext"]
+        assert {key: context[key] for key in ids if key in context} == (ids if user else {})
+        assert context["runAsNonRoot"]
+
+
+def test_each_kind_of_pod_gets_its_own_extra_files_and_variables():
+    def extras(name):
+        return {
+            "extraEnv": [{"name": name, "value": "1"}],
+            "extraVolumes": [{"name": name, "emptyDir": {}}],
+            "extraVolumeMounts": [{"name": name, "mountPath": "/extra"}],
+        }
+
+    values = extras("node") | {"console": extras("console"), "backup": BACKUP | extras("backup")}
+    for pod in pods_of(render(values)):
+        (container,) = pod["containers"]
+        found = container["env"][-1:], pod["volumes"][-1:], container["volumeMounts"][-1:]
+        assert found == tuple(extras(container["name"]).values())
+
+
+def test_with_ipv6_nothing_listens_on_ipv4_alone():
+    external = {"enabled": True, "hosts": ["a", "b", "c"]}
+    objects = render({"ipv6": True, "external": external})
+    assert "0.0.0.0" not in json.dumps(objects)
+    before = render({"external": external})["StatefulSet/streamlog"]
+    assert objects["StatefulSet/streamlog"] != before, "the nodes restart"
 
 
 @pytest.mark.parametrize("protocols", [[], ["mqtt-ws", "amqp"]])

@@ -46,17 +46,21 @@ class Network(ExitStack):
     """A private network. Closing it ends every process in it.
 
     `outside` is the prefix of commands that run in its router, where no container's name resolves.
+    With `ipv6`, hosts have only IPv6 addresses.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, ipv6=False) -> None:
         super().__init__()
         if not shutil.which("ip") or attempt(["unshare", "--net", "--mount", "true"]).returncode:
             pytest.skip("This test needs iproute2, and root's permission to create namespaces.")
         self.folder, self.hosts_file = folder, folder / "hosts"
         self.name({})
         self._last_address = 1
+        self._prefix, self._mask = ("2001:db8::", "64 nodad") if ipv6 else ("192.0.2.", "24")
         _, self.outside = self._namespace()
-        bridge = "link add name hub up type bridge\naddress add 192.0.2.1/24 dev hub"
+        bridge = (
+            f"link add name hub up type bridge\naddress add {self._prefix}1/{self._mask} dev hub"
+        )
         output_of([*self.outside, "ip", "-batch", "-"], bridge)
 
     def spawn(self, command, **options):
@@ -73,11 +77,11 @@ class Network(ExitStack):
     def add_host(self):
         """Return a new address, and the prefix of commands that run at that address."""
         self._last_address += 1
-        address, cable = f"192.0.2.{self._last_address}", f"cable{self._last_address}"
+        address, cable = f"{self._prefix}{self._last_address}", f"cable{self._last_address}"
         pid, inside = self._namespace()
         plug = f"link add name {cable} up master hub type veth peer name eth0 netns {pid}"
         output_of([*self.outside, "ip", "-batch", "-"], plug)
-        assign = f"address add {address}/24 dev eth0\nlink set eth0 up"
+        assign = f"address add {address}/{self._mask} dev eth0\nlink set eth0 up"
         output_of([*inside, "ip", "-batch", "-"], assign)
         return address, inside
 
@@ -96,9 +100,12 @@ class Network(ExitStack):
 
 
 class Container:
-    """The files, variables and user of a container. Each mount is (source, target, read_only)."""
+    """The files, variables and user of a container. Each mount is (source, target, read_only).
 
-    def __init__(self, network: Network, inside, user, environment, mounts) -> None:
+    `groups` has the primary group and a supplementary one. By default, both have the user's id.
+    """
+
+    def __init__(self, network: Network, inside, user, environment, mounts, groups=None) -> None:
         self._network = network
         shared = (*SYSTEM, sys.base_prefix, sys.prefix, ROOT)
         image = [
@@ -115,8 +122,9 @@ class Container:
             words += ["--ro-bind" if read_only else "--bind", source, target]
         for variable in (IMAGE.environment() | environment).items():
             words += ["--setenv", *variable]
-        words += ["--remount-ro", "/", "setpriv", f"--reuid={user}", f"--regid={user}"]
-        self.sandbox = [*words, "--clear-groups", "--inh-caps=-all"]
+        primary, other = groups or (user, user)
+        words += ["--remount-ro", "/", "setpriv", f"--reuid={user}", f"--regid={primary}"]
+        self.sandbox = [*words, f"--groups={other}", "--inh-caps=-all"]
         self.prefix = [*inside, *self.sandbox]
 
     def run(self, *command, text="") -> str:

@@ -15,6 +15,8 @@ from tests.support.deployment.containers import Container, Network, attempt, out
 from tests.support.deployment.kubernetes import Namespace
 
 ROLLOUT_SECONDS = 600
+ASSIGNED = {"runAsUser": 1_000_680_000, "runAsGroup": 0, "fsGroup": 1_000_680_000}
+"""A pod that names no ids gets these, as it would from OpenShift."""
 
 
 def content_of(source):
@@ -28,6 +30,7 @@ class Pod:
     def __init__(self, network: Network, manifest, objects) -> None:
         self.metadata, self.spec = manifest["metadata"], manifest["spec"]
         self.name, self.ready, self._network = self.metadata["name"], False, network
+        self._ids = ASSIGNED | self.spec["securityContext"]
         self.address, self._inside = network.add_host()
         (self._main,) = self.spec["containers"]
         self.ports = {each["name"]: each["containerPort"] for each in self._main.get("ports", [])}
@@ -51,7 +54,7 @@ class Pod:
         return folder
 
     def _share(self, path: Path, mode: int) -> None:
-        os.chown(path, 0, self.spec["securityContext"]["fsGroup"])
+        os.chown(path, 0, self._ids["fsGroup"])
         path.chmod(mode)
 
     def update_files(self, objects) -> None:
@@ -89,13 +92,14 @@ class Pod:
             re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], word)
             for word in spec["command"] + spec["args"]
         ]
-        user = self.spec["securityContext"]["runAsUser"]
-        return Container(self._network, self._inside, user, variables, mounts), command
+        user, *groups = (self._ids[each] for each in ("runAsUser", "runAsGroup", "fsGroup"))
+        return Container(self._network, self._inside, user, variables, mounts, groups), command
 
     def passes(self, kind: str) -> bool:
         """Run a probe from outside the pod. Like the kubelet, this verifies no certificate."""
         if get := self._main[kind].get("httpGet"):
-            url = f"{get['scheme']}://{self.address}:{self.ports[get['port']]}{get['path']}"
+            host = f"[{self.address}]" if ":" in self.address else self.address
+            url = f"{get['scheme']}://{host}:{self.ports[get['port']]}{get['path']}"
             command = ["curl", "--fail", "--insecure", "--noproxy", "*", url]
         else:
             port = self.ports[self._main[kind]["tcpSocket"]["port"]]

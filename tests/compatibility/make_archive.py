@@ -38,12 +38,9 @@ from streamlog.client import (
 from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType, RoleMember, User
 from streamlog.tools.local_cluster import LocalCluster
 from streamlog.v1 import log_service_pb2 as log
-from tests.compatibility.stored_devices import fill_devices
 from tests.compatibility.stored_history import COMPACTED, fill_compacted
-from tests.compatibility.stored_messaging import fill_messaging
+from tests.compatibility.stored_protocols import OWN_TOPICS, PROTOCOLS, fill_protocols
 from tests.compatibility.stored_queue import DEAD_LETTERS, fill_queue
-from tests.compatibility.stored_redis import fill_redis
-from tests.compatibility.stored_servicebus import fill_servicebus
 from tests.compatibility.stored_transactions import (
     TRANSACTIONAL,
     fill_transactions,
@@ -91,7 +88,6 @@ TOPICS: Final[dict[str, tuple[int, dict[str, str]]]] = {
     "deleted": (1, {}),
     "kafka": (1, SMALL_SEGMENTS),
 }
-PROTOCOLS: Final = ["mqtt", "redis", "servicebus"]
 PASSWORD: Final = "of an archive"
 BASE_MS: Final = 1_700_000_000_000
 Contents = dict[str, Any]
@@ -102,7 +98,7 @@ async def contents(bootstrap: str) -> Contents:
     topics: dict[str, Any] = {}
     async with Admin(bootstrap, policy=PATIENT) as admin:
         for listed in await admin.list_topics():
-            if listed.name.startswith(("__", "mq.", "redis.")):  # Their own clients check these.
+            if listed.name.startswith(("__", *OWN_TOPICS)):
                 continue
             topic = await admin.describe_topic(listed.name)
             count = len(topic.partitions)
@@ -373,19 +369,15 @@ def commit_as_kafka(cluster: LocalCluster, upto: int) -> None:
 async def make(directory: Path) -> Contents:
     """Write `stopped` and `killed` into the directory; returns what is in them."""
     work = directory / "work"
-    cluster = LocalCluster(work, nodes=3, kafka=True, amqp=True, protocols=PROTOCOLS)
+    cluster = LocalCluster(work, nodes=3, kafka=True, protocols=PROTOCOLS)
     found: Contents = {}
     writer = Writer(cluster.bootstrap)
     try:
         await cluster.start()
         keys = {"early": await add_user(cluster.bootstrap, "early")}
-        fill_messaging(cluster)
-        found["packet_ids"] = fill_devices(cluster)
-        found["entry_ids"] = fill_redis(cluster)
-        fill_servicebus(cluster)
-        found["has_servicebus"] = True
         await fill(writer, cluster.bootstrap)
         await fill_transactions(cluster)
+        found |= await fill_protocols(cluster)
         committed = await _read(cluster.bootstrap, TRANSACTIONAL, 0)
         writer.acknowledged[TRANSACTIONAL, 0] = committed["records"]
         await commit(cluster.bootstrap, 20)
@@ -415,11 +407,11 @@ async def make(directory: Path) -> Contents:
     finally:
         cluster.kill_all()
     _keep(work, directory / "killed")
-    return {**found, "has_messaging": True}
+    return found
 
 
 def _keep(work: Path, kept: Path) -> None:
-    shutil.copytree(work, kept, ignore=shutil.ignore_patterns("*.log", "*.pid", "lock"))
+    shutil.copytree(work, kept, ignore=shutil.ignore_patterns("*.log", "*.pid", "lock", "reserve"))
 
 
 def main(archive: Path) -> None:

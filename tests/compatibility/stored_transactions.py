@@ -58,7 +58,9 @@ async def check_transactions(cluster):
         admin = client.admin()
         for version in range(1, VERSIONS + 2):
             found = await admin.register_schema("stored-value", _schema(version))
-            assert (found.version, found.schema_id) == (version, version)
+            assert found.version == version
+            # Other subjects may have taken the ids that follow the stored ones.
+            assert found.schema_id == version or found.schema_id > version > VERSIONS
         async with client.producer(transactional_id="stored").transaction() as tx:
             await tx.send(TRANSACTIONAL, b"new")
         values = [record.value.split()[0] async for record in client.read(TRANSACTIONAL)]

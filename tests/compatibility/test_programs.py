@@ -55,6 +55,16 @@ async def test_the_program_of_1133edc_runs_unchanged(
         secured.kill_all()
 
 
+async def test_the_program_of_f8101eb9_runs_unchanged(tmp_path: Path) -> None:
+    """It uses transactions, tables, schemas, workers, exchanges and backups."""
+    node = LocalCluster(tmp_path / "nodes", nodes=1)
+    try:
+        await node.start()
+        run(sys.executable, FOLDER / "programs" / "of_f8101eb9.py", node.bootstrap, tmp_path)
+    finally:
+        node.kill_all()
+
+
 def test_commands_of_3487d84_run_unchanged(tmp_path: Path, cluster: LocalCluster) -> None:
     """Those of every day, with what scripts read of their output."""
     with tarfile.open(FOLDER / "stored" / "format-1.tar.xz") as packed:

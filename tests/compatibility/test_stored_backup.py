@@ -9,13 +9,10 @@ import pytest
 
 from streamlog.cli.backup.session import repository_at
 from streamlog.tools.local_cluster import LocalCluster
-from tests.compatibility.make_archive import PROTOCOLS, SETTINGS, contents, scheduled
-from tests.compatibility.stored_devices import check_restored_devices
+from tests.compatibility.make_archive import SETTINGS, contents, scheduled
 from tests.compatibility.stored_history import COMPACTED
-from tests.compatibility.stored_messaging import check_messaging
+from tests.compatibility.stored_protocols import PROTOCOLS, check_protocols
 from tests.compatibility.stored_queue import check_queue
-from tests.compatibility.stored_redis import check_redis
-from tests.compatibility.stored_servicebus import check_servicebus
 from tests.compatibility.stored_transactions import check_transactions
 from tests.support.processes.cli_shell import Shell
 
@@ -25,7 +22,8 @@ from tests.support.processes.cli_shell import Shell
         "version-13",
         pytest.param("version-14", marks=pytest.mark.exhaustive),
         "version-15",
-        "version-16",
+        pytest.param("version-16", marks=pytest.mark.exhaustive),
+        "release-f8101eb9",
     ]
 )
 def stored(request, tmp_path):
@@ -47,8 +45,7 @@ async def cluster_in(directory, **listeners):
 
 async def test_a_stored_backup_is_restored_whole(stored, tmp_path):
     listed = json.loads((tmp_path / "contents.json").read_text())
-    amqp, others = "has_messaging" in listed, PROTOCOLS * ("packet_ids" in listed)
-    async with cluster_in(tmp_path / "new", amqp=amqp, protocols=others) as (cluster, shell):
+    async with cluster_in(tmp_path / "new", kafka=True, protocols=PROTOCOLS) as (cluster, shell):
         shell.ok("backup", "restore", str(tmp_path / "backup"))
         found = await contents(cluster.bootstrap)
         for name, topic in found["topics"].items():
@@ -58,14 +55,7 @@ async def test_a_stored_backup_is_restored_whole(stored, tmp_path):
         assert await scheduled(cluster.bootstrap) == stored["scheduled"]
         await check_queue(cluster.bootstrap)
         await check_transactions(cluster)
-        if amqp:
-            check_messaging(cluster)
-        if "entry_ids" in listed:
-            check_redis(cluster, listed["entry_ids"])
-        if "has_servicebus" in listed:
-            check_servicebus(cluster)
-        if "packet_ids" in listed:
-            check_restored_devices(cluster)
+        await check_protocols(cluster, listed, is_restored=True)
 
 
 @pytest.mark.usefixtures("stored")

@@ -14,7 +14,6 @@ from streamlog.client import Admin, Security
 from streamlog.tools.local_cluster import LocalCluster
 from tests.compatibility.make_archive import (
     PASSWORD,
-    PROTOCOLS,
     SETTINGS,
     Writer,
     as_json,
@@ -23,12 +22,9 @@ from tests.compatibility.make_archive import (
     scheduled,
     send_again,
 )
-from tests.compatibility.stored_devices import check_devices
 from tests.compatibility.stored_history import COMPACTED, check_compacted
-from tests.compatibility.stored_messaging import check_messaging
+from tests.compatibility.stored_protocols import PROTOCOLS, check_protocols
 from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
-from tests.compatibility.stored_redis import check_redis
-from tests.compatibility.stored_servicebus import check_servicebus
 from tests.compatibility.stored_transactions import TRANSACTIONAL, check_transactions
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
@@ -38,7 +34,7 @@ from tests.support.processes.raw_client import RawNode
 from tests.support.tiers import tiered
 
 ARCHIVES = sorted((Path(__file__).parent / "stored").glob("*.tar.xz"))
-NOT_IN_CI = ("format-4.", "version-7.", "version-11.", "version-13.", "version-14.")
+NOT_IN_CI = ("format-4.", "version-7.", "version-11.", "version-13.", "version-14.", "version-16.")
 """CI opens another archive of the same data format instead of each of these."""
 HEALTHY = {"ok", "normal after a crash"}
 
@@ -72,8 +68,7 @@ async def test_stored_data_opens_whole(
         directory,
         nodes=3,
         kafka="kafka" in stored["topics"],
-        amqp="has_messaging" in listed,
-        protocols=PROTOCOLS * ("packet_ids" in listed),
+        protocols=PROTOCOLS * ("has_messaging" in listed),
     )
     try:
         await cluster.start()
@@ -82,14 +77,7 @@ async def test_stored_data_opens_whole(
         until(lambda: is_known(cluster, retried["entry"], retried["offset"]), "it is a duplicate")
         if "kafka" in stored["topics"]:
             await check_as_kafka(cluster, stored)
-        if cluster.amqp:
-            check_messaging(cluster)
-        if "packet_ids" in listed:
-            check_devices(cluster, listed["packet_ids"])
-        if "entry_ids" in listed:
-            check_redis(cluster, listed["entry_ids"])
-        if "has_servicebus" in listed:
-            check_servicebus(cluster)
+        await check_protocols(cluster, listed)
         if DEAD_LETTERS in stored["topics"]:
             await check_queue(cluster.bootstrap)
         if stored["topics"].pop(COMPACTED, None):
@@ -115,10 +103,12 @@ async def test_stored_data_opens_whole(
         monkeypatch.setenv("STREAMLOG_AUTHENTICATION", "optional")
         await cluster.start()
         assert await contents(cluster.bootstrap) == written
+        # The users may read the topics that begin with "p".
+        readable = ["plain", *["pubsub.stored.events"] * ("has_all_protocols" in listed)]
         for user, key in keys.items():
             for security in (Security(user=user, password=PASSWORD), Security(token=key)):
                 async with Admin(cluster.bootstrap, security=security, policy=PATIENT) as admin:
-                    assert [each.name for each in await admin.list_topics()] == ["plain"]
+                    assert [each.name for each in await admin.list_topics()] == readable
     finally:
         cluster.kill_all()
 
@@ -130,7 +120,8 @@ def test_each_data_format_has_its_archive() -> None:
     at the first commit whose archives have a compacted topic. That of cluster version 11 is the first
     with transactions and schemas, and that of version 13 is the first with a backup. That of version 14
     is the first with a messaging catalog, and that of version 15 is the first with MQTT sessions.
-    That of version 16 is the first with the state of Redis and Service Bus.
+    That of version 16 is the first with the state of Redis and Service Bus, and that of f8101eb9 is the
+    first with the state of every protocol.
     """
     told = {
         "format-1.tar.xz": "3487d84",
@@ -138,6 +129,7 @@ def test_each_data_format_has_its_archive() -> None:
         "format-3.tar.xz": "967bf6c",
         "format-4.tar.xz": "37dd9302",
         "release-1133edc.tar.xz": "1133edc",
+        "release-f8101eb9.tar.xz": "f8101eb9",
         "version-11.tar.xz": "3cabfcb8",
         "version-13.tar.xz": "3fee46b9",
         "version-14.tar.xz": "71b9d781",

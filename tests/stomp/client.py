@@ -20,7 +20,9 @@ class Refused(Exception):
 
 
 class StompClient(stomp.ConnectionListener):  # type: ignore[misc]  # stomp.py has no types.
-    def __init__(self, address, kind="1.2", login=("guest", "guest"), ca_file=None, host="/"):
+    def __init__(
+        self, address, kind="1.2", login=("guest", "guest"), ca_file=None, host="/", client_id=None
+    ):
         name, port = address.split(":")
         hosts, self._kind = [(name, int(port))], kind
         options = {"ws_path": "/ws", "binary_mode": True} if kind == "ws" else {}
@@ -34,7 +36,7 @@ class StompClient(stomp.ConnectionListener):  # type: ignore[misc]  # stomp.py h
         self.on_connected = self.on_receipt = self.on_error = self._answers.put
         self.on_message = self._messages.put
         self.connection.set_listener("test", self)
-        self.connection.connect(*login)
+        self.connection.connect(*login, headers={"client-id": client_id} if client_id else {})
         self._answer()
 
     def _answer(self):

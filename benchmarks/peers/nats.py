@@ -21,6 +21,14 @@ VERSION = "v2.15.0"
 SERVER = CACHE / f"nats-{VERSION}" / "nats-server"
 
 
+async def install() -> None:
+    """Build the server as `SERVER`. Raises RuntimeError."""
+    if not SERVER.exists():
+        require("go", "Go 1.26 or newer")
+        package = f"github.com/nats-io/nats-server/v2@{VERSION}"
+        await output_of("go install", ["go", "install", package], GOBIN=str(SERVER.parent))
+
+
 class Nats(Peer):
     """In this cluster a topic is one stream, because streams have no partitions."""
 
@@ -32,10 +40,7 @@ class Nats(Peer):
         return f"NATS {VERSION} runs with sync_interval: always."
 
     async def _install(self) -> None:
-        if not SERVER.exists():
-            require("go", "Go 1.26 or newer")
-            package = f"github.com/nats-io/nats-server/v2@{VERSION}"
-            await output_of("go install", ["go", "install", package], GOBIN=str(SERVER.parent))
+        await install()
 
     async def _configure(self, number: int) -> Sequence[str]:
         settings = {

@@ -31,6 +31,8 @@ BATCH_MESSAGES_MAX: Final = 4_500
 BATCH_FORMAT: Final = 0x8001_3700
 REASON, DESCRIPTION = "DeadLetterReason", "DeadLetterErrorDescription"
 TIMESTAMP: Final = NUMBERS["timestamp"]
+EMPTY_SESSION: Final = "$empty"
+"""The core's name for the session whose id is empty. To the core, an empty id means no session."""
 _SCHEDULED: Final = "x-opt-scheduled-enqueue-time"
 _LOCK_TOKEN: Final = Symbol("x-opt-lock-token")
 _NEVER_MS: Final = 253_402_300_799_000
@@ -41,6 +43,11 @@ _CAUSES: Final = {
     "maxlen": ("QuotaExceeded", "The queue was full."),
 }
 _DEATH_HEADERS: Final = ("x-death", "x-first-death-", "x-last-death-")
+
+
+def stored_session(session_id: str | None) -> str | None:
+    """Return the core's name for a session id."""
+    return EMPTY_SESSION if session_id == "" else session_id
 
 
 def unbatched(data: bytes, message_format: int | None) -> list[bytes]:
@@ -75,6 +82,8 @@ def incoming(data: bytes, to: Address, now_ms: int, user: str) -> tuple[Envelope
     if due_ms > now_ms:
         properties["delay_ms"] = due_ms - now_ms
     properties["delivery_mode"] = 2
+    if given.group_id == "":
+        properties["group_id"] = EMPTY_SESSION
     for name in ("to", "reply_to", "reply_to_group_id") if to.exchange else ():
         if isinstance(text := getattr(given, name), str) and len(text.encode()) <= TEXT_BYTES_MAX:
             properties[f"sb_{name}"] = str(text)  # A topic's rules may test these.

@@ -59,7 +59,10 @@ async def _peek(request: Request) -> Response:
     first, count = request.get("from-sequence-number", int), request.get("message-count", int)
     if count < 1:
         raise invalid(f"message-count is {count}, but must be at least 1")
-    session, session_id = request.session, request.get("session-id", str, None)
+    session, session_id = (
+        request.session,
+        messages.stored_session(request.get("session-id", str, None)),
+    )
     with finding(request.entity):
         queue = await session.find(request.entity, "take from")
         found = await browse(session, queue.name, min(max(first, 1), 1 << 62), count, session_id)

@@ -17,7 +17,7 @@ from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, unsupported
 from streamlog.protocols.amqp1.frames import Composite
 from streamlog.protocols.amqp1.values import NUMBERS, Described, Symbol, array_of
 from streamlog.protocols.servicebus.errors import finding, invalid
-from streamlog.protocols.servicebus.messages import TIMESTAMP
+from streamlog.protocols.servicebus.messages import EMPTY_SESSION, TIMESTAMP, stored_session
 from streamlog.protocols.servicebus.receiving import Receiver
 from streamlog.protocols.servicebus.requests import Operation, Request, Response
 
@@ -62,7 +62,8 @@ class SessionReceiver(Receiver):
             why = f"no session of {queue.name!a} became available within {wait_s:.1f} s"
             raise Amqp1Error(Condition.TIMEOUT, why) from None
         asked = attach.source.filter[FILTER]  # Each SDK can read only the form that it sends.
-        answer = asked._replace(value=held.id) if isinstance(asked, Described) else held.id
+        shown = _shown(held.id)
+        answer = asked._replace(value=shown) if isinstance(asked, Described) else shown
         attach.source.filter = {FILTER: answer}
         self.properties[_LOCKED_UNTIL] = _EPOCH_TICKS + 10_000 * held.locked_until_ms
         return held.consumer
@@ -93,7 +94,11 @@ def _session_in(source: Composite) -> str | None:
         wanted = wanted.value
     if not isinstance(wanted, str | None):
         raise invalid(f"the session id is {wanted!a:.60}, but must be a string")
-    return wanted
+    return stored_session(wanted)
+
+
+def _shown(session_id: str) -> str:
+    return "" if session_id == EMPTY_SESSION else session_id
 
 
 @contextmanager
@@ -109,7 +114,11 @@ def _translating() -> Iterator[None]:
 def _held(request: Request) -> HeldSession:
     wanted = request.get("session-id", str)
     for each in request.receivers:
-        if isinstance(each, SessionReceiver) and each.held and each.held.id == wanted:
+        if (
+            isinstance(each, SessionReceiver)
+            and each.held
+            and each.held.id == stored_session(wanted)
+        ):
             return each.held
     why = f"this connection has no lock on the session {wanted!a:.140}; accept the session again"
     raise Amqp1Error(Condition.SESSION_LOCK_LOST, why)
@@ -139,7 +148,8 @@ async def _list(request: Request) -> Response:
     if request.get("last-updated-time", int, _ANY_TIME_MS) < _ANY_TIME_MS:
         raise unsupported("listing sessions by the time of their last update is not supported")
     with finding(request.entity), _translating():
-        ids = (await list_sessions(request.session, request.entity, skip))[:top]
+        found = await list_sessions(request.session, request.entity, skip)
+    ids = [_shown(each) for each in found[:top]]
     page = {"skip": NUMBERS["int32"](skip + len(ids)), "sessions-ids": array_of(str, ids)}
     return page if ids else None
 

@@ -20,7 +20,7 @@ from tests.support.brokers import running_streamlog
 VERSION = "7.15.0"
 FILES = "list_sessions", "queues", "sb_client", "sessions", "subscriptions", "topic"
 WORKERS = 16
-"""The tests mostly sleep, for about an hour in all."""
+"""The tests mostly sleep, for about an hour in all. The longest needs over five minutes."""
 
 
 class Resources:
@@ -85,9 +85,8 @@ def live_tests(job, resources, ca_file):
             *(f"tests/async_tests/test_{each}_async.py" for each in FILES),
             *("-c", os.devnull, "--rootdir=.", "--noconftest", "-o", "pythonpath=tests"),
             *("-p", "local_preparers", "-m", "liveTest", "--disable-warnings", "--show-capture=no"),
-            *(f"--numprocesses={WORKERS}", "--dist=worksteal", "--timeout=300"),
+            *(f"--numprocesses={WORKERS}", "--dist=worksteal", "--timeout=600"),
             environment={
-                "PYTHONDONTWRITEBYTECODE": "",  # Otherwise each worker compiles all modules.
                 "SERVICEBUS_RESOURCES": url,
                 "SERVICEBUS_HOST": HOST,
                 "SERVICEBUS_KEY": resources.create_key(ADMIN),

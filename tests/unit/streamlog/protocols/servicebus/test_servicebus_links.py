@@ -98,6 +98,15 @@ def test_a_waiting_attach_keeps_its_credit_and_is_answered_before_its_detach(wor
     assert (peer.next().source.filter[FILTER].value, peer.texts()) == ("a", "m")
 
 
+def test_a_session_id_may_be_empty(world):
+    peer = world.entity(requires_session=True).bus().fill("m", group_id="")
+    source = compose("source", address="q", filter={FILTER: ""})
+    peer.tell("attach", name="n", handle=9, is_receiver=True, source=source).flow(9, 1)
+    assert peer.next().source.filter == {FILTER: ""}
+    assert [each.parts.properties.group_id for each in peer.take()] == [""]
+    assert peer.manage("renew-session-lock", session_id="") == "200 OK"
+
+
 def test_a_response_goes_to_its_reply_address_when_it_has_credit(world):
     peer = world.bus()
     first, _ = (peer.receiver("$cbs", 0, {"target": compose("target", address=e)}) for e in "ab")

@@ -55,6 +55,7 @@ class PostponingAgainstLog(RuleBasedStateMachine):
         if key := next(postponed.due(), None):
             postponed.begin_turn(key)
             start, admit = postponed.start_of(key), partial(self.queue.admit, now=NOW)
+            assert start is not None
             offsets = range(start, start + length)
             assert postponed.resume(AT, offsets, self.log[start:][:length], admit) == 0
 

@@ -17,7 +17,8 @@ def install(job):
 def run(job):
     with instead_of_docker(job) as environment:
         options = "-c", os.devnull, "--rootdir=.", "--disable-warnings", "-p", "without_docker"
-        return run_pytest(job, *options, "tests", environment=environment)
+        # Python 3.11 can crash pytest while it formats a traceback of these tests in another way.
+        return run_pytest(job, *options, "--tb=native", "tests", environment=environment)
 
 
 SUITE = Suite(

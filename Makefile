@@ -116,7 +116,7 @@ test: install  ## Run the quick tests, in under five minutes. Needs only Python 
 check: lint test  ## Run `lint` and `test`. Do this before each commit.
 
 test-long: test-faults test-simulated test-sqs test-console  ## Run the tests that CI adds: real processes, faults and simulated clusters.
-	$(MAKE) test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs QUICK=1
+	$(MAKE) test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs compatibility QUICK=1
 
 test-faults: install
 	$(LONG) $(addprefix --ignore=,$(SIMULATED))
@@ -135,7 +135,7 @@ exhaustive-simulated: install
 	nice -n 19 $(PYTEST) -m exhaustive $(SIMULATED)
 
 exhaustive-real: install
-	$(MAKE) --keep-going --jobs=1 exhaustive-faults exhaustive-sqs test-lowest test-clients test-kafka test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus
+	$(MAKE) --keep-going --jobs=1 exhaustive-faults exhaustive-sqs test-lowest test-clients test-kafka test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus compatibility
 
 exhaustive-faults: install
 	$(PYTEST) -m exhaustive $(addprefix --ignore=,$(SIMULATED))

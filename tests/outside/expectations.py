@@ -36,6 +36,10 @@ class ExpectedFailure:
             raise ValueError(f"The limit {self.reason!r} needs the page that states it.")
         if isinstance(self.tests, str) or not self.tests:
             raise ValueError(f"The reason {self.reason!r} needs a list of tests.")
+        try:
+            re.compile(self.message)
+        except re.error as error:
+            raise ValueError(f"{self.message!r} is not a regular expression: {error}.") from None
 
 
 def read(folder: Path) -> list[ExpectedFailure]:

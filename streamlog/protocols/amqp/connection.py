@@ -58,9 +58,8 @@ class AmqpConnection(Connection[AmqpError]):
         while await self._fill(wanted):
             try:
                 wanted = await self._dispatcher.take_all(bytes(stream.buffer))
-            except (
-                HangUp
-            ):  # Some clients report an error if the socket ends right after `close-ok`.
+            except HangUp:
+                # Some clients report an error if the socket ends right after `close-ok`.
                 self._lingers = True
                 raise
 

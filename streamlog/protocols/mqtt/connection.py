@@ -230,9 +230,8 @@ class MqttConnection(Connection[MqttError]):
             if send_will:
                 await self._until_stored()
             self._client.leave(send_will=send_will, expiry_s=expiry_s)
-            await (
-                self._client.until_left()
-            )  # The client may take the closed socket as a confirmation.
+            # The client may take the closed socket as a confirmation.
+            await self._client.until_left()
             raise HangUp
         else:
             raise violation(f"a connected client must not send a packet of type {kind}")

@@ -29,8 +29,9 @@ from streamlog.gateways.pubsub.definitions import (
     subscription_of,
 )
 from streamlog.gateways.pubsub.messages import checked_headers, message_id
+from streamlog.model.settings.quantity import KIB
 from streamlog.model.settings.queue import ORPHAN_LABEL
-from streamlog.model.settings.topic import DAY_MS, KIB, TopicConfig
+from streamlog.model.settings.topic import DAY_MS, TopicConfig
 
 PUBLISH_MESSAGES_MAX: Final = 1_000
 PUBLISH_BYTES_MAX: Final = 10_000_000

@@ -14,7 +14,16 @@ NO_CHECKSUMS = "It refuses the checksum headers, which older servers do not know
 WRITTEN_AT = "2026-01-01T00:00:00.000Z"
 
 
+class _Server(ThreadingHTTPServer):
+    traits: tuple[str, ...]
+    objects: dict[str, bytes]
+    busy_for: int
+    environment: dict[str, str]
+
+
 class _Handler(BaseHTTPRequestHandler):
+    server: _Server
+
     def log_message(self, *_):
         pass
 
@@ -95,7 +104,7 @@ def s3_stand_in(*traits, certificate=None):
     `environment` leads a client to it, `objects` is its content, and it answers 503 to the next
     `busy_for` requests. `certificate` is the path of a certificate and its key without the ending.
     """
-    with ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server:
+    with _Server(("127.0.0.1", 0), _Handler) as server:
         if certificate:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             context.load_cert_chain(f"{certificate}.crt", f"{certificate}.key")

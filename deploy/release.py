@@ -20,7 +20,7 @@ from typing import Final
 
 ROOT: Final = Path(__file__).parents[1]
 BIN: Final = Path(sys.executable).parent
-LAST_UNTAGGED_RELEASE: Final = "1133edc"
+LAST_UNTAGGED_RELEASE: Final = "f8101eb9"
 SBOM_TOOL: Final = "cyclonedx-bom==7.5.0"
 UPGRADE_TEST: Final = (
     "tests/integration/test_rolling_upgrade.py::test_upgrade_from_the_previous_release"

@@ -167,7 +167,8 @@ def check_new_queue(arguments: str, *, is_transient: bool) -> None:
         raise _invalid("x-requires-session", why)
     if options.retry_type and (is_transient or options.requires_session):
         raise _invalid(
-            "x-delayed-retry-type", "it needs a durable queue without x-requires-session"
+            "x-delayed-retry-type",
+            "it needs a stored queue, which is not exclusive, without x-requires-session",
         )
     if options.retry_type not in (None, "disabled") and "x-delayed-retry-min" not in given:
         raise _invalid("x-delayed-retry-type", "it also needs x-delayed-retry-min")

@@ -40,6 +40,11 @@ class ProxyHeader(NamedTuple):
     """The client's host and port. It is None if the balancer names none, as in a health check."""
 
 
+def begins_header(data: bytes) -> bool:
+    """Return whether the data has the signature of a header. No client's first bytes have it."""
+    return data.startswith((_TEXT, _BINARY))
+
+
 def parse_header(data: bytes) -> ProxyHeader | None:
     """Return the header at the start of the data, or None if all of the data is only a part of it.
 

@@ -31,6 +31,7 @@ from streamlog.adapters.tcp.lean_tls import accept_tls
 from streamlog.adapters.tcp.pool import LARGE_BEFORE_LOGIN_MAX, ConnectionPool
 from streamlog.adapters.tcp.streams import SMALL_BYTES, LengthPrefixedStream, SocketStream
 from streamlog.adapters.tls.certificates import ListenerTls
+from streamlog.model.proxy_header import begins_header
 from streamlog.model.settings.address import KAFKA, MQTT, ListenerConfig
 from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.model.settings.node import NodeConfig
@@ -44,6 +45,8 @@ MQTT_UNSENT_BYTES_MAX: Final = 16 << 10
 """The output above which an MQTT client counts as behind. One message may go to thousands."""
 _ESTABLISHED: Final = b"\1"
 """The first byte of TCP_INFO while neither side has closed the connection."""
+_PEEKED_BYTES: Final = 16
+_UNLISTED_PROXY: Final = "it sent a PROXY header, and proxy.protocol does not list its address"
 
 _LOG = logging.getLogger(__name__)
 
@@ -108,8 +111,10 @@ class TcpListener(Acceptor):
             return
         if (greeting := self._services[0].before_tls) and not self._websocket:
             await self._loop.sock_sendall(accepted, greeting(self._listener.name))
-        if (first := await self._peek(accepted)) == TLS_HANDSHAKE:
+        if (first := await self._peek(accepted, _PEEKED_BYTES)).startswith(TLS_HANDSHAKE):
             await self._open_with_tls(accepted, host, port, deadline)
+        elif begins_header(first):
+            self.refused(host, _UNLISTED_PROXY)
         elif first:
             self.refused(host, f"it speaks clear text: {self._tls_advice()}")
 
@@ -142,6 +147,7 @@ class TcpListener(Acceptor):
         peer = f"{_grpc_peer_name(host)}:{port}"
         # The stream is made first, because with TLS uvloop returns a protocol of its own.
         stream = LengthPrefixedStream() if self._listener.api == KAFKA else SocketStream()
+        stream.on_proxy_header = partial(self.refused, host, _UNLISTED_PROXY)
         layer = (
             self._websocket(stream, refused=partial(self.refused, host))
             if self._websocket

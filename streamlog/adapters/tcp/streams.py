@@ -12,6 +12,7 @@ from typing import Final, cast
 
 from replication.ports import Call, CallFailed, StatusCode, StreamHandler
 from replication.wakeup import Wakeup
+from streamlog.model.proxy_header import begins_header
 from streamlog.model.shares import Shares
 
 READ_AHEAD_BYTES: Final = 64 << 10
@@ -40,6 +41,7 @@ class SocketStream(asyncio.Protocol):
         "is_closed",
         "is_paused",
         "on_large",
+        "on_proxy_header",
         "on_writable",
         "received_bytes",
         "user",
@@ -59,6 +61,8 @@ class SocketStream(asyncio.Protocol):
         self.user = ""
         self.is_closed, self.received_bytes = False, 0
         self.on_writable: Callable[[], None] | None = None
+        self.on_proxy_header: Callable[[], None] | None = None
+        """Is called if the input begins with a PROXY header, which also ends the connection."""
         self.on_large: Callable[[SocketStream], None] | None = None
         """Is called once if more than SMALL_BYTES arrive before `claim`."""
         self._serving: asyncio.Timeout | None = None
@@ -132,6 +136,12 @@ class SocketStream(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
+        if self.on_proxy_header is not None:
+            refuse, self.on_proxy_header = self.on_proxy_header, None
+            if begins_header(data):
+                refuse()
+                self._transport.abort()
+                return
         self.buffer += data
         self.received_bytes += len(data)
         if self.on_large is not None and self.received_bytes > SMALL_BYTES:

@@ -667,8 +667,8 @@ class NodeConfig:
         names = [each.name for each in self.listeners if each.api != GRPC]
         for name in proxies_by_listener(self.proxy_protocol):
             if name not in names:
-                known = ", ".join(names) or "this node has none"
-                allowed = f"the name of a listener whose protocol is not gRPC ({known})"
+                known = ", ".join(names) or "there is none"
+                allowed = f"use the name of one of `listeners` that is not for gRPC ({known})"
                 raise refusal("proxy.protocol", name, allowed)
 
     @property

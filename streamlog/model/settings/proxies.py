@@ -30,7 +30,8 @@ class ProxiesSetting(Setting[str]):
     def allowed(self) -> str:
         return (
             f"at most {ENTRIES_MAX} comma-separated entries of the form listener=IP-address or"
-            " listener=network, such as devices=10.0.0.0/24"
+            " listener=network, in which a network's address ends in zeros, as in"
+            " devices=10.0.0.0/24"
         )
 
     def check(self, value: object) -> str:

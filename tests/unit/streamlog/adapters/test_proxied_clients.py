@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from streamlog.model.settings.address import port_of
-from tests.support.tcp_server import HOST, Server, until
+from tests.support.tcp_server import HOST, Server
 
 BALANCER, OTHER = "127.0.0.2", "127.0.0.3"
 FRAME = b"\0\0\0\1!"
@@ -58,12 +58,15 @@ async def test_a_header_in_pieces_can_come_before_tls(server):
     assert server.streams[0].call.peer == "ipv4:192.0.2.1:4321"
 
 
-async def test_an_address_that_is_not_listed_cannot_claim_another(server):
-    await server.start(proxy_protocol=f"k={BALANCER}")
-    await connect(server, OTHER, header("192.0.2.1") + FRAME)
-    await until(lambda: server.streams)
-    assert server.streams[0].call.peer.startswith(f"ipv4:{OTHER}:")
-    assert await is_served(server, OTHER, FRAME)
+@pytest.mark.parametrize("protocol", ["kafka", "kafka-tls"])
+async def test_an_address_that_is_not_listed_cannot_claim_another(server, caplog, protocol):
+    await server.start(protocol, proxy_protocol=f"k={BALANCER}")
+    assert not await is_served(server, OTHER, header("192.0.2.1") + FRAME)
+    assert [(each.peer, each.reason) for each in caplog.records] == [
+        (OTHER, "it sent a PROXY header, and proxy.protocol does not list its address")
+    ]
+    tls = server.tls() if protocol == "kafka-tls" else None
+    assert await server.ask(local_addr=(OTHER, 0), ssl=tls) == b"!"
 
 
 async def test_a_balancer_without_the_header_is_logged_but_its_health_check_is_not(server, caplog):

@@ -70,8 +70,8 @@ def test_other_bytes_raise_nothing_else(start, rest):
         ("10.0.0.0/24", "listener=network"),
         ("devices=balancer.example.com", "listener=IP-address"),
         ("devices=10.0.0.1/24", "listener=network"),
-        ("device=10.0.0.1", r"'device'.* not gRPC \(devices\)"),
-        ("outside=10.0.0.1", "not gRPC"),
+        ("device=10.0.0.1", r"'device'.* not for gRPC \(devices\)"),
+        ("outside=10.0.0.1", "not for gRPC"),
     ],
 )
 def test_the_setting_names_addresses_and_a_listener_that_reads_the_header(value, words):

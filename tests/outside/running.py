@@ -18,7 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from benchmarks.peers.peer import CACHE, require
-from tests.outside.suite import Job, Outcomes, folder_of, load
+from tests.outside.suite import NOT_RUN, SKIPPED, Job, Outcome, Outcomes, folder_of, load
 from tests.support.brokers import ROOT
 from tests.support.processes.isolated import ISOLATED, require_isolation
 
@@ -96,8 +96,13 @@ def logs_with_tracebacks(job: Job) -> list[Path]:
 def _run_here(name: str, exchange: Path) -> None:
     require_isolation()
     job: Job = pickle.loads(exchange.read_bytes())
-    outcomes = load(name).run(job)
-    exchange.write_bytes(pickle.dumps({k: v for k, v in outcomes.items() if job.is_wanted(k)}))
+    outcomes = {
+        # A Go subtest starts together with its parent, so only its outcome can be left out.
+        test: outcome if job.may_run(test) or outcome.status == SKIPPED else Outcome(NOT_RUN)
+        for test, outcome in load(name).run(job).items()
+        if job.is_wanted(test)
+    }
+    exchange.write_bytes(pickle.dumps(outcomes))
 
 
 if __name__ == "__main__":

@@ -117,7 +117,8 @@ class SchemaService(Forwarding[RegistryCoordinator]):
         request = parse(_class(name, "Request"), data)
         request.DiscardUnknownFields()
         _check(name, request)
-        if name == "RegisterSchema" and request.version:  # An older leader would ignore it.
+        if isinstance(request, pb.RegisterSchemaRequest) and request.version:
+            # An older leader would ignore the number.
             require_version(self._view, "registrations with a version number", CHOSEN_VERSIONS)
         try:
             response: Message = await self._call(name, request, owner_of(call))

@@ -6,6 +6,7 @@ import pytest
 
 from streamlog.adapters.object_stores import s3
 from streamlog.adapters.object_stores.location import open_store
+from streamlog.adapters.object_stores.s3 import S3Store
 from streamlog.client.sync import Client
 from streamlog.model.object_store import StoreFailed
 from tests.support.fakes.s3_stand_in import NO_CHECKSUMS, NO_CONDITIONS, OBJECT_LOCK, s3_stand_in
@@ -63,7 +64,7 @@ async def test_a_private_ca_is_named_in_the_variable_of_the_aws_tools(tmp_path, 
 @pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT"])
 async def test_each_variable_for_the_address_leads_to_the_server(variable):
     with s3_stand_in() as server:
-        store = open_store("s3://bucket", KEYS | {variable: server.environment["AWS_ENDPOINT_URL"]})
+        store = S3Store("s3://bucket", KEYS | {variable: server.environment["AWS_ENDPOINT_URL"]})
         assert store._store.config["endpoint"] == server.environment["AWS_ENDPOINT_URL"]
         await store.put("a", b"1")
 
@@ -83,6 +84,6 @@ def test_an_empty_variable_leads_neither_to_amazon_nor_to_a_metadata_service(env
 def test_the_library_gets_the_role_that_was_checked():
     """Without credentials in its configuration, it would ask the metadata service."""
     role = {"AWS_WEB_IDENTITY_TOKEN_FILE": "/token", "AWS_ROLE_ARN": "arn:aws:iam::1:role/a"}
-    config = open_store("s3://bucket", role)._store.config
+    config = S3Store("s3://bucket", role)._store.config
     assert (config["web_identity_token_file"], config["role_arn"]) == tuple(role.values())
     assert config["checksum_algorithm"].upper() == "SHA256"

@@ -44,14 +44,15 @@ class SmallKafka(kafka.Kafka):
         """Give a single broker these addresses, without and with logins."""
         listeners = f"PLAINTEXT://{plain},SASL://{sasl}"
         self._addresses[1] = self.bootstrap = plain
-        self.settings |= {
+        self.settings = {
             "listeners": f"{listeners},CONTROLLER://{self._internal_addresses[1]}",
             "advertised.listeners": listeners,
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL:SASL_PLAINTEXT",
             "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512",
             "listener.name.sasl.scram-sha-256.sasl.jaas.config": SCRAM_LOGIN,
             "listener.name.sasl.scram-sha-512.sasl.jaas.config": SCRAM_LOGIN,
-        } | self.settings
+            **self.settings,
+        }
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from itertools import accumulate, takewhile
 from math import inf
-from typing import Final, Literal
+from typing import Final, Literal, TypeAlias
 
 from replication.ports import Clock
 from replication.tasks import TaskOwner
@@ -47,6 +47,7 @@ OVERFLOW_MAX: Final = 1_000
 OVERFLOW_LOOK_MS: Final = 10
 RETURN: Final = "return"
 """A message that a client has seen returns to its queue, but its delivery does not count."""
+Settlement: TypeAlias = "Disposition | Literal['return']"
 
 Source = Callable[[int], Awaitable[list[Taken]]]
 """Takes other messages from the store than the next ones."""
@@ -190,7 +191,7 @@ class Backlog:
         data = replace(envelope, headers=headers).record(taken.record.value)
         return taken._replace(record=Record.FromString(data))
 
-    async def settle(self, receipts: Sequence[bytes], how: Disposition | Literal["return"]) -> None:
+    async def settle(self, receipts: Sequence[bytes], how: Settlement) -> None:
         """Apply a consumer's settlement. It may be repeated after an error."""
         options = self._options
         is_plain = options.delivery_limit < 0 and self._bytes_max == inf and not options.retry_type
@@ -205,7 +206,7 @@ class Backlog:
             else:
                 await self._return(part, how)
 
-    async def _return(self, receipts: Sequence[bytes], how: Disposition | str) -> None:
+    async def _return(self, receipts: Sequence[bytes], how: Settlement) -> None:
         """Return messages to a queue that delays them, or limits their deliveries or their size."""
         options, has_failed = self._options, how == DISPOSITION_NACK
         spent, sizes, by_delay_ms = [], {}, dict[int, list[bytes]]()

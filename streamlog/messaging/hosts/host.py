@@ -9,7 +9,7 @@ Invariant: every taken message is held by one attachment, is parked, or is leavi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from math import inf
 from typing import Final, Protocol
@@ -18,7 +18,7 @@ from replication.ports import Clock
 from replication.tasks import TaskOwner
 from streamlog.messaging.catalog.leader import log_failure
 from streamlog.messaging.forwarding import Forwarder
-from streamlog.messaging.hosts.backlog import RETURN, Backlog
+from streamlog.messaging.hosts.backlog import RETURN, Backlog, Settlement
 from streamlog.messaging.hosts.consumers import Attachment, Consumers, deal, hand_over
 from streamlog.messaging.hosts.fences import Fences
 from streamlog.messaging.hosts.groups import Groups
@@ -289,13 +289,14 @@ class Host:
                 self.consumers.review(each)
         if not update.number:
             return
-        for told, how in (
+        settled: tuple[tuple[Sequence[bytes], Settlement], ...] = (
             (update.acknowledged, native.DISPOSITION_ACK),
             (update.requeued, native.DISPOSITION_NACK),
             (update.returned, RETURN),
             (update.unseen, native.DISPOSITION_RELEASE),
             (update.rejected, native.DISPOSITION_REJECT),
-        ):
+        )
+        for told, how in settled:
             if receipts := told[:]:
                 await self._backlog.settle(receipts, how)
                 for receipt in receipts:

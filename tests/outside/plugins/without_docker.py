@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from xmlrpc.client import ServerProxy
 
 import pytest
-from yarl import URL  # type: ignore[import-not-found]
+from yarl import URL
 
 ContainerInfo = DockerHostInfo = SimpleNamespace
 DockerNotAvailableError = RuntimeError

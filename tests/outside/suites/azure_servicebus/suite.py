@@ -42,8 +42,8 @@ class Resources:
 
     def create_key(self, user, operations=(), prefix=""):
         """Return a key with shared access. With `operations`, its user is new and has only those."""
-        queues = {"resource_type": ResourceType.TOPIC, "name": f"mq.default.{prefix}"}
-        if acls := [Acl(f"User:{user}", Operation[e], **queues, prefixed=True) for e in operations]:
+        queues = ResourceType.TOPIC, f"mq.default.{prefix}"
+        if acls := [Acl(f"User:{user}", Operation[e], *queues, prefixed=True) for e in operations]:
             self._run(self._admin.alter_access(put=[User(user), *acls]))
         return self._run(self._admin.create_api_key(user, shared_access=True)).token
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from pathlib import Path
 
 from benchmarks.peers import kafka
 from tests.kafka.applications import jars
@@ -19,7 +20,7 @@ def install(_):
 def run(job):
     options = "-p", "no:xdist", f"--basetemp={job.scratch / 'tests'}"
     return run_pytest(
-        job, "tests/kafka/applications", *options, directory=ROOT, python=sys.executable
+        job, "tests/kafka/applications", *options, directory=ROOT, python=Path(sys.executable)
     )
 
 

@@ -76,8 +76,10 @@ def write_tools(folder):
 def planned(job):
     """Return the ids of the tests that each process runs."""
     tests, plan = job.downloads / "source" / "tests", {}
-    table = re.search(r"(?s)struct test tests\[\] = (.*?)\{NULL\}", (tests / "test.c").read_text())
-    for entry in table[1].split("_TEST(")[1:]:
+    (table,) = re.findall(
+        r"(?s)struct test tests\[\] = (.*?)\{NULL\}", (tests / "test.c").read_text()
+    )
+    for entry in table.split("_TEST(")[1:]:
         if re.search(LEFT_OUT, entry):
             continue
         name, subtests = entry.partition(",")[0], [""]

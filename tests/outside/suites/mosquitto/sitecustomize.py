@@ -7,8 +7,8 @@ import time
 from pathlib import Path
 from types import SimpleNamespace
 
-import mosq_test  # type: ignore[import-not-found]  # It comes with the tests.
-import mqtt5_props as props  # type: ignore[import-not-found]  # It comes with the tests.
+import mosq_test  # It comes with the tests.
+import mqtt5_props as props  # It comes with the tests.
 
 IS_MOSQUITTO = bool(os.environ["IS_MOSQUITTO"])
 FORGETTING_S = 13

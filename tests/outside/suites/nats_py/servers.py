@@ -15,6 +15,7 @@ import tempfile
 import time
 import types
 import unittest
+from collections.abc import Callable
 from contextlib import suppress
 from functools import wraps
 from pathlib import Path
@@ -33,7 +34,7 @@ class Server:
 
     def __init__(self, port, *flags, kind="alone"):
         self.port, self.http_port, self._flags, self._kind = port, port + 4000, flags, kind
-        self._stop = lambda: None
+        self._stop: Callable[[], object] = lambda: None
 
     def start(self):
         folder = tempfile.mkdtemp(dir=GIVEN["scratch"])
@@ -70,8 +71,13 @@ class Server:
         listeners = {"STREAMLOG_LISTENERS": f"nats=nats@{HOST}:{self.port}"}
         variables = {**os.environ, **listeners, "STREAMLOG_DISK_RESERVE_BYTES": "0"}
         with (Path(folder) / f"node-{self.port}.log").open("w") as log:
-            process = subprocess.Popen(map(str, command), env=variables, stdout=log, stderr=log)
-        self._stop = lambda: (process.kill(), process.wait())
+            process = subprocess.Popen([*map(str, command)], env=variables, stdout=log, stderr=log)
+
+        def stop():
+            process.kill()
+            process.wait()
+
+        self._stop = stop
         while process.poll() is None:
             with suppress(OSError), socket.create_connection((HOST, self.port)):
                 return

@@ -69,14 +69,15 @@ def test_a_delay_outlasts_a_failover(three):
 
 def test_arguments_that_would_have_no_effect_are_refused(client):
     retry = {"delayed_retry_type": "all", "delayed_retry_min": 1}
-    for arguments, why in [
+    cases: list[tuple[dict[str, object], str]] = [
         ({"delayed_retry_type": "always"}, "one of disabled, all, failed, returned"),
         ({"delayed_retry_type": "all"}, "needs x-delayed-retry-min"),
         (retry | {"delayed_retry_min": 10**9}, "0 to 43,200,000, in milliseconds"),
         (retry | {"transient": True}, "needs a stored queue, which is not exclusive"),
         (retry | {"requires_session": True}, "without x-requires-session"),
         ({"max_age": "1D"}, "use x-message-ttl"),
-    ]:
+    ]
+    for arguments, why in cases:
         with pytest.raises(StreamlogError, match=why):
             client.queue(**arguments)
     client.queue()

@@ -24,7 +24,7 @@ def test_a_wide_fanout_starts_its_outlets_over_several_turns():
         outlets = [Counting(sending) for _ in range(1_000)]
         for record in b"first", b"second":
             for each in outlets:
-                each.put([record], bool)
+                each.put([record], lambda _: None)
         while not all(each.is_idle for each in outlets):
             await asyncio.sleep(0)
             turn += 1

@@ -18,6 +18,7 @@ from streamlog.client import (
 from streamlog.client.produce.partition_queue import ProducerIdentity
 from streamlog.client.transactions.session import RENEW_AFTER_MS
 from streamlog.model.settings.node import NODE_SETTINGS
+from streamlog.model.settings.setting import IntegerSetting
 from streamlog.transactions import machine
 from tests.support.simulated.client_world import PASSWORD, simulated
 from tests.support.simulated.closed_world import acl
@@ -324,7 +325,9 @@ async def expire(world, monkeypatch):
         await asyncio.sleep(1)
 
 
-SHORTEST_EXPIRY_S = NODE_SETTINGS["transactional.id.expiration.ms"].minimum / 1_000
+EXPIRY = NODE_SETTINGS["transactional.id.expiration.ms"]
+assert isinstance(EXPIRY, IntegerSetting)
+SHORTEST_EXPIRY_S = EXPIRY.minimum / 1_000
 
 
 def test_an_idle_id_is_renewed_long_before_any_node_may_forget_it():

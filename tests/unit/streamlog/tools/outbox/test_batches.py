@@ -1,19 +1,19 @@
 """The outbox reader's calls to the cluster, on nodes in virtual time."""
 
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import ConnectionLost
 from streamlog.tools.outbox.batches import Batches
+from streamlog.tools.outbox.table import Row
 from tests.support.simulated.client_world import ClientWorld
 
 
 @pytest.mark.long
 def test_a_send_leaves_a_leader_that_is_frozen():
-    row = SimpleNamespace(id=1, key=None, value=b"v", headers=[])
+    row = Row(1, "t", None, b"v", [], 1, None)
     with silence():
         world = ClientWorld(3)
         world.fabric.conditions = replace(world.fabric.conditions, keepalive_ms=(70_000, 70_000))

@@ -265,6 +265,10 @@ class AddressBook(Protocol):
         """
         ...
 
+    def fallback_of(self, node_id: NodeId) -> str | None:
+        """Return an address from the settings to try if the node is not at `address_of`, or None."""
+        ...
+
     def founded_alone(self, node_id: NodeId) -> bool:
         """Return whether the node was the only initial member of the cluster."""
         ...

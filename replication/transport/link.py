@@ -74,6 +74,8 @@ class PeerLink:
         self._runners: list[asyncio.Task[None]] = []
         self._control_stream: ClientStream | None = None
         self._append_stream: ClientStream | None = None
+        self._prefers_fallback = False
+        """This flips at each failed handshake, so that both addresses are tried in turn."""
         self._stopping = False
         self._poked = asyncio.Event()
 
@@ -124,11 +126,12 @@ class PeerLink:
 
         The Hello claims the peer as a member only at an address that the peer itself registered.
         """
-        address = self._addresses.address_of(self.node_id)
+        fallback = self._addresses.fallback_of(self.node_id) if self._prefers_fallback else None
+        address = fallback or self._addresses.address_of(self.node_id)
         if address is None:
             return None
         known = self._handler.directories_of(self.node_id)
-        member = known and self._addresses.registered(self.node_id)
+        member = known and not fallback and self._addresses.registered(self.node_id)
         hello = hello_of(
             self._identity,
             self.node_id if member else None,
@@ -189,6 +192,8 @@ class PeerLink:
             self._control_stream = None
             self.control_up = False
             self.control.clear()
+            if not greeted:
+                self._prefers_fallback = not self._prefers_fallback
             if self._append_stream is not None:
                 self._append_stream.cancel()
         return greeted

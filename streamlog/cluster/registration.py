@@ -139,6 +139,7 @@ class Registration:
             await self._view.until_applied(executed.metadata_offset)
             if not self.caught_up.is_set() and (state := self._view.state) is not None:
                 self._first_new_group_id = state.next_group_id
+            self._view.has_caught_up = True
             self.caught_up.set()
             while (refusal := overtaken_refusal(self._identity, self._boot_id, self._node)) is None:
                 if self._is_incomplete:

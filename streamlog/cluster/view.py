@@ -45,6 +45,9 @@ class NodeAddresses:
     def registered(self, node_id: NodeId) -> bool:
         return self._view.has_registered(node_id)
 
+    def fallback_of(self, node_id: NodeId) -> str | None:
+        return self._view.fallback_address_of(node_id)
+
     def founded_alone(self, node_id: NodeId) -> bool:
         state = self._view.state
         founders = state.bootstrap_record.membership.voters if state else ()
@@ -69,6 +72,8 @@ class ClusterView:
         """The futures that wait for the next change."""
         self._policy_watchers: list[Callable[[], None]] = []
         self._user_watchers: list[Callable[[Sequence[str]], None]] = []
+        self.has_caught_up = False
+        """Whether this start of the node has applied its own registration."""
         self.topic_changes = TopicChanges()
         self.addresses = NodeAddresses(self)
         self._list_others()
@@ -126,6 +131,14 @@ class ClusterView:
             if node is not None:
                 return node.address_at(listener)
         return self._configured.get(node_id)
+
+    def fallback_address_of(self, node_id: NodeId) -> str | None:
+        """Return a controller's configured address, if the registered one differs and may be stale.
+
+        When all nodes have moved, none can register until a majority has found each other.
+        """
+        configured = None if self.has_caught_up else self._configured.get(node_id)
+        return None if configured == self.address_of(node_id) else configured
 
     def has_registered(self, node_id: NodeId) -> bool:
         """Return whether `address_of` has the node's registered address, not a configured one."""

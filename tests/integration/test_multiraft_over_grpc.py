@@ -56,6 +56,10 @@ class Process:
             on_failed=self.failures.append,
         )
 
+    def fallback_of(self, node_id: NodeId) -> str | None:
+        del node_id
+        return None
+
     def founded_alone(self, node_id: NodeId) -> bool:
         del node_id
         return False

@@ -88,6 +88,10 @@ class Node:
         if self.count_events:
             self.events.append(event)
 
+    def fallback_of(self, node_id: NodeId) -> str | None:
+        del node_id
+        return None
+
     def founded_alone(self, node_id: NodeId) -> bool:
         del node_id
         return False

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import permutations
 from types import SimpleNamespace
 
 import pytest
@@ -81,6 +82,29 @@ def test_voters_that_are_not_configured_find_each_other(world: NodeWorld) -> Non
     for number in CAME_LATER:
         view = world.parts(number).cluster.view
         assert view.address_of(NodeId(9 - number)) == world.node(9 - number).address
+
+
+def test_nodes_find_each_other_after_all_addresses_have_changed() -> None:
+    """Each node has read the old addresses from its log before another one answers."""
+    with silence():
+        world = NodeWorld(nodes=3)
+        moved = {n: f"node{n}:7000" for n in (1, 2, 3)}
+        for node in world.cluster.nodes.values():
+            world.cluster.kill(node, power_cut=False)
+        for source, target in permutations(moved, 2):
+            world.fabric.block(f"node{source}", f"node{target}")
+        for number, address in moved.items():
+            node = world.node(number)
+            node.config = replace(
+                node.config, bind=address, advertised=address, controllers=tuple(moved.items())
+            )
+            world.cluster.start(node)
+        world.run(30.0)
+        world.fabric.unblock_all()
+        world.wait(lambda: all(world.parts(n).cluster.view.has_caught_up for n in moved), 30.0)
+        view = world.parts(1).cluster.view
+        world.wait(lambda: {each.node_id: each.address for each in view.nodes()} == moved)
+        world.dispose()
 
 
 def new_view() -> ClusterView:
@@ -231,3 +255,13 @@ def test_a_configured_address_is_no_registered_one() -> None:
     view.update(registered(ONE, THREE), Position(10))
     assert not view.addresses.registered(TWO)
     assert view.addresses.registered(THREE)
+
+
+def test_a_configured_address_is_tried_only_until_the_node_has_registered() -> None:
+    view = new_view()
+    assert view.addresses.fallback_of(TWO) is None  # It is the first choice.
+    view.update(registered(ONE, TWO, FOUR), Position(5))
+    assert view.addresses.fallback_of(TWO) == "configured-2:1"
+    assert view.addresses.fallback_of(FOUR) is None
+    view.has_caught_up = True
+    assert view.addresses.fallback_of(TWO) is None

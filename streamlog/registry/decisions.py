@@ -206,7 +206,6 @@ def check_number(asked: pb.RegisterSchemaRequest, basis: Basis) -> None:
             Reason.INVALID_SCHEMA,
             f"the schema cannot become version {asked.version} of subject {asked.subject!r},"
             f" because its next version is {number}; another client may have changed the subject",
-            {"subject": asked.subject},
         )
 
 

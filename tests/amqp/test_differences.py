@@ -32,15 +32,14 @@ def test_there_are_no_streams(client, ours):
 
 
 def test_delayed_retries_follow_rabbitmq_4_3(client, ours):
-    if not ours:
-        pytest.skip("RabbitMQ 4.2 has no delayed retries.")
     queue = client.queue(queue_type="quorum", delayed_retry_type="all", delayed_retry_min=500)
     client.publish(queue, "a")
     client.take(queue, auto_ack=False)
     begin = time.monotonic()
     client.channel.basic_nack(multiple=True)
     assert text([client.take(queue)]) == "a"
-    assert time.monotonic() - begin >= 0.49
+    if ours:  # The RabbitMQ of these tests is older, and ignores the arguments.
+        assert time.monotonic() - begin >= 0.49
 
 
 def test_delayed_exchange_needs_no_plugin(client, other, ours):

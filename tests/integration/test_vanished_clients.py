@@ -16,6 +16,11 @@ CLIENT = "10.9.9.9"
 MODULE = "tests.integration.test_vanished_clients"
 
 
+def is_all_acknowledged():
+    listed = subprocess.check_output(["ss", "-Htn", "state", "established"], text=True)
+    return all(line.split()[1] == "0" for line in listed.splitlines())
+
+
 async def vanish(protocol, directory):
     """Connect from an address, and then take that address away, so that nothing answers there."""
 
@@ -30,6 +35,8 @@ async def vanish(protocol, directory):
     await server.send(local_addr=(CLIENT, 0), ssl=tls)
     await server.send(ssl=tls)
     await until(lambda: len(server.streams) == 2)
+    # The kernel probes only a connection that has nothing in flight, such as a TLS session ticket.
+    await until(is_all_acknowledged)
     change_address("delete")
     await until(lambda: len(server.streams) == 1)
     assert CLIENT not in server.streams[0].call.peer

@@ -1,5 +1,6 @@
 """Sessions follow the page "Message sessions" (message-sessions) of Microsoft's documentation."""
 
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -60,6 +61,19 @@ def test_an_expired_session_passes_on_and_counts_a_delivery(cluster, bus, other,
     assert [(str(each), each.delivery_count) for each in again] == [("a", 1), ("b", 0)]
     with pytest.raises(SessionLockLostError):
         slow.complete_message(message)
+
+
+@pytest.mark.exhaustive
+def test_a_deleting_receiver_gets_nothing_after_its_lock_has_ended(cluster, bus, other, name):
+    create(cluster, entity(name, RequiresSession=True, LockDuration="PT5S"))
+    late = accept(bus, name, "ann", receive_mode="receiveanddelete")
+    with ThreadPoolExecutor(1) as threads:
+        waiting = threads.submit(late.receive_messages, max_wait_time=WAIT_S)
+        time.sleep(5.5)
+        send(other, name, messages("a", session_id="ann"))
+        with pytest.raises(SessionLockLostError):
+            waiting.result()
+    assert text(take(accept(other, name))) == "a"
 
 
 @pytest.mark.exhaustive

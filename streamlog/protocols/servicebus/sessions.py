@@ -6,6 +6,7 @@ session is locked, and detaches the link when the lock expires.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
@@ -26,6 +27,9 @@ WAIT_MS: Final = 60_000
 """How long an attach waits for a session, unless its client names a time."""
 WAIT_MS_MIN: Final = 500
 """A shorter wait might end before the lock of an available session is committed."""
+LATE_DETACH_S: Final = 2.0
+"""A receiver with nothing to settle hears this much later that its lock has ended. One that waits
+for messages for just as long as its lock lasts can then close without an error, as in Azure."""
 _LOCKED_UNTIL: Final = Symbol("com.microsoft:locked-until-utc")
 _EPOCH_TICKS: Final = 621_355_968_000_000_000
 """The start of 1970 in the ticks of .NET, which count 100 nanoseconds from the year 1."""
@@ -69,7 +73,12 @@ class SessionReceiver(Receiver):
         return held.consumer
 
     def _lost(self, error: StreamlogError) -> None:
-        self.failed(Amqp1Error(Condition.SESSION_LOCK_LOST, error.message))
+        lost = Amqp1Error(Condition.SESSION_LOCK_LOST, error.message)
+        if self.is_presettled:
+            self._return_waiting(0)
+            asyncio.get_running_loop().call_later(LATE_DETACH_S, self.failed, lost)
+        else:
+            self.failed(lost)
 
     def cancelled(self, consumer: Subscription) -> None:
         if self.held:  # Otherwise the waiting attach fails by itself, and must be answered first.

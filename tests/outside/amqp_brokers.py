@@ -23,6 +23,8 @@ from tests.support.patience import deadline
 
 RABBITMQ = Original("RabbitMQ 4", install_server)
 AMQP_PORT = 5672
+KILL_DELAY_S = 0.3
+"""Tests kill the broker just after an acknowledgement, and do not expect that message again."""
 
 
 class Streamlog(LocalCluster):
@@ -108,9 +110,13 @@ def instead_of_docker(job):
         brokers.append((broker, stack))
         return len(brokers) - 1, {"5672/tcp": broker.port, "5671/tcp": broker.tls_port}
 
+    def kill(id_):
+        time.sleep(KILL_DELAY_S)
+        brokers[id_][0].halt(signal.SIGKILL)
+
     actions = {
         "run": run,
-        "kill": lambda id_: brokers[id_][0].halt(signal.SIGKILL),
+        "kill": kill,
         "stop": lambda id_: brokers[id_][0].halt(signal.SIGTERM),
         "start": lambda id_: brokers[id_][0].resume(),
         "remove": lambda id_: brokers[id_][1].close(),

@@ -1,4 +1,4 @@
-"""A pytest plugin that gives the tests of aio-pika and aiormq our brokers in place of containers.
+"""A pytest plugin that gives the tests of aio-pika our brokers in place of containers.
 
 It replaces their module `tests.docker_client`, and leaves out the tests that need no broker.
 """
@@ -7,9 +7,6 @@ import os
 import sys
 from types import SimpleNamespace
 from xmlrpc.client import ServerProxy
-
-import pytest
-from yarl import URL
 
 ContainerInfo = DockerHostInfo = SimpleNamespace
 DockerNotAvailableError = RuntimeError
@@ -53,17 +50,6 @@ class DockerClient:
         if path.startswith("/containers/"):
             getattr(brokers(), body["Cmd"][1].removesuffix("_app"))(int(path.split("/")[2]))
         return {"Id": "", "Running": False, "ExitCode": 0}
-
-
-@pytest.fixture(scope="session")
-def rabbitmq_container():
-    """The source package of aiormq lacks the file that defines this fixture and the next."""
-    return DockerClient().run("", ["5672/tcp", "5671/tcp"])
-
-
-@pytest.fixture(scope="session")
-def amqp_direct_url(rabbitmq_container):
-    return URL(f"amqp://guest:guest@127.0.0.1:{rabbitmq_container.ports['5672/tcp']}//")
 
 
 def pytest_collection_modifyitems(items):

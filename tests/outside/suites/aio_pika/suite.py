@@ -25,7 +25,9 @@ SUITE = Suite(
     title="aio-pika",
     version=VERSION,
     protocol="AMQP 0-9-1",
-    covers="All its tests that use a broker count, including those of TLS and of a broker that is killed.",
+    covers="All its tests that use a broker count, including those of TLS and of a broker that is"
+    " killed. The kill comes 0.3 s after a test asks for it, because a message that was acknowledged"
+    " at the moment of a crash is delivered again.",
     install=install,
     run=run,
     original=RABBITMQ,

@@ -38,10 +38,12 @@ def test_only_a_key_with_shared_access_signs_and_a_backup_keeps_that(tmp_path):
     backups = str(tmp_path / "backups")
     with secured(tmp_path / "first") as (cluster, shell):
         create(cluster, entity("orders"))
-        signing, other = (
-            json.loads(shell.ok("key", "create", "admin", *flags, "-o", "json"))["token"]
+        created = [
+            shell.decided("key", "create", "admin", *flags, "-o", "json")
             for flags in (["--shared-access"], [])
-        )
+        ]
+        signing, other = (json.loads(each.stdout)["token"] for each in created)
+        assert f"SharedAccessKeyName={signing.split('_')[1]};" in created[0].stderr
         with connect(cluster, signing) as bus:
             send(bus, "orders", messages("ab"))
         shell.ok("backup", "create", backups)

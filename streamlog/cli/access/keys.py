@@ -77,6 +77,9 @@ def create(
         dry_run=dry_run,
         secret=NewSecret("token", token, save_to),
     )
+    if shared_access and not dry_run:
+        login = f"SharedAccessKeyName={key.key_id};SharedAccessKey=TOKEN"
+        typer.echo(f"Service Bus clients connect with Endpoint=sb://HOST;{login}", err=True)
 
 
 async def list_keys(

@@ -83,7 +83,7 @@ class Link(Outlet):
     @property
     def is_idle(self) -> bool:
         is_used = self.subscribers or self._held or self._callers or self.has_unconfirmed
-        return not (self._is_sending or is_used)
+        return not (self._is_sending or self._is_attaching or is_used)
 
     @property
     def has_unconfirmed(self) -> bool:
@@ -348,8 +348,7 @@ class Link(Outlet):
             self._hand_out(response)
         elif is_temporary(error := from_proto(response.error)):
             self._detach(error)
-            if not self.is_idle:
-                self._attach_soon()
+            self._attach_soon()  # Even an idle link does, because the next host may wait for it.
         else:
             self.end(error)
 

@@ -37,6 +37,8 @@ class Inheritance:
     ) -> None:
         self._queue, self._intake, self._now, self._on_change = dispatcher, intake, now, on_change
         self._reservation = dispatcher.reservation
+        self.wake_worker: Callable[[], None] | None = None
+        """The queue's `LocalWorker` sets this, to hear of the end as well."""
         self._all_reported = Wakeup()
         self._awaited = dict(self._reservation.unreported)
 
@@ -75,6 +77,8 @@ class Inheritance:
             await self._wait_for_reports(LOOK_S)
         self._queue.end_inheritance(self._now())
         self._on_change()
+        if self.wake_worker:
+            self.wake_worker()
 
     async def _wait_for_reports(self, timeout_s: float) -> None:
         with suppress(TimeoutError):

@@ -18,7 +18,7 @@ from typing import Final
 
 from replication.tasks import TaskOwner
 from replication.wakeup import Wakeup
-from streamlog.model.cluster_version import POSTPONED_KEYS, QUEUE_RUNS
+from streamlog.model.cluster_version import POSTPONED_KEYS, QUEUE_RECIPIENTS, QUEUE_RUNS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_filter import passes
@@ -119,6 +119,11 @@ class Intake:
     def stores_runs(self) -> bool:
         """Whether all nodes understand runs and reservations."""
         return self._has_version(QUEUE_RUNS)
+
+    @property
+    def stores_recipients(self) -> bool:
+        """Whether every coordinator keeps the list of a queue's recipients up to date."""
+        return self._has_version(QUEUE_RECIPIENTS)
 
     def _has_version(self, version: int) -> bool:
         state = self._topic_access.view.state

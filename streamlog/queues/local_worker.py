@@ -24,13 +24,12 @@ from streamlog.queues.deliveries import Delivered
 from streamlog.queues.intake import Intake
 from streamlog.queues.receipts import leases_in
 from streamlog.queues.receivers import Receiver
+from streamlog.queues.recipients import GRACE_MS, Recipients
 from streamlog.queues.session_index import SessionIndex
 from streamlog.queues.topic_access import Stored, TopicAccess
 from streamlog.queues.workers import Workers
 from streamlog.v1 import queue_service_pb2 as pb
 
-GRACE_MS: Final = 3_000
-"""How long the next coordinator keeps the leases. It exceeds the time that a reservation is used."""
 _LESSEE: Final = Lessee(DURATION_MS_MAX, session=LOCAL_ID, grace_ms=GRACE_MS)
 
 
@@ -52,6 +51,7 @@ class LocalWorker(Receiver):
         self._topic_access, self.commits = topic_access, workers.commits
         self._attached = ExitStack()
         self._attached.enter_context(workers.attached_locally(self, wake))
+        self.recipients = Recipients(queue, workers, intake)
         self._ends: dict[PartitionId, int] = {}
 
     def lessee(self, queue: Dispatcher) -> Lessee:
@@ -62,16 +62,13 @@ class LocalWorker(Receiver):
 
     def close(self) -> None:
         """Detach from the queue, which ends the worker's leases."""
+        self.recipients.close()
         self._attached.close()
 
     @property
     def may_have_inherited(self) -> bool:
         """Whether a former coordinator may have leased messages that are not settled."""
         return self._workers.inheritance.is_open or bool(self._queue.open.counts[LEASED])
-
-    def end_grace(self) -> None:
-        """State that nothing more will be claimed. Call this at least GRACE_MS after attaching."""
-        self._workers.inheritance.give_up_on(LOCAL_ID)
 
     @property
     def ready(self) -> int:
@@ -105,7 +102,8 @@ class LocalWorker(Receiver):
         queue, workers, now = self._queue, self._workers, self._workers.moment()
         if not queue.open.has_offers() or queue.next_delivery_ms > now.monotonic_ms:
             return []
-        if leases := queue.lease_early(count, _LESSEE, LOCAL_ID, now):
+        may_be_early = self.recipients.are_committed
+        if may_be_early and (leases := queue.lease_early(count, _LESSEE, LOCAL_ID, now)):
             self._changed()
         else:
             queue.tick(now)

@@ -110,11 +110,12 @@ class Workers:
     def attached_locally(self, worker: Receiver, wake: Callable[[], None]) -> Iterator[None]:
         """Attach the queue's `LocalWorker`, and also call `wake` whenever messages are offered."""
         with self.attached(worker, "", wake):
-            self._consumers[worker.consumer_id], self._wake_local = worker, wake
+            self._consumers[worker.consumer_id] = worker
+            self._wake_local = self.inheritance.wake_worker = wake
             try:
                 yield
             finally:
-                self._wake_local = None
+                self._wake_local = self.inheritance.wake_worker = None
 
     def join(self, receiver: Receiver, *, waits: bool = True) -> None:
         """Let a receiver wait for messages."""

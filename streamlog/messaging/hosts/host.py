@@ -82,7 +82,6 @@ class Host:
         """The fence behind which this host has sealed the queue, if it needed one."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = self._waiting_since_ms = inf
-        self._paused_until_ms = self._clock.monotonic_ms()
         self.lifetime = Lifetime(queue, node.clock)
         self._is_measured = False
         self.wake()
@@ -165,23 +164,17 @@ class Host:
             store, node = await self._node.open_store(self.queue, self.wake), self._node
             parts = node.forwarder, self._clock, self.tasks, self.wake
             self._backlog, self._is_open = Backlog(self.queue, store, *parts), True
-            self._paused_until_ms = self._clock.monotonic_ms() + 1_000 * store.grace_s
             if self._options.requires_session and isinstance(store, LogStore):
                 self._sessions = Sessions(self.queue, store, self._backlog, self._clock, self.wake)
         self._check_store()
         await self._review_fence()
-        if not self._is_measured and self._backlog.store.withholds:
-            soon_ms = self._clock.monotonic_ms() + RETRY_MS
-            self._paused_until_ms = max(self._paused_until_ms, soon_ms)
-        elif not self._is_measured and self._clock.monotonic_ms() >= self._paused_until_ms:
+        if not (self._is_measured or self._backlog.store.withholds):
             await self._backlog.measure()
             self._is_measured = True
         for _ in range(len(self._inbox)):
             await self._inbox[0]()  # After an error, the next turn repeats it.
             self._inbox.pop(0)
-        if not self._is_measured:
-            self._wake_at(self._paused_until_ms)
-        elif not self.is_sealed:
+        if self._is_measured and not self.is_sealed:
             await self._deliver()
             if (next_ms := await self._backlog.tidy()) < inf:
                 self._wake_at(self._clock.monotonic_ms() + next_ms - self._clock.wall_ms())
@@ -239,7 +232,12 @@ class Host:
 
     # Links.
 
+    def _add_recipient(self, attachment: Attachment) -> None:
+        if recipients := self._backlog.store.recipients:
+            recipients.add(attachment.member, attachment.link)
+
     def _add(self, attachment: Attachment, told: pb.Consumer) -> bool:
+        self._add_recipient(attachment)
         is_added = self.consumers.add(attachment, told)
         if is_added and (told.keeps_groups or told.buckets):
             self.groups = self.groups or Groups()
@@ -249,6 +247,8 @@ class Host:
     async def _attach(self, attachment: Attachment, request: pb.CarryRequest) -> None:
         told, store = request.attach, self._backlog.store
         attachment.held = dict.fromkeys(told.held)
+        if told.held:
+            self._add_recipient(attachment)
         for earlier in list(self.attachments):  # This host may not know yet that it has broken.
             if earlier.member == attachment.member and earlier.link < attachment.link:
                 earlier.held = {r: None for r in earlier.held if r not in attachment.held}
@@ -256,6 +256,8 @@ class Host:
         await store.claim(told.held[:])
         refused = [each.id for each in told.consumers if not self._add(attachment, each)]
         self.lifetime.was_consumed |= bool(told.consumers)
+        if store.recipients:
+            store.recipients.report(attachment.member)
         self._reply(attachment, request, pb.CarryResponse(topics=store.topics, cancelled=refused))
 
     async def _detach(self, attachment: Attachment) -> None:
@@ -269,6 +271,8 @@ class Host:
         if attachment.held:
             await self._backlog.settle(list(attachment.held), native.DISPOSITION_NACK)
         attachment.held = {}
+        if recipients := self._backlog.store.recipients:
+            recipients.remove(attachment.member, attachment.link)
         self.attachments.pop(attachment, None)
 
     async def _update(self, attachment: Attachment, update: pb.Update) -> None:
@@ -420,6 +424,7 @@ class Host:
             self.lifetime.was_consumed = True
         elif request.query == pb.QUERY_GET or request.take:
             self._check_sessions(are_wanted=False)
+            self._add_recipient(to)
             hand_over(to, response, 0, await backlog.take(request.take or 1, self._clock.wall_ms()))
             self._check_store()
         elif request.HasField("browse"):

@@ -16,7 +16,6 @@ from streamlog.model.partitioning import PartitionId
 from streamlog.queues.core.dispatcher import RECEIVE_BYTES
 from streamlog.queues.core.state import LEASED
 from streamlog.queues.deliveries import Delivered
-from streamlog.queues.local_worker import GRACE_MS
 from streamlog.queues.queue import Queue
 from streamlog.queues.receipts import message_of
 from streamlog.queues.rows import numbered, priority_of
@@ -63,19 +62,14 @@ class LogStore(Store):
         wake: Callable[[], None],
     ) -> None:
         self._queue, self._topic_access, self._own = queue, topic_access, own
-        self._worker, self.topics = queue.local_worker(wake), queue.topics
+        self._worker = queue.local_worker(wake)
+        self.topics, self.recipients = queue.topics, self._worker.recipients
         self._pace, self._taken_bytes = pace, 0
         self._trimmed_to, self._is_trim_due = 0, False
         self._seen: set[bytes] = set()
         """The receipts of the taken messages that a client may have had before."""
         self._unseen: set[bytes] = set()
         """The messages that have returned without reaching a client. The native queue marks those too."""
-        self._grace: asyncio.TimerHandle | None = None
-        if self._worker.may_have_inherited:
-            loop, grace_s = asyncio.get_running_loop(), GRACE_MS / 1_000
-            self._grace = loop.call_later(grace_s, self._worker.end_grace)
-            # The pause keeps the order. A queue that native workers share has no order to keep.
-            self.grace_s = 1.05 * grace_s if own else 0
         self._trim_soon()
 
     @property
@@ -92,7 +86,9 @@ class LogStore(Store):
 
     @property
     def withholds(self) -> bool:
-        return self._own is not None and self._queue.workers.inheritance.is_open
+        if self._own is None:  # A queue that native workers share has no order to keep.
+            return False
+        return self._worker.recipients.are_awaited or self._queue.workers.inheritance.is_open
 
     @property
     def has_ended(self) -> bool:
@@ -190,8 +186,6 @@ class LogStore(Store):
         return total
 
     def close(self) -> None:
-        if self._grace is not None:
-            self._grace.cancel()
         self._worker.close()
 
     def when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:

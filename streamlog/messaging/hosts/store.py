@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from streamlog.messaging.v1.links_pb2 import Browsed
+from streamlog.queues.recipients import Recipients
 from streamlog.v1.queue_service_pb2 import DISPOSITION_NACK, Disposition
 from streamlog.v1.record_pb2 import Record
 
@@ -33,8 +34,8 @@ class Store(ABC):
     """The topics that a consumer of a native queue must be allowed to read."""
     is_inherited = False
     """Whether the queue may have had another host before this one."""
-    grace_s = 0.0
-    """How long to wait for the consumers of the former host, before delivering to anybody."""
+    recipients: Recipients | None = None
+    """The links that may hold messages, if the queue can move to another host."""
 
     @property
     @abstractmethod
@@ -53,7 +54,7 @@ class Store(ABC):
 
     @property
     def withholds(self) -> bool:
-        """Whether messages that the former host had reserved are still kept back."""
+        """Whether the former host's messages are not accounted for. The store then wakes its host."""
         return False
 
     @property

@@ -391,6 +391,15 @@ class Dispatcher:
         for id_ in [id_ for id_, each in self.open.sessions.items() if each.session == session]:
             self._failed(id_, 0, "its worker disconnected", now)
 
+    def end_grace(self, grace_ms: int, now: Now) -> None:
+        """End the inherited leases that were cut to this grace, unless a stream has taken them over."""
+        for id_ in list(self.open.by_phase[LEASED]):
+            delivery = self.open.delivery(id_)
+            was_cut = delivery.until_ms > now.wall_ms + grace_ms + CLOCK_MARGIN_MS
+            if was_cut and delivery.duration_ms == grace_ms and id_ not in self.open.sessions:
+                self._failed(id_, 0, "its worker disconnected", now)
+        self.tick(now)
+
     def unclaimed(self) -> list[int]:
         """Return the rows that are leased only because the former coordinator reserved them."""
         leased = ((id_, self.open.delivery(id_)) for id_ in self.open.by_phase[LEASED])

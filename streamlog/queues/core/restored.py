@@ -23,7 +23,7 @@ def restored_queue(saved: QueueChange) -> QueueChange:
     change = deepcopy(saved)
     change.head.revision = 1
     change.ClearField("session_locks")
-    for name in ("outbox", "reservation", "recovery_epochs"):
+    for name in ("outbox", "reservation", "recipients", "recovery_epochs"):
         change.head.ClearField(name)
     for resolved in change.resolved:
         resolved.recovery_epoch = 0

@@ -1,0 +1,109 @@
+"""A queue whose leader moves resumes as soon as every node has reported the messages that it holds."""
+
+from streamlog.coordinators.internal_topic import partition_of
+from streamlog.model.cluster_version import QUEUE_RECIPIENTS
+from streamlog.model.internal_topics import QUEUES
+from streamlog.model.messaging.names import stored_name
+from tests.support.simulated.messaging_world import bodies, numbered
+
+PAUSE_S = 0.2
+
+
+def move(world):
+    """Hand the coordinator of "q" to another node."""
+    cluster = world.parts(host := world.host_of("q")).cluster
+    partitions = cluster.view.topic(QUEUES).partitions
+    placed = partitions[partition_of(stored_name("/", "q"), len(partitions))]
+    assert world.on(host, cluster.leadership.hand_over, placed.group_id)
+
+
+def consumers(world, nodes=(1, 2, 3), prefetch=2):
+    world.connect().queue()
+    clients = [world.connect(node) for node in nodes]
+    for each in clients:
+        each.consume(prefetch=prefetch)
+    return clients
+
+
+def test_consumers_on_all_nodes_keep_their_messages_and_get_more_at_once(three):
+    clients = consumers(three)
+    clients[0].publish(*numbered(0, 12))
+    held = [each.take() for each in clients]
+    move(three)
+    for client, messages in zip(clients, held, strict=True):
+        client.settle(messages)
+    three.run(PAUSE_S)
+    more = [message for each in clients for message in each.take(0)]
+    assert sorted(bodies(more)) == sorted(numbered(6, 12))
+    assert not any(each.redelivered for each in more)
+
+
+def test_a_queue_with_a_length_limit_confirms_at_once(three):
+    three.connect().queue(max_length=5, overflow="reject-publish")
+    (client := three.connect()).consume()
+    client.publish(b"a")
+    client.take()
+    move(three)
+    began = three.scheduler.now
+    assert client.publish(b"b") == ["OK"]
+    assert three.scheduler.now - began < PAUSE_S
+
+
+def test_a_node_that_has_settled_all_its_messages_holds_nobody_up(three):
+    three.connect().queue()
+    getter, consumer = three.connect(1), three.connect(2)
+    getter.publish(*numbered(0, 3))
+    getter.get(auto_ack=True)
+    consumer.consume(prefetch=1)
+    held = consumer.take()
+    move(three)
+    consumer.settle(held)
+    assert bodies(consumer.take(PAUSE_S)) == [b"2"]
+
+
+def test_the_messages_of_a_node_that_does_not_report_are_not_overtaken(three):
+    three.connect().queue()
+    host = three.host_of("q")
+    doomed, survivor = three.connect(host), three.connect(host % 3 + 1)
+    doomed.publish(*numbered(0, 3))
+    doomed.get()
+    three.run(0.2)
+    three.kill(host)
+    survivor.consume()
+    assert bodies(survivor.take(15)) == numbered(0, 3)
+
+
+def test_a_first_delivery_to_a_node_waits_for_the_commit_that_lists_it(three):
+    """The queue is busy, so it would otherwise deliver before any commit."""
+    three.connect().queue()
+    host = three.host_of("q")
+    first, late = three.connect(host % 3 + 1), three.connect(host)
+    first.publish(*numbered(0, 4))
+    first.get(), first.get()
+    three.run(0.2)
+    assert late.get().body == b"2"
+    three.kill(host)
+    first.consume()
+    again = first.take(15)[0]
+    assert (again.body, again.redelivered) == (b"2", True)
+
+
+def test_a_native_worker_keeps_a_lease_as_long_as_the_grace(three):
+    (client,) = consumers(three, nodes=[1], prefetch=1)
+    client.publish(b"a", b"b", b"c")
+    held = client.take()
+    three.ask("Receive", stored_name("/", "q"), lease_ms=3_000)
+    move(three)
+    client.settle(held)
+    assert bodies(client.take(PAUSE_S)) == [b"c"]
+
+
+def test_an_older_cluster_lists_no_recipients_and_keeps_the_order(three, monkeypatch):
+    monkeypatch.setattr("streamlog.queues.intake.QUEUE_RECIPIENTS", QUEUE_RECIPIENTS + 1)
+    (client,) = consumers(three, nodes=[1])
+    client.publish(*numbered(0, 4))
+    held = client.take()
+    move(three)
+    client.settle(held)
+    assert client.take(2) == []
+    assert bodies(client.take(2)) == numbered(2, 4)
